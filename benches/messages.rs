@@ -5,7 +5,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use raft_cluster::{Bytes, Config, Envelope, Event, Mailbox, Pid, Server};
 
 const TWO: Pid = Pid::new(2);
@@ -19,7 +19,7 @@ fn start(total: u16) -> Vec<(Mailbox, Server)> {
         let mut absent = total - 1;
         while absent > 0 {
             let event = server.events().recv().expect("it runs");
-            if matches!(event, Event::Up(_)) {
+            if matches!(event, Event::Up { .. }) {
                 absent -= 1;
             }
         }
@@ -46,14 +46,21 @@ fn broadcast(servers: &[(Mailbox, Server)], message: &Bytes, count: u64) -> Dura
     started.elapsed()
 }
 
+/// The sizes of the messages, and their names.
+const SIZES: [(usize, &str); 4] =
+    [(8, "8 B"), (1 << 10, "1 KiB"), (64 << 10, "64 KiB"), (1 << 20, "1 MiB")];
+
+/// Reports the messages and the bytes that arrive per second, summed over all peers.
 fn throughput(criterion: &mut Criterion) {
-    for peers in [1, 4] {
+    for (peers, name) in [(1, "broadcast to 1 peer"), (4, "broadcast to 4 peers")] {
         let servers = start(peers + 1);
-        let mut group = criterion.benchmark_group(format!("broadcast to {peers}"));
-        for size in [8, 1 << 10, 64 << 10] {
+        let mut group = criterion.benchmark_group(name);
+        for (size, name) in SIZES {
             let message = Bytes::from(vec![7; size]);
-            group.throughput(Throughput::Elements(u64::from(peers)));
-            group.bench_function(BenchmarkId::from_parameter(size), |bencher| {
+            let elements = u64::from(peers);
+            let bytes = elements * size as u64;
+            group.throughput(Throughput::ElementsAndBytes { elements, bytes });
+            group.bench_function(format!("messages of {name}"), |bencher| {
                 bencher.iter_custom(|count| broadcast(&servers, &message, count));
             });
         }
@@ -72,7 +79,7 @@ fn round_trip(criterion: &mut Criterion) {
             }
         }
     });
-    criterion.bench_function("round trip", |bencher| {
+    criterion.bench_function("round trip of a small message", |bencher| {
         bencher.iter(|| {
             one.outbox.send(Envelope::to(TWO, "ping")).expect("it runs");
             one.inbox.recv().expect("it runs")

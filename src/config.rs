@@ -120,8 +120,12 @@ impl Config {
     /// There is at least one server, and at most one for each port. The servers get no keys, so they need the default
     /// feature `zmq`, except on the network of the feature `testing`.
     ///
-    /// The ports are not reserved. If another program takes one before the server starts, the start fails. This cannot
-    /// happen on the network of the feature `testing`, which uses no ports.
+    /// Tests may call this in parallel. A server needs about 30 file descriptors, so **this raises the process's
+    /// soft limit of open files** to 10,240, or to the hard limit if that is lower.
+    ///
+    /// For about a minute, Linux gives the ports to nobody who asks for just any free one, such as another test. After
+    /// that, or on other systems, another program may take a port before the server starts, and the start then fails.
+    /// This cannot happen on the network of the feature `testing`, which uses no ports.
     ///
     /// ```
     /// use raft_cluster::{Config, Pid, Server};
@@ -132,6 +136,7 @@ impl Config {
     /// # Ok::<(), raft_cluster::StartError>(())
     /// ```
     pub fn local(servers: u16) -> Self {
+        crate::open_files::raise_limit();
         let ports = local::free_ports(servers.max(1));
         let member = |port| {
             let url = format!("tcp://127.0.0.1:{port}");

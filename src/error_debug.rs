@@ -7,8 +7,8 @@ use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
 
 use crate::{
-    ConfigError, ConfigWarning, KeyError, KeyFileError, NoAnswer, ReconfigureError, StartError,
-    UrlError,
+    AnswerError, AskError, ConfigError, ConfigWarning, KeyError, KeyFileError, NoAnswer,
+    ReconfigureError, StartError, UrlError,
 };
 
 macro_rules! print_with_causes {
@@ -22,6 +22,8 @@ macro_rules! print_with_causes {
 }
 
 print_with_causes!(
+    AnswerError,
+    AskError,
     ConfigError,
     ConfigWarning,
     KeyError,

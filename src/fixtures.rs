@@ -39,7 +39,7 @@ pub(crate) const fn at(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-pub(crate) fn process(number: u64) -> IncarnationNumber {
+pub(crate) const fn process(number: u64) -> IncarnationNumber {
     IncarnationNumber::from_wire(number).unwrap()
 }
 

@@ -126,8 +126,11 @@ impl IncarnationNumber {
         Self(NonZeroU64::new(after(last.unwrap_or(0))).unwrap_or(NonZeroU64::MIN))
     }
 
-    pub(crate) fn from_wire(number: u64) -> Option<Self> {
-        NonZeroU64::new(number).map(Self)
+    pub(crate) const fn from_wire(number: u64) -> Option<Self> {
+        match NonZeroU64::new(number) {
+            Some(number) => Some(Self(number)),
+            None => None,
+        }
     }
 
     pub(crate) const fn to_wire(self) -> u64 {

@@ -5,7 +5,9 @@
 //!
 //! - The network loses, repeats, delays and reorders frames. It is cut in one or both directions.
 //!   Connections stall, break or get stuck.
-//! - Processes are killed, paused or replaced, and they leave.
+//! - Processes are killed, paused or replaced. They stop cleanly and restart, and remove their peers
+//!   for a while.
+//! - The input thread reports to the output thread in the middle of that thread's turn.
 //! - Applications stop reading, flood their outboxes, drop their inboxes and shut down. Some ask
 //!   each other questions.
 //!
@@ -40,6 +42,30 @@ fn servers_keep_their_promises_for_every_seed() {
         world.heal();
         world.idle();
         world.check_questions();
+        world.check_delivery();
+        world.leave();
+    });
+}
+
+#[test]
+fn clean_restarts_deliver_no_message_twice() {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = World::new(seed, Plan::with_clean_restarts);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.leave();
+        world.audit.check_no_doubles();
+    });
+}
+
+#[test]
+fn removals_in_the_middle_of_a_payload_lose_nothing() {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = World::new(seed, Plan::with_short_removals);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
         world.check_delivery();
         world.leave();
     });

@@ -14,7 +14,8 @@ use crate::id::{Incarnation, Pid};
 pub struct Stats {
     /// Messages passed to the network. Resent messages count once.
     pub messages_sent: u64,
-    /// Messages received for the inbox. Each is counted before it enters the inbox.
+    /// Messages received for the inbox. Each is counted before it enters the inbox, so this includes the
+    /// rest of a batch that was entering when the inbox ended.
     pub messages_received: u64,
     /// Messages to a pid that is not a peer of this server.
     pub no_such_peer: u64,
@@ -91,9 +92,10 @@ pub struct PeerStats {
     pub window_bytes: u64,
     /// How many such bytes a stream can hold at the moment before the peer blocks its outboxes. This
     /// is the [window](crate::Builder::window). While the peer is up, it can be less: what the peer
-    /// acknowledges within some milliseconds, but at least 1 MiB.
+    /// acknowledges within some milliseconds, but at least the [minimum](crate::Builder::min_window).
     ///
-    /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size.
+    /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size, and
+    /// the stream to a peer that is away accepts the message that crosses the limit.
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
@@ -137,7 +139,8 @@ pub struct Dropped {
     pub window_full: u64,
     /// The message was for a previous process of the peer.
     pub restarted: u64,
-    /// The peer's inbox had ended.
+    /// The peer had stopped or closed its inbox, and its window was full or the message was for one
+    /// process only. Or the peer had removed this server.
     pub inbox_closed: u64,
     /// The peer was removed from the configuration.
     pub removed: u64,

@@ -20,6 +20,9 @@ const LONG_HEAD: usize = 12;
 const LENGTH_SHIFT: u32 = 8;
 const ID_SHIFT: u32 = 1;
 
+/// The head of an empty slot in a batch.
+const PLACEHOLDER: u32 = 0b110;
+
 /// The header field with the number of envelopes.
 const COUNT: std::ops::Range<usize> = 52..56;
 
@@ -71,23 +74,27 @@ fn check(header: &[u8], body: &[u8]) {
     let lengths: Vec<_> = frame.envelopes().map(|envelope| envelope.msg.len()).collect();
     assert_eq!(lengths.len(), announced);
     let heads = body.len() - lengths.iter().sum::<usize>();
-    let is_whole = heads == 0 || (announced * SHORT_HEAD..=announced * LONG_HEAD).contains(&heads);
+    let slots = slots(&body).count();
+    let is_whole = heads == 0 || (announced * SHORT_HEAD..=slots * LONG_HEAD).contains(&heads);
     // A fragment announces no envelopes.
     assert!(is_whole || announced == 0, "messages of {lengths:?} in {} bytes", body.len());
 }
 
 /// Returns the header with the true length and number of envelopes. Random inputs rarely get them right.
 fn with_true_count(header: &[u8], body: &[u8]) -> Vec<u8> {
-    let mut count = 0_u32;
-    let mut rest = body;
-    while let Some(word) = rest.first_chunk().map(|head| u32::from_le_bytes(*head)) {
-        let head = if word >> ID_SHIFT & 3 == 0 { LONG_HEAD } else { SHORT_HEAD };
-        let Some(next) = rest.get(head + (word >> LENGTH_SHIFT) as usize..) else { break };
-        rest = next;
-        count += 1;
-    }
+    let count = slots(body).filter(|head| *head != PLACEHOLDER).count() as u32;
     let mut header = header.to_vec();
     header[COUNT].copy_from_slice(&count.to_le_bytes());
     header[LENGTH].copy_from_slice(&(body.len() as u32).to_le_bytes());
     header
+}
+
+/// Returns the first word of each slot, if the body is read as a batch.
+fn slots(mut body: &[u8]) -> impl Iterator<Item = u32> {
+    std::iter::from_fn(move || {
+        let word = u32::from_le_bytes(*body.first_chunk()?);
+        let head = if word >> ID_SHIFT & 3 == 0 { LONG_HEAD } else { SHORT_HEAD };
+        body = body.get(head + (word >> LENGTH_SHIFT) as usize..)?;
+        Some(word)
+    })
 }

@@ -21,7 +21,7 @@ pub(crate) struct PeerStatus {
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.
     pub(crate) max_message: u32,
-    /// Whether this server has acknowledged everything from the peer, including its goodbye.
+    /// Whether the peer has left and expects no further acknowledgement.
     pub(crate) settled: bool,
 }
 
@@ -54,7 +54,7 @@ pub(crate) enum Presence {
 }
 
 impl Presence {
-    /// Whether payloads are worth sending. A peer that is not heard gets only heartbeats.
+    /// Whether the peer is heard. A peer that is not heard gets only heartbeats.
     pub(crate) fn listens(self) -> bool {
         matches!(self, Self::Up | Self::Left)
     }

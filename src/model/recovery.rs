@@ -125,7 +125,7 @@ impl Recovery {
     fn apply(&mut self, side: Side, effects: Effects) {
         self.turns += 1;
         self.audit.observe(side, &effects);
-        self.saw_goodbye[side] |= effects.events.iter().any(|it| matches!(it, Event::Left(_)));
+        self.saw_goodbye[side] |= effects.events.iter().any(|it| matches!(it, Event::Left { .. }));
         for frame in effects.frames {
             self.servers[side.other()].arrivals.put(frame);
         }

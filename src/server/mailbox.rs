@@ -8,8 +8,9 @@ use crate::message::Envelope;
 /// and receives from the inbox.
 ///
 /// Both ends can be moved, cloned and dropped independently. When every outbox sender is dropped,
-/// the server sends all queued messages and leaves the cluster. When the inbox is dropped, messages
-/// from peers return to their senders as undeliverable.
+/// the server sends all queued messages and leaves the cluster. When the inbox is dropped, the messages
+/// in it are lost. The peers keep further ones for the next process of this server, up to their
+/// [window](crate::Builder::window).
 ///
 /// A server that only reads must keep its outbox, too. A closure that uses only `mailbox.inbox`
 /// does not capture the outbox, which may then be dropped elsewhere. To avoid that, move the whole

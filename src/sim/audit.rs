@@ -1,4 +1,16 @@
 //! The test oracle: tracks every envelope from its outbox to its delivery or its return.
+//!
+//! It checks the guarantees of the README. A failed check begins with the name of its guarantee.
+//!
+//! | guarantee | what is checked | where |
+//! |---|---|---|
+//! | 1. Order | each process receives the envelopes of an outbox in order | [`Link::deliver`] |
+//! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for | [`Link::deliver`], [`Audit::check_acknowledged`] |
+//! | 3. Restarts | an envelope waits for the next process while the window has space. What a cleanly stopped process received neither returns nor goes to its successor | [`Link::return_to_sender`], [`Link::check_clean_stops`] |
+//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`] |
+//! | 5. Bounded memory | no stream exceeds its window by more than one payload. A silent or stopped peer blocks no outbox | `process/checks.rs` |
+//! | 6. Late start | as for restarts: an envelope waits while the window has space | [`Link::return_to_sender`] |
+//! | 7. Bounded shutdown | `shutdown` and `join` end in time, and not too early | `process/checks.rs`, `world/phases.rs` |
 
 mod questions;
 
@@ -28,8 +40,13 @@ pub(super) struct Link {
     dropped: Dropped,
     /// The deliveries to each process of the peer.
     receivers: BTreeMap<ProcessId, Receiver>,
-    /// The number of entries when the peer last closed its inbox or was removed.
-    closed_at: usize,
+    /// The number of entries at the last removal, in either direction.
+    removed_at: usize,
+    /// Whether the sender may believe that the peer has removed it.
+    is_removed_by_peer: bool,
+    /// The processes of the peer that closed their inboxes, and whose last acknowledgement reached
+    /// the sender. The value says whether the pending envelopes were checked against it.
+    clean_stops: BTreeMap<ProcessId, bool>,
     /// The first entry that the statistics count. They restart when the peer is added again.
     first: usize,
 }
@@ -41,8 +58,8 @@ struct Entry {
     outbox: u32,
     mode: Mode,
     outcome: Outcome,
-    /// The process that must never receive it, since it was returned.
-    forbidden: Option<ProcessId>,
+    /// The processes that, according to the sender, have not received it and never will.
+    forbidden: Vec<ProcessId>,
     /// The processes whose applications read it.
     delivered_to: Vec<ProcessId>,
     /// Whether a process learned that it missed this envelope.
@@ -56,10 +73,19 @@ enum Outcome {
     Acknowledged {
         by: ProcessId,
     },
-    /// Dropped. The recipient must learn that it missed the envelope.
+    /// Returned to the sender. The recipient must learn that it missed the envelope.
     Missed,
     /// Returned to the sender. The recipient need not be told.
     Returned,
+}
+
+/// What the sender knew when it returned an envelope.
+#[derive(Clone, Copy)]
+pub(super) struct Circumstances {
+    /// The current process of the peer.
+    pub(super) receiver: Option<ProcessId>,
+    /// Whether the window certainly had space for the envelope.
+    pub(super) had_space: bool,
 }
 
 /// The deliveries and the gaps that one receiving process observed.
@@ -92,8 +118,22 @@ impl Audit {
         for entry in entries.filter(|entry| entry.outcome == Outcome::Acknowledged { by }) {
             assert!(
                 entry.delivered_to.contains(&by),
-                "{by} acknowledged {:?} unread",
+                "exactly once: {by} acknowledged {:?} unread",
                 entry.record
+            );
+        }
+    }
+
+    /// Checks that no envelope entered two inboxes, or both entered one and returned. This holds if
+    /// all processes stopped cleanly, over a network that worked.
+    pub(super) fn check_no_doubles(&self) {
+        for entry in self.links.values().flat_map(|link| &link.entries) {
+            let Entry { record, outcome, delivered_to, .. } = entry;
+            let has_returned = matches!(outcome, Outcome::Missed | Outcome::Returned);
+            let copies = delivered_to.len() + usize::from(has_returned);
+            assert!(
+                copies <= 1,
+                "restarts: {record:?} is {outcome:?}, and reached {delivered_to:?}"
             );
         }
     }
@@ -112,32 +152,50 @@ impl Link {
         self.acknowledged += 1;
     }
 
-    /// Records that the sender reports an envelope as undeliverable to the process `receiver`.
+    /// Records that the sender reports an envelope as undeliverable, and checks its reason.
     pub(super) fn return_to_sender(
         &mut self,
         record: Record,
         reason: Reason,
-        receiver: Option<ProcessId>,
+        circumstances: Circumstances,
     ) {
+        if reason == Reason::Removed {
+            self.return_after_removal(record);
+            return;
+        }
+        let mode = self.entry(record).mode;
         let dropped = &mut self.dropped;
         let (count, outcome) = match reason {
-            Reason::Removed => {
-                self.return_after_removal(record);
-                return;
-            }
             Reason::TooLarge { .. } => (&mut dropped.too_large, Outcome::Missed),
             Reason::PeerDown => (&mut dropped.peer_down, Outcome::Missed),
             Reason::WindowFull => (&mut dropped.window_full, Outcome::Missed),
             Reason::Restarted => (&mut dropped.restarted, Outcome::Returned),
+            _ if mode == Mode::Plain => (&mut dropped.inbox_closed, Outcome::Missed),
             _ => (&mut dropped.inbox_closed, Outcome::Returned),
         };
         *count += 1;
-        let entry = self.resolve(record, outcome);
-        if reason == Reason::WindowFull {
-            assert_eq!(entry.mode, Mode::OrReturn, "{record:?} should have waited for space");
-        } else if reason == Reason::Restarted {
-            assert_ne!(entry.mode, Mode::Plain, "{record:?} was for any process");
-            entry.forbidden = receiver;
+        self.resolve(record, outcome);
+        let could_wait = mode == Mode::Plain && circumstances.had_space;
+        match reason {
+            Reason::WindowFull => {
+                assert_eq!(mode, Mode::OrReturn, "{record:?} should have waited for space");
+            }
+            Reason::Restarted => {
+                assert_ne!(mode, Mode::Plain, "restarts: {record:?} was for any process");
+                if let Some(receiver) = circumstances.receiver {
+                    self.entry(record).forbid(receiver);
+                }
+            }
+            Reason::PeerDown => assert!(!could_wait, "late start: {record:?} did not wait"),
+            Reason::InboxClosed if self.is_removed_by_peer => self.removed_at = self.entries.len(),
+            Reason::InboxClosed => {
+                assert!(!could_wait, "restarts: {record:?} did not wait for the next process");
+                let stopped: Vec<_> = self.clean_stops.keys().copied().collect();
+                for process in stopped {
+                    self.entry(record).forbid(process);
+                }
+            }
+            _ => {}
         }
     }
 
@@ -156,17 +214,42 @@ impl Link {
     }
 
     /// Gives a pending envelope its outcome.
-    fn resolve(&mut self, record: Record, outcome: Outcome) -> &mut Entry {
+    fn resolve(&mut self, record: Record, outcome: Outcome) {
         let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
         let was_pending = self.pending.remove(&index);
         assert!(was_pending, "{record:?} is not pending: {outcome:?}");
         self.entries[index].outcome = outcome;
-        &mut self.entries[index]
     }
 
-    /// Records that the sender learned that the peer no longer accepts envelopes.
-    pub(super) fn close(&mut self) {
-        self.closed_at = self.entries.len();
+    /// Records that the last acknowledgement of a process that closed its inbox is on its way to the
+    /// sender's output thread.
+    pub(super) fn note_clean_stop(&mut self, process: ProcessId) {
+        self.clean_stops.entry(process).or_default();
+    }
+
+    /// Checks that the sender keeps no envelope for the next process that a cleanly stopped one has
+    /// received. Call this when the output thread has taken all feedback.
+    pub(super) fn check_clean_stops(&mut self) {
+        for (process, is_checked) in &mut self.clean_stops {
+            if !*is_checked {
+                *is_checked = true;
+                for index in &self.pending {
+                    self.entries[*index].forbid(*process);
+                }
+            }
+        }
+    }
+
+    /// Records that the peer removed the sender. Its envelopes return, and the peer may never learn
+    /// of earlier gaps.
+    pub(super) fn note_removal_by_peer(&mut self) {
+        self.is_removed_by_peer = true;
+        self.removed_at = self.entries.len();
+    }
+
+    /// Records that the sender knows that the peer lists it.
+    pub(super) fn note_listed_by_peer(&mut self) {
+        self.is_removed_by_peer = false;
     }
 
     /// Records that the sender removed the peer. Unacknowledged envelopes return, and the peer may never learn of
@@ -175,7 +258,7 @@ impl Link {
         for index in std::mem::take(&mut self.pending) {
             self.entries[index].outcome = Outcome::Returned;
         }
-        self.close();
+        self.removed_at = self.entries.len();
     }
 
     /// Records that the peer is added again. Its statistics restart.
@@ -189,17 +272,22 @@ impl Link {
     /// Records that the application of this process received an envelope.
     pub(super) fn deliver(&mut self, record: Record, at: ProcessId) {
         let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
-        let Entry { outbox, mode, forbidden, .. } = self.entries[index];
+        let Entry { outbox, mode, .. } = self.entries[index];
         self.check_gap(index, at, outbox);
         let last = self.receiver(at).last.insert(outbox, index);
-        assert!(last < Some(index), "{at} got {record:?} after {last:?}");
-        let delivered_to = &mut self.entries[index].delivered_to;
+        assert!(last != Some(index), "exactly once: {at} got {record:?} twice");
+        assert!(last < Some(index), "order: {at} got {record:?} after {last:?}");
+        let Entry { delivered_to, forbidden, .. } = &mut self.entries[index];
         let is_allowed = match mode {
             Mode::Plain => true,
             Mode::OrReturn => delivered_to.is_empty(),
             Mode::ForIncarnation(incarnation) => process_id(incarnation) == at,
         };
-        assert!(is_allowed && forbidden != Some(at), "{at} got {record:?}, which was not for it");
+        assert!(is_allowed, "restarts: {at} got {record:?}, which was not for it");
+        assert!(
+            !forbidden.contains(&at),
+            "restarts: {at} got {record:?}, but its sender denies that"
+        );
         delivered_to.push(at);
     }
 
@@ -227,7 +315,7 @@ impl Link {
         if self.has_several_outboxes() {
             undelivered.sort_unstable();
         }
-        assert_eq!(undelivered, pending);
+        assert_eq!(undelivered, pending, "no silent loss: the final report is wrong");
     }
 
     /// Checks a quiet link. No envelope is pending, and the receiving process knows exactly how
@@ -251,6 +339,16 @@ impl Link {
         self.entries.binary_search_by_key(&record, |entry| entry.record).ok()
     }
 
+    fn entry(&mut self, record: Record) -> &mut Entry {
+        let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
+        &mut self.entries[index]
+    }
+
+    /// Returns the delivery options that an envelope was sent with, if it was sent over this link.
+    pub(super) fn mode(&self, record: Record) -> Option<Mode> {
+        Some(self.entries[self.find(record)?].mode)
+    }
+
     fn receiver(&mut self, process: ProcessId) -> &mut Receiver {
         self.receivers.entry(process).or_default()
     }
@@ -262,8 +360,8 @@ impl Link {
         let needed = self.count_missed(end, at, outbox);
         // Missed envelopes of another outbox may be reported first. Those of the same outbox are
         // reported at the beginning of their batch.
-        let Dropped { too_large, peer_down, window_full, .. } = self.dropped;
-        let missed = too_large + peer_down + window_full;
+        let Dropped { too_large, peer_down, window_full, inbox_closed, .. } = self.dropped;
+        let missed = too_large + peer_down + window_full + inbox_closed;
         let early = if self.has_several_outboxes() { u64::MAX } else { missed };
         self.receiver(at).match_reports(needed, Some(early), at);
     }
@@ -285,7 +383,7 @@ impl Link {
             match entry.outcome {
                 Outcome::Missed => {
                     let known = entry.reported || !entry.delivered_to.is_empty();
-                    if known || reported_to_others || index < self.closed_at {
+                    if known || reported_to_others || index < self.removed_at {
                         optional += 1;
                     } else {
                         needed += 1;
@@ -293,14 +391,29 @@ impl Link {
                     entry.reported = true;
                 }
                 Outcome::Acknowledged { by } => {
-                    assert_ne!(by, at, "{at} acknowledged {:?} unread", entry.record);
+                    assert_ne!(by, at, "exactly once: {at} acknowledged {:?} unread", entry.record);
                 }
                 Outcome::Returned => {}
-                Outcome::Pending => panic!("{at} skipped {:?}, which is pending", entry.record),
+                Outcome::Pending => {
+                    panic!("exactly once: {at} skipped {:?}, which is pending", entry.record)
+                }
             }
         }
         self.receiver(at).optional += optional;
         needed
+    }
+}
+
+impl Entry {
+    /// Records the sender's claim that a process has not received the envelope, and never will.
+    fn forbid(&mut self, process: ProcessId) {
+        let has_received = self.delivered_to.contains(&process);
+        assert!(
+            !has_received,
+            "restarts: {process} got {:?}, but its sender denies that",
+            self.record
+        );
+        self.forbidden.push(process);
     }
 }
 
@@ -316,7 +429,7 @@ impl Receiver {
         while reported < needed || early.is_none() && !self.missed.is_empty() {
             let next = self.missed.pop_front();
             reported += next.unwrap_or_else(|| {
-                panic!("{at} learned of {reported} missed envelopes, not {needed}")
+                panic!("no silent loss: {at} learned of {reported} missed envelopes, not {needed}")
             });
         }
         self.ahead += reported - needed;
@@ -327,7 +440,7 @@ impl Receiver {
         self.ahead -= optional;
         assert!(
             self.ahead <= max_early,
-            "{at} learned of {reported} missed envelopes instead of {needed}"
+            "no silent loss: {at} learned of {reported} missed envelopes instead of {needed}"
         );
     }
 }

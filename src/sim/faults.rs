@@ -25,6 +25,8 @@ pub(super) enum Fault {
     DropInbox,
     /// The server leaves in order, and starts again later.
     Leave,
+    /// The application calls `join`, whether or not it has dropped its outboxes.
+    Join,
     /// The server shuts down without waiting for what its peers still send. The application may
     /// continue to send.
     ShutDown,
@@ -36,7 +38,7 @@ pub(super) enum Fault {
     Reroute,
 }
 
-pub(super) const FAULTS: [Fault; 16] = [
+pub(super) const FAULTS: [Fault; 17] = [
     Fault::PartitionOneWay,
     Fault::Partition,
     Fault::Isolate,
@@ -49,6 +51,7 @@ pub(super) const FAULTS: [Fault; 16] = [
     Fault::StopReading,
     Fault::DropInbox,
     Fault::Leave,
+    Fault::Join,
     Fault::ShutDown,
     Fault::Flood,
     Fault::RemovePeer,

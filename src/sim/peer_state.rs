@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::event::Event;
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::{Incoming, Presence};
-use crate::sim::id::ProcessId;
+use crate::sim::id::{ProcessId, process_id};
+use crate::sim::message::Record;
 use crate::sim::plan::{HEARTBEAT, PEER_TIMEOUT, RECONNECT_GRACE};
 
 /// The state of each peer, and how long the process has been awake.
@@ -28,6 +29,12 @@ struct Peer {
     process: Option<ProcessId>,
     /// All processes whose frames were ever accepted.
     accepted: BTreeSet<ProcessId>,
+    /// All processes that were ever replaced by another one.
+    replaced: BTreeSet<ProcessId>,
+    /// The process that the last event named.
+    reported: Option<ProcessId>,
+    /// The application's next envelope when the peer last came up, and the time.
+    came_up: Option<(Record, Duration)>,
     up: bool,
     /// Whether the peer was removed for a while, in which case one of its processes may be known from before.
     was_removed: bool,
@@ -84,7 +91,11 @@ impl PeerStates {
     /// Records which process of a peer the link accepts.
     pub(super) fn note_process(&mut self, link: &Incoming) {
         let peer = self.peer(link.ends().peer);
-        peer.process = link.peer_process().map(IncarnationNumber::to_wire);
+        let process = link.peer_process().map(IncarnationNumber::to_wire);
+        if let Some(previous) = peer.process.filter(|previous| Some(*previous) != process) {
+            peer.replaced.insert(previous);
+        }
+        peer.process = process;
         if let Some(process) = peer.process {
             peer.accepted.insert(process);
         }
@@ -99,9 +110,10 @@ impl PeerStates {
     /// Records that a peer was removed or added again. Only its processes are remembered.
     pub(super) fn forget(&mut self, pid: Pid) {
         let peer = self.peer(pid);
-        let Peer { process, accepted, departures, .. } = std::mem::take(peer);
+        let Peer { process, accepted, replaced, departures, .. } = std::mem::take(peer);
         let departures = departures + 1;
-        *peer = Peer { process, accepted, departures, was_removed: true, ..Peer::default() };
+        let was_removed = true;
+        *peer = Peer { process, accepted, replaced, departures, was_removed, ..Peer::default() };
     }
 
     /// Whether the peer is up, as far as the application knows.
@@ -135,15 +147,41 @@ impl PeerStates {
         assert!(self.peers[&pid].accepted.contains(&writer), "{writer} was never accepted");
     }
 
+    /// Checks that an envelope for this process did not return as too late while it was the current one.
+    pub(super) fn check_is_not_current(&self, pid: Pid, process: ProcessId) {
+        let peer = &self.peers[&pid];
+        let is_current = peer.process == Some(process) && !peer.replaced.contains(&process);
+        assert!(!is_current, "an envelope for {process} returned, although it was never replaced");
+    }
+
+    /// If the event says that a peer came up, notes the first envelope that is sent afterwards.
+    pub(super) fn note_coming_up(&mut self, event: &Event, next: Record, now: Duration) {
+        let Event::Up { peer, .. } = *event else { return };
+        let peer = self.peer(peer);
+        // After `OneWay`, the last confirmation may already be almost a peer timeout old.
+        peer.came_up = (peer.state != State::OneWay).then_some((next, now));
+    }
+
+    /// Checks that an envelope did not return with `PeerDown` if it was sent in reaction to `Up`.
+    pub(super) fn check_is_not_just_up(&self, pid: Pid, record: Record, now: Duration) {
+        let peer = &self.peers[&pid];
+        let Some((first, at)) = peer.came_up else { return };
+        let is_just_up = peer.state == State::Up && now < at + PEER_TIMEOUT / 2;
+        assert!(
+            !is_just_up || record < first,
+            "{record:?} returned, although {pid} had just come up"
+        );
+    }
+
     /// Records an event about a peer, and checks that it is plausible. `refusing` returns whether the address of a peer
     /// was without a listener for the grace period.
     pub(super) fn check_event(&mut self, event: &Event, mut refusing: impl FnMut(Pid) -> bool) {
-        let (pid, next) = match *event {
-            Event::Up(pid) => (pid, State::Up),
-            Event::Down(pid) => (pid, State::Down),
-            Event::Restarted(pid) => (pid, State::Restarted),
-            Event::Left(pid) => (pid, State::Left),
-            Event::OneWay(pid) => (pid, State::OneWay),
+        let (pid, incarnation, next) = match *event {
+            Event::Up { peer, incarnation } => (peer, incarnation, State::Up),
+            Event::Down { peer, incarnation } => (peer, incarnation, State::Down),
+            Event::Restarted { peer, incarnation } => (peer, incarnation, State::Restarted),
+            Event::Left { peer, incarnation } => (peer, incarnation, State::Left),
+            Event::OneWay { peer, incarnation } => (peer, incarnation, State::OneWay),
             Event::Absent(pid) => {
                 let peer = self.peer(pid);
                 assert!(peer.state == State::Unknown && peer.silence > PEER_TIMEOUT / 2);
@@ -180,6 +218,11 @@ impl PeerStates {
             _ => false,
         };
         assert!(has_cause, "{event} while {:?}, silent for {:?}", peer.state, peer.silence);
+        // Only the `Up` that follows `Restarted` names another process than the event before it.
+        let process = process_id(incarnation);
+        let is_other = peer.reported.is_some_and(|reported| reported != process);
+        assert_eq!(is_other, peer.state == State::Restarted, "{event:?} after {:?}", peer.reported);
+        peer.reported = Some(process);
         peer.state = next;
         if matches!(next, State::Down | State::Restarted | State::Left) {
             peer.departures += 1;

@@ -40,6 +40,8 @@ pub(super) struct Plan {
     pub(super) fault_period: Duration,
     /// The longest time from one fault to the next.
     pub(super) fault_interval: Duration,
+    /// The longest that a fault lasts, and that a server takes to start.
+    pub(super) longest_fault: Duration,
     /// The faults that can happen. Each seed enables only some of them, so that each also occurs without the others.
     pub(super) faults: Vec<Fault>,
     /// Whether the wall clock can be set back, which gives a new process a smaller incarnation.
@@ -89,6 +91,8 @@ impl Plan {
             late_starts: true,
             fault_period: millis(rng, &[2_000, 8_000, 15_000]),
             fault_interval: millis(rng, &[300, 1_000, 4_000]),
+            // Most seeds have faults that outlast the peer timeout.
+            longest_fault: millis(rng, &[500, 8_000, 8_000, 8_000]),
             faults: draw_faults(rng),
             clock_jumps: rng.u32(..6) == 0,
             loss: pick(rng, &[0, 0, 2, 10, 30]),
@@ -111,12 +115,8 @@ impl Plan {
             extra_outboxes: rng.bool(),
             delivery_options: rng.bool(),
             rate: pick(rng, &[None, None, None, Some(100_000), Some(10_000)]),
-            // Another generator is used, so that the other parameters of each seed stay the same.
-            questions: Rng::with_seed(!rng.get_seed()).u32(..3) == 0,
-            chunk: pick(
-                &mut Rng::with_seed(rng.get_seed() ^ 1),
-                &[None, None, Some(300), Some(900)],
-            ),
+            questions: rng.u32(..3) == 0,
+            chunk: pick(rng, &[None, None, Some(300), Some(900)]),
         }
     }
 
@@ -159,6 +159,49 @@ impl Plan {
         }
     }
 
+    /// The servers stop cleanly and restart, often with a full inbox, while the network works.
+    pub(super) fn with_clean_restarts(self, rng: &mut Rng) -> Self {
+        Self {
+            faults: vec![
+                Fault::ShutDown,
+                Fault::Leave,
+                Fault::Join,
+                Fault::DropInbox,
+                Fault::StopReading,
+                Fault::Flood,
+            ],
+            fault_period: Duration::from_secs(8),
+            fault_interval: Duration::from_millis(500),
+            longest_fault: Duration::from_millis(pick(rng, &[1, 500, 8_000])),
+            clock_jumps: false,
+            loss: 0,
+            repeats: 0,
+            detours: 0,
+            rate: None,
+            inbox: pick(rng, &[1, 4]),
+            outbox: 8,
+            ..self
+        }
+    }
+
+    /// Two servers remove each other for moments. A removal then often meets a half-delivered payload.
+    pub(super) fn with_short_removals(self, _rng: &mut Rng) -> Self {
+        Self {
+            servers: 2,
+            late_starts: false,
+            faults: vec![Fault::RemovePeer, Fault::StopReading, Fault::Flood],
+            fault_period: Duration::from_secs(4),
+            fault_interval: Duration::from_millis(500),
+            longest_fault: Duration::from_millis(500),
+            inbox: 1,
+            outbox: 8,
+            extra_outboxes: true,
+            idle_timeout: None,
+            chunk: self.chunk.map(|_| LARGE * 3 / 2),
+            ..self
+        }
+    }
+
     pub(super) fn is_bulk(&self) -> bool {
         self.largest == BULK
     }
@@ -181,7 +224,9 @@ impl Plan {
     /// Draws the limits of one server, which may differ from those of its peers.
     pub(super) fn draw_limits(&self, rng: &mut Rng) -> Limits {
         let window = self.window.unwrap_or_else(|| draw_window(rng));
-        let max_message = if self.is_bulk() { BULK } else { pick(rng, &[120, 400, LARGEST]) };
+        let has_large_messages = self.is_bulk() || self.chunk > Some(LARGE);
+        let max_message =
+            if has_large_messages { self.largest } else { pick(rng, &[120, 400, LARGEST]) };
         let min_backlog = window / pick(rng, &[1, 2, 4]);
         let frames = self.frames;
         Limits { window, min_backlog, frames, max_message, large_message: LARGE, ..Limits::TEST }

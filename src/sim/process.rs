@@ -11,7 +11,7 @@ mod questions;
 mod state;
 mod traffic;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +81,8 @@ impl Process {
             output: Thread::new(parts.output, now),
             input: Thread::new(parts.input, now),
             feedback,
+            receivers: BTreeMap::new(),
+            had_late_feedback: false,
             app: Application::new(parts.mailbox, parts.stop, now),
             outboxes: Arc::new(parts.outboxes),
             events: parts.events,
@@ -93,6 +95,7 @@ impl Process {
             end_by: None,
             lingered: None,
             ran_at: now,
+            is_settled: false,
             shared: parts.shared,
             changes: parts.changes,
             pending_change: None,
@@ -114,6 +117,7 @@ impl Process {
     /// Lets the application read its inbox, write a few envelopes, and then ignore its channels for
     /// a while.
     pub(super) fn use_channels(&mut self, world: &mut Context<'_>) {
+        let taken = self.app.taken;
         let floods = world.now < self.app.floods_until;
         let max_wait = if floods { Duration::from_micros(500) } else { world.plan.think_time };
         self.app.busy_until = world.now + up_to(world.rng, max_wait) + Duration::from_micros(100);
@@ -129,6 +133,9 @@ impl Process {
                 _ => 0,
             }
         };
+        if self.app.taken > taken {
+            self.app.taken_at = world.now;
+        }
         for _ in 0..writes {
             self.write(world);
         }
@@ -188,7 +195,7 @@ impl Process {
                 self.peer_states.note_frame(header.from);
             }
         }
-        let ended = was_open && !input.is_inbox_open();
+        let ending = (was_open && !input.is_inbox_open()).then(|| input.ending());
         match next {
             input::Next::Again => self.input.due = now + up_to(world.rng, WAKES_WITHIN),
             input::Next::Wait(wait) => {
@@ -204,9 +211,8 @@ impl Process {
         self.read_events(world);
         self.check_answers(world);
         self.peer_states.check_silence(self.id);
-        if ended && self.app.inbox.is_some() && self.app.stop.is_some() {
-            assert!(!self.app.has_outbox(), "{}: the inbox ends before the outboxes", self.id);
-            self.peer_states.check_end_of_inbox(self.id);
+        if let Some(ending) = ending {
+            self.check_end_of_inbox(ending, now);
         }
         if self.app.entered() > entered || self.app.has_outbox() {
             self.peer_states.note_activity();
@@ -220,9 +226,17 @@ impl Process {
         self.ran_at = now;
         let awake = if elapsed > HEARTBEAT * 2 { HEARTBEAT } else { elapsed };
         self.lingered = self.lingered.map(|lingered| lingered + awake);
-        self.feedback.forward(self.id, world);
         let Some(output) = &mut self.output.logic else { return };
-        match output.turn(now) {
+        self.feedback.forward_some(self.id, world);
+        self.had_late_feedback = false;
+        let mut next = output::Next::End;
+        if output.take_news(now).is_continue() {
+            let has_late_feedback = self.feedback.forward_rest(self.id, world);
+            next = output.send(now);
+            self.had_late_feedback = has_late_feedback && self.feedback.is_taken();
+        }
+        self.note_receivers();
+        match next {
             output::Next::Again => self.output.due = now + up_to(world.rng, WAKES_WITHIN),
             output::Next::Wait(wait) => {
                 self.output.due = wait.until.max(now);
@@ -237,6 +251,16 @@ impl Process {
         let Some(output) = &mut self.output.logic else { return };
         let acknowledged = output.take_acknowledged();
         self.check_output(acknowledged, world);
+        self.check_lingering(world);
+    }
+
+    fn note_receivers(&mut self) {
+        self.receivers.clear();
+        for link in self.output.logic.iter().flat_map(output::Output::links) {
+            if let Some(process) = link.peer_process() {
+                self.receivers.insert(link.ends().peer, process.to_wire());
+            }
+        }
     }
 
     /// Pauses the process. Its deadline for ending moves by the pause.

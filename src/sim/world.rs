@@ -23,9 +23,6 @@ use crate::transport::memory::network::Route;
 /// these times add up.
 const FRAME_TIME: Duration = Duration::from_millis(20);
 
-/// The longest duration of a fault. It is longer than the peer timeout.
-const LONGEST_FAULT: Duration = Duration::from_secs(8);
-
 /// The longest that an application sends at full speed.
 const FLOOD: Duration = Duration::from_millis(100);
 
@@ -57,8 +54,11 @@ impl World {
         let plan = adapt(Plan::draw(&mut rng), &mut rng);
         let mut starts = Vec::new();
         for pid in plan.pids() {
-            let late =
-                if rng.u32(..4) == 0 { up_to(&mut rng, LONGEST_FAULT) } else { Duration::ZERO };
+            let late = if rng.u32(..4) == 0 {
+                up_to(&mut rng, plan.longest_fault)
+            } else {
+                Duration::ZERO
+            };
             let at = if plan.late_starts { late } else { Duration::ZERO };
             starts.push((pid, at));
         }
@@ -143,7 +143,7 @@ impl World {
         let a = Pid::new(a + 1);
         let b = Pid::new(b + 1);
         let route = Route { from: a, to: b };
-        let until = self.now + up_to(&mut self.rng, LONGEST_FAULT);
+        let until = self.now + up_to(&mut self.rng, self.plan.longest_fault);
         trace(self.now, format_args!("{fault:?} {a} {b} until {until:?}"));
         match fault {
             Fault::PartitionOneWay => self.network.cut(route, until),
@@ -187,6 +187,7 @@ impl World {
             Fault::StopReading => process.app.busy_until = until,
             Fault::DropInbox => process.drop_inbox(&mut self.audit),
             Fault::Leave => process.leave(&mut self.audit),
+            Fault::Join => process.join(self.now),
             Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
             Fault::Reroute => process.change(peer, Change::Reroute, self.now),
             Fault::ShutDown => process.shut_down(self.rng.bool(), self.now),
@@ -203,7 +204,7 @@ impl World {
         for pid in self.plan.pids() {
             let newest = self.newest(pid).map(|at| &self.processes[at]);
             if newest.is_some_and(Process::has_ended) {
-                let late = up_to(&mut self.rng, LONGEST_FAULT);
+                let late = up_to(&mut self.rng, self.plan.longest_fault);
                 self.kill(pid, self.now + late);
             }
         }
@@ -296,8 +297,13 @@ impl World {
         self.starts.is_empty()
             && self.unsent() == 0
             && self.processes.iter().all(|process| process.app.asking.pending_answers() == 0)
-            && self.pairs().all(|(from, to)| self.audit.pending(from.id, to.pid) == 0)
+            && self.pairs().all(|(from, to)| self.has_delivered_all(from, to))
             && self.is_connected()
+    }
+
+    /// Whether no envelope is on its way. Those for a closed inbox wait for the next process.
+    fn has_delivered_all(&self, from: &Process, to: &Process) -> bool {
+        !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0
     }
 
     /// Whether all processes that are not leaving see each other as up.

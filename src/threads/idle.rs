@@ -1,13 +1,11 @@
-//! How a thread behaves when it is idle or nearly idle, or competes with another thread.
+//! How a thread behaves when it is idle, or competes with another thread.
 
 mod back_off;
-mod moderation;
 
 use std::thread;
 use std::time::Duration;
 
 pub(crate) use self::back_off::back_off;
-use self::moderation::Moderation;
 
 /// How the threads of a server wait for work. Less latency costs more CPU time. See
 /// [`Builder::idle`](crate::Builder::idle).
@@ -15,12 +13,10 @@ use self::moderation::Moderation;
 #[non_exhaustive]
 pub enum Idle {
     /// The threads sleep while there is no work. If answers usually arrive quickly, the output
-    /// thread first polls for up to 150 µs. If messages are frequent, it takes several at a time,
-    /// in up to 10,000 turns per second.
+    /// thread first polls for up to 150 µs.
     #[default]
     Adaptive,
-    /// The threads sleep as soon as there is no work. If messages are frequent, the output thread
-    /// takes several at a time, in up to 5,000 turns per second.
+    /// The threads sleep as soon as there is no work.
     Sleep,
 }
 
@@ -34,17 +30,10 @@ const SLOW_YIELD: Duration = Duration::from_micros(150);
 /// How long a thread does not poll after it found the machine busy.
 const COOLDOWN: Duration = Duration::from_millis(500);
 
-/// The average time between frequent turns, for [`Idle::Adaptive`].
-const GAP: Duration = Duration::from_micros(100);
-/// The average time between frequent turns, for [`Idle::Sleep`].
-const LONG_GAP: Duration = Duration::from_micros(200);
-
-/// Decides when the output thread goes to sleep, and when it pauses so that more work
-/// accumulates. A thread that stays awake yields to all others.
+/// Decides when the output thread goes to sleep. A thread that stays awake yields to all others.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdleStrategy {
     idle: Idle,
-    moderation: Moderation,
     /// When the thread ran out of work.
     since: Option<Duration>,
     yielded_at: Option<Duration>,
@@ -55,13 +44,8 @@ pub(crate) struct IdleStrategy {
 
 impl IdleStrategy {
     pub(crate) fn new(idle: Idle) -> Self {
-        let gap = match idle {
-            Idle::Adaptive => GAP,
-            Idle::Sleep => LONG_GAP,
-        };
         Self {
             idle,
-            moderation: Moderation::new(gap),
             since: None,
             yielded_at: None,
             is_worthwhile: false,
@@ -97,20 +81,6 @@ impl IdleStrategy {
         }
         let since = *self.since.get_or_insert(now);
         self.is_worthwhile && now < since + POLL_TIME && now >= self.cooldown_until
-    }
-
-    /// Returns how long to pause after a turn that took this many envelopes.
-    pub(crate) fn pause(&mut self, envelopes: usize, now: Duration) -> Duration {
-        self.moderation.pause(envelopes, now)
-    }
-}
-
-/// Makes this thread wake on time. By default, Linux may wake it up to 50 µs late.
-pub(crate) fn sleep_precisely() {
-    #[cfg(target_os = "linux")]
-    {
-        // The value is in nanoseconds. If the call fails, pauses are longer.
-        let _ = rustix::thread::set_current_timer_slack(std::num::NonZero::new(1));
     }
 }
 
@@ -159,18 +129,11 @@ mod tests {
     }
 
     #[test]
-    fn sleep_never_polls_and_pauses_between_frequent_turns() {
+    fn sleep_never_polls() {
         let mut sleeping = IdleStrategy::new(Idle::Sleep);
         for now in (0..1_000).map(micros) {
             sleeping.on_work(now);
             assert!(!sleeping.stays_awake(now));
         }
-        let mut pauses = 0;
-        for now in (1_000..1_100).map(micros) {
-            if !sleeping.pause(5, now).is_zero() {
-                pauses += 1;
-            }
-        }
-        assert!(pauses > 50);
     }
 }

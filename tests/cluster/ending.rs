@@ -18,7 +18,7 @@ fn a_server_without_an_outbox_leaves_and_still_receives() {
     for id in 0..1_000 {
         assert_eq!(receive(&two).msg_id, id);
     }
-    await_event(&server_two, |event| *event == Event::Left(ONE));
+    await_event(&server_two, |event| matches!(event, Event::Left { peer: ONE, .. }));
     two.outbox.send(Envelope::broadcast("are you there?")).unwrap();
     drop(two.outbox);
     let rest: Vec<_> = until_end(&one.inbox).map(|envelope| envelope.msg).collect();
@@ -72,7 +72,7 @@ fn a_dropped_server_sends_its_queued_messages() {
     one.outbox.send(Envelope::broadcast("the last")).unwrap();
     let ended = thread::spawn(move || drop(server_one));
     assert_eq!(receive(&two).msg, "the last");
-    await_event(&server_two, |event| *event == Event::Left(ONE));
+    await_event(&server_two, |event| matches!(event, Event::Left { peer: ONE, .. }));
     assert_eq!(until_end(&one.inbox).count(), 0);
     ended.join().unwrap();
     assert!(one.outbox.send(Envelope::broadcast("too late")).is_err());

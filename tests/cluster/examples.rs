@@ -6,10 +6,8 @@ mod hello;
 mod request_reply;
 #[path = "../../examples/with_keys.rs"]
 mod with_keys;
-#[path = "../../examples/worker_pool.rs"]
-mod worker_pool;
 
-use harness::within_bound;
+use harness::{Finished, Process, command, example, within_bound};
 
 #[test]
 fn hello_ends() {
@@ -22,8 +20,12 @@ fn request_reply_ends() {
 }
 
 #[test]
-fn worker_pool_ends() {
-    within_bound("worker_pool ends", || worker_pool::main().unwrap());
+fn worker_pool_finishes_all_jobs_although_workers_are_killed() {
+    let Finished { code, stdout, stderr } =
+        Process::spawn(&mut command(example("worker_pool"))).finish();
+    assert_eq!(code, Some(0), "{stderr:#?}");
+    assert_eq!(stdout.iter().filter(|line| line.starts_with("killing")).count(), 2, "{stdout:#?}");
+    assert_eq!(stdout.last().unwrap(), "all 100 jobs are done; the last one found 5133 primes");
 }
 
 #[test]

@@ -97,7 +97,7 @@ fn a_crash_is_noticed_on_an_idle_connection() {
             .start_all_with(|builder| builder.heartbeat(DAY / 3).reconnect_grace(Duration::ZERO));
         await_connection(&server_one, (&one, &two));
         server_two.abort();
-        await_event(&server_one, |event| *event == Event::Down(TWO));
+        await_event(&server_one, |event| matches!(event, Event::Down { peer: TWO, .. }));
 
         let (two, _server_two) = cluster.start(TWO);
         assert_delivers(&two, &one);
@@ -115,7 +115,7 @@ fn a_capture_shows_messages_only_without_keys() {
             support::start(cluster.builder_with(&cluster.moved(TWO, &proxy.url), ONE));
         assert_delivers(&one, &two);
         assert_eq!(proxy.has_carried(CONFIDENTIAL), is_readable);
-        assert_eq!(proxy.has_carried("rcl\x03"), is_readable);
+        assert_eq!(proxy.has_carried("rcl\x04"), is_readable);
     }
 }
 

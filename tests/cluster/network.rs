@@ -42,11 +42,11 @@ fn a_long_cut_takes_both_peers_down_until_it_is_healed() {
         cluster.start_all_with(|builder| builder.peer_timeout(Duration::from_millis(300)));
     cluster.network().cut(ONE, TWO);
     send(&one, TWO, "held");
-    await_event(&server_one, |event| *event == Event::Down(TWO));
-    await_event(&server_two, |event| *event == Event::Down(ONE));
+    await_event(&server_one, |event| matches!(event, Event::Down { peer: TWO, .. }));
+    await_event(&server_two, |event| matches!(event, Event::Down { peer: ONE, .. }));
     cluster.network().heal();
-    await_event(&server_one, |event| *event == Event::Up(TWO));
-    await_event(&server_two, |event| *event == Event::Up(ONE));
+    await_event(&server_one, |event| matches!(event, Event::Up { peer: TWO, .. }));
+    await_event(&server_two, |event| matches!(event, Event::Up { peer: ONE, .. }));
     assert_eq!(receive(&two).msg, "held");
 }
 
@@ -106,12 +106,16 @@ fn an_aborted_server_is_down_and_its_successor_is_a_new_process() {
     server_two.abort();
     assert!(two.outbox.send(Envelope::to(ONE, "too late")).is_err());
     assert_eq!(until_end(&two.inbox).count(), 0);
-    let event = await_event(&server_one, |event| matches!(event, Event::Down(_) | Event::Left(_)));
-    assert_eq!(event, Event::Down(TWO));
+    let event =
+        await_event(&server_one, |event| matches!(event, Event::Down { .. } | Event::Left { .. }));
+    assert!(
+        matches!(event, Event::Down { incarnation, .. } if incarnation == aborted),
+        "{event:?}"
+    );
 
     let (two, server_two) = cluster.start(TWO);
     assert_ne!(server_two.incarnation(), aborted);
-    await_event(&server_one, |event| *event == Event::Restarted(TWO));
+    await_event(&server_one, |event| matches!(event, Event::Restarted { peer: TWO, .. }));
     send(&two, ONE, "here again");
     assert_eq!(receive(&one).incarnation, server_two.incarnation());
 }

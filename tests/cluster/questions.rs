@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use harness::BOUND;
-use raft_cluster::{Asker, Envelope, Mailbox, NoAnswer, Pid, Reason};
+use raft_cluster::{AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, Reason};
 
 use crate::support::{Cluster, ONE, THREE, TWO, receive, shut_down, until_end};
 
@@ -104,4 +104,25 @@ fn an_unanswered_question_returns_the_reason() {
     assert!(receive(&two).is_question());
     shut_down(server_one);
     assert_eq!(question.join().unwrap(), Err(NoAnswer::Ended));
+}
+
+#[test]
+fn typed_questions_get_typed_answers() {
+    let cluster = Cluster::new(2);
+    let [(_one, server_one), (two, server_two)] = cluster.start_all();
+    let asker = server_one.asker();
+    let answerer = server_two.asker();
+    let serving = thread::spawn(move || {
+        let question = receive(&two);
+        let numbers: Vec<u32> = question.parse_json().unwrap();
+        answerer.answer_json(&question, &numbers.iter().sum::<u32>()).unwrap();
+        two.outbox.send(receive(&two).reply_json("no number").unwrap()).unwrap();
+        two
+    });
+    assert_eq!(asker.ask_json::<u32>(TWO, &[1, 2, 3], BOUND).unwrap(), 6);
+    let wrong_type = asker.ask_json::<u32>(TWO, &[4], BOUND);
+    assert!(matches!(wrong_type, Err(AskError::Decode(_))), "{wrong_type:?}");
+    let nobody = asker.ask_json::<u32>(THREE, &[5], BOUND);
+    assert!(matches!(nobody, Err(AskError::NoAnswer(NoAnswer::NoSuchPeer))), "{nobody:?}");
+    serving.join().unwrap();
 }

@@ -61,14 +61,17 @@ fn adding_a_removed_peer_again_reports_no_restart() {
         two.outbox.send(Envelope::to(ONE, "once").with_id(id)).unwrap();
         assert_eq!(receive(&one).msg_id, id);
         server_one.reconfigure(&alone).unwrap();
-        await_event(&server_two, |event| *event == Event::Left(ONE));
+        await_event(&server_two, |event| matches!(event, Event::Left { peer: ONE, .. }));
         server_one.reconfigure(&cluster.config).unwrap();
-        await_event(&server_two, |event| *event == Event::Up(ONE));
+        await_event(&server_two, |event| matches!(event, Event::Up { peer: ONE, .. }));
     }
     drop(one.outbox);
     drop(two.outbox);
     assert_eq!(until_end(&one.inbox).count(), 0);
-    assert!(!until_end(server_one.events()).any(|event| event == Event::Restarted(TWO)));
+    assert!(
+        !until_end(server_one.events())
+            .any(|event| matches!(event, Event::Restarted { peer: TWO, .. }))
+    );
     for server in [server_one, server_two] {
         join(server);
     }

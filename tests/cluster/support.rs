@@ -127,7 +127,7 @@ impl Cluster {
         let servers = std::array::from_fn(|at| start(options(self.builder(pids[at]))));
         for (_, server) in &servers {
             for _ in 1..N {
-                await_event(server, |event| matches!(event, Event::Up(_)));
+                await_event(server, |event| matches!(event, Event::Up { .. }));
             }
         }
         servers

@@ -1,5 +1,7 @@
 //! The arguments of the program.
 
+use std::env;
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -12,7 +14,8 @@ use raft_config_edit::Keygen;
 /// Runs the servers of a cluster, and shows the messages that arrive.
 ///
 /// At a terminal, a line typed is broadcast, `@3 text` goes to server 3, and the end of input (Ctrl-D) makes
-/// the program leave. Without a terminal, a server broadcasts its message and ends when its peers have left.
+/// the program leave. `--stdin` does the same with a pipe or a file. Otherwise, a server broadcasts its message and
+/// ends when its peers have left.
 ///
 /// SIGHUP makes a server read its configuration and its secret key again. The server reports the
 /// changes. If either file is invalid, it reports the error and changes nothing.
@@ -45,6 +48,10 @@ pub struct Args {
     /// The message to broadcast at the start.
     #[arg(long, value_name = "TEXT", default_value = "hello there")]
     pub message: String,
+
+    /// Send the lines of the standard input even if it is not a terminal, and leave when it ends.
+    #[arg(long)]
+    pub stdin: bool,
 
     /// End when no message has arrived for this time, in seconds, or `never`.
     #[arg(long, value_name = "SECONDS", default_value = "never", allow_negative_numbers = true)]
@@ -85,7 +92,7 @@ pub struct Args {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = false)]
 struct ModeFlags {
-    /// Run the server with this pid.
+    /// Run the server with this pid. `-pid=N` works too.
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pid: Option<u32>,
 
@@ -129,6 +136,11 @@ pub enum Mode<'a> {
 }
 
 impl Args {
+    /// Parses the arguments of this process.
+    pub fn from_command_line() -> Result<Self, clap::Error> {
+        Self::try_parse_from(env::args_os().map(with_two_dashes))
+    }
+
     pub fn mode(&self) -> Mode<'_> {
         match (&self.tool, self.mode.pid) {
             (Some(Tool::Keygen(keygen)), _) => Mode::Keygen(keygen),
@@ -136,6 +148,15 @@ impl Args {
             (None, None) if self.mode.demo => Mode::Demo,
             (None, None) => Mode::All,
         }
+    }
+}
+
+/// Turns `-pid=1` into `--pid=1`. Programs in Go spell their options with one dash, and scripts that
+/// start such a program should keep working.
+fn with_two_dashes(argument: OsString) -> OsString {
+    match argument.to_str() {
+        Some(text) if text == "-pid" || text.starts_with("-pid=") => format!("-{text}").into(),
+        _ => argument,
     }
 }
 

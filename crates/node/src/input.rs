@@ -1,15 +1,17 @@
-//! Reads commands from stdin: from the user at a terminal, or from the parent process.
+//! Reads commands from stdin: from the user at a terminal, from a pipe, or from the parent process.
 
 use std::io::{self, BufRead, IsTerminal};
 use std::{process, str, thread};
 
 use anyhow::Result;
 use raft_cluster::Pid;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::{ioctl_fionread, retry_on_intr};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 use serde::{Deserialize, Serialize};
 
-use crate::args::Args;
+use crate::args::{Args, Mode};
 use crate::console::{Exit, warn};
 use crate::threads;
 
@@ -30,7 +32,8 @@ pub fn start(
     hint: &'static str,
     mut execute: impl FnMut(Command) + Send + 'static,
 ) -> Result<()> {
-    let Args { supervised, stay, linger, .. } = *args;
+    let Args { supervised, stay, linger, stdin: reads_any_input, .. } = *args;
+    let runs_all = matches!(args.mode(), Mode::All);
     threads::spawn("stdin", move || {
         let stdin = io::stdin().lock();
         if supervised {
@@ -42,23 +45,49 @@ pub fn start(
             // orphans.
             process::exit(Exit::Interrupted as i32);
         }
-        if !is_interactive() {
-            execute(Command::CloseOutbox);
+        if is_interactive() {
+            warn(hint);
+        } else if !reads_any_input {
+            ignore_input(|| execute(Command::CloseOutbox));
             return;
         }
-        warn(hint);
         // A read fails when the terminal is closed, which also ends the input.
         for line in stdin.split(b'\n').map_while(Result::ok) {
             execute(Command::Send(line));
         }
-        if !stay {
-            execute(Command::CloseOutbox);
-            // The peers get this time to leave too.
-            thread::sleep(linger);
-            execute(Command::Shutdown);
+        if stay {
+            return;
         }
+        if runs_all {
+            // A server that shut down at once could miss the last lines of the others. Without their
+            // outboxes, all of them end as soon as those lines have arrived.
+            execute(Command::CloseOutbox);
+            thread::sleep(linger);
+        }
+        execute(Command::Shutdown);
     })?;
     Ok(())
+}
+
+/// Lets the server go on without its input, and warns if the input has any data.
+///
+/// A pipe may stay open and silent for ever, for example under a supervisor. So the server must not
+/// wait for it, and this only watches it. The data stays unread, in case a script still needs it.
+fn ignore_input(close_outbox: impl FnOnce()) {
+    let stdin = io::stdin();
+    let has_data = || !stdin.is_terminal() && ioctl_fionread(&stdin).is_ok_and(|bytes| bytes > 0);
+    let warning = "the standard input is ignored; to send its lines, pass `--stdin`";
+    if has_data() {
+        // The warning comes first, because the program may end as soon as the outbox is closed.
+        warn(warning);
+        close_outbox();
+        return;
+    }
+    close_outbox();
+    let waited = retry_on_intr(|| poll(&mut [PollFd::new(&stdin, PollFlags::IN)], None));
+    if waited.is_ok() && has_data() {
+        warn(warning);
+    }
 }
 
 /// Returns whether the user can type to this process. A background job is suspended if it reads.

@@ -17,7 +17,6 @@ mod threads;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use clap::Parser;
 use raft_config_edit::{NextStep, OutputError};
 use raft_process::STDERR;
 
@@ -25,7 +24,7 @@ use crate::args::{Args, Mode};
 use crate::console::{Exit, warn};
 
 fn main() -> ExitCode {
-    let exit = match Args::try_parse() {
+    let exit = match Args::from_command_line() {
         Ok(args) => run(&args).unwrap_or_else(|error| {
             warn(format_args!("{error:#}"));
             if error.is::<OutputError>() { Exit::Incomplete } else { Exit::CannotStart }

@@ -45,7 +45,7 @@ impl Pair {
     fn assert_never_down(&self) {
         for event in self.one.server.events().try_iter().chain(self.two.server.events().try_iter())
         {
-            assert!(!matches!(event, Event::Down(_)), "{event:?}");
+            assert!(!matches!(event, Event::Down { .. }), "{event:?}");
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::time::Duration;
 
+use crate::id::IncarnationNumber;
 use crate::link::{Limits, Presence};
 
 /// Tracks the [`Presence`] of one peer, and queues the events for the application.
@@ -12,6 +13,8 @@ pub(super) struct FailureDetector {
     heartbeat: Duration,
     peer_timeout: Duration,
     reconnect_grace: Duration,
+    /// The peer's current process, if one was heard.
+    process: Option<IncarnationNumber>,
     presence: Presence,
     /// When the peer was last heard, or since when it is awaited.
     heard_at: Duration,
@@ -35,16 +38,23 @@ pub(super) enum Transition {
     Other,
 }
 
-/// A change of [`Presence`], or another observation about the peer.
+/// An observation about the peer, for the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum PeerEvent {
-    Up,
-    Down(DownCause),
-    Restarted,
-    Left,
     /// The peer was not heard within the first peer timeout.
     Absent,
-    /// The peer is heard, but has not heard this server for the peer timeout.
+    Process(IncarnationNumber, ProcessChange),
+}
+
+/// What happened to one process of the peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum ProcessChange {
+    Up,
+    Down(DownCause),
+    /// Another process took its place.
+    Replaced,
+    Left,
+    /// The process is heard, but has not heard this server for the peer timeout.
     OneWay,
 }
 
@@ -72,6 +82,7 @@ impl FailureDetector {
             heartbeat: limits.heartbeat,
             peer_timeout: limits.peer_timeout,
             reconnect_grace: limits.reconnect_grace,
+            process: None,
             presence: Presence::Awaited,
             heard_at: now,
             confirmed_at: now,
@@ -114,23 +125,31 @@ impl FailureDetector {
 
     pub(super) fn mark_up(&mut self, now: Duration) -> Transition {
         self.presence = Presence::Up;
-        self.events.push_back(PeerEvent::Up);
+        self.report(ProcessChange::Up);
         self.confirmed_at = now;
         self.one_way = false;
         Transition::Up
     }
 
-    /// Notes that another process replaced the current one. It comes up with its first frame.
-    pub(super) fn handle_restart(&mut self) {
+    /// Notes that this process runs as the peer from now on. It comes up with its first frame.
+    pub(super) fn handle_process(&mut self, process: IncarnationNumber) {
+        self.report(ProcessChange::Replaced);
+        self.process = Some(process);
         self.presence = Presence::Awaited;
-        self.events.push_back(PeerEvent::Restarted);
+    }
+
+    /// Queues an event about the current process, if there is one.
+    fn report(&mut self, change: ProcessChange) {
+        if let Some(process) = self.process {
+            self.events.push_back(PeerEvent::Process(process, change));
+        }
     }
 
     /// Notes that everything before the peer's goodbye entered the inbox.
     pub(super) fn handle_goodbye(&mut self) {
         if self.presence != Presence::Left {
             self.presence = Presence::Left;
-            self.events.push_back(PeerEvent::Left);
+            self.report(ProcessChange::Left);
         }
     }
 
@@ -140,7 +159,7 @@ impl FailureDetector {
         let is_up = self.presence == Presence::Up;
         if is_up && self.one_way && now < self.confirmed_at + self.peer_timeout {
             self.one_way = false;
-            self.events.push_back(PeerEvent::Up);
+            self.report(ProcessChange::Up);
         }
     }
 
@@ -160,7 +179,7 @@ impl FailureDetector {
         }
         if self.one_way_at().is_some_and(|due| now >= due) {
             self.one_way = true;
-            self.events.push_back(PeerEvent::OneWay);
+            self.report(ProcessChange::OneWay);
         }
         transition
     }
@@ -183,7 +202,7 @@ impl FailureDetector {
             self.presence = Presence::Gone;
         } else {
             self.presence = Presence::Down;
-            self.events.push_back(PeerEvent::Down(cause));
+            self.report(ProcessChange::Down(cause));
         }
         Transition::Other
     }

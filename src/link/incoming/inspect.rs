@@ -36,7 +36,8 @@ impl Incoming {
             process.cursor = StreamId::MAILBOX;
         }
         for replaced in &mut self.replaced {
-            replaced.at = now;
+            replaced.heard_at = now;
+            replaced.heard_since = now;
         }
     }
 }

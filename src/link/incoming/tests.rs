@@ -54,6 +54,10 @@ fn nack(incoming: &Incoming) -> Option<Epoch> {
     incoming.ack_to_send().streams[StreamId::MAILBOX].nack
 }
 
+const UP: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Up);
+const LEFT: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Left);
+const ONE_WAY: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::OneWay);
+
 fn events(incoming: &mut Incoming) -> Vec<PeerEvent> {
     std::iter::from_fn(|| incoming.poll_event()).collect()
 }
@@ -90,17 +94,41 @@ fn gaps_are_reported_once_per_epoch_and_for_each_heartbeat() {
     assert_eq!(incoming.receive(again, 4), Some(AckTiming::Immediate));
 }
 
-/// A closed inbox still accepts a goodbye, so a lost goodbye must be requested.
 #[test]
-fn closed_inbox_still_reports_gaps() {
+fn closed_inbox_learns_from_the_header_that_the_peer_leaves() {
     let mut incoming = connected();
     incoming.close();
-    incoming.poll_status();
-    assert_eq!(incoming.receive(heartbeat(2), 1), Some(AckTiming::Immediate));
-    assert_eq!(nack(&incoming), Some(Epoch::FIRST));
-    incoming.receive(Frame { header: header(1), payload: Payload::GOODBYE }, 2);
-    incoming.pop(at(3));
-    assert_eq!(incoming.presence(), Presence::Left);
+    incoming.receive(Frame { header: header(1), payload: Payload::GOODBYE }, 1);
+    assert!(!incoming.has_arrivals());
+    assert_eq!(events(&mut incoming), [UP]);
+    incoming.receive(Frame { header: Header { settled: true, ..header(2) }, ..heartbeat(2) }, 2);
+    assert_eq!(events(&mut incoming), [LEFT]);
+}
+
+#[test]
+fn closed_inbox_acknowledges_half_a_batch_and_waits_for_the_confirmation() {
+    let entered = |incoming: &Incoming| incoming.ack_to_send().streams[StreamId::MAILBOX].entered;
+    let mut incoming = connected();
+    incoming.receive(batch(1), 1);
+    incoming.set_entered(1);
+    assert_eq!(entered(&incoming), 0);
+    incoming.close();
+    assert_eq!(entered(&incoming), 1);
+    assert!(incoming.is_parting());
+    let mut confirmation = heartbeat(2);
+    confirmation.header.acknowledgement.knows_closed = true;
+    incoming.receive(confirmation, 2);
+    assert!(!incoming.is_parting());
+}
+
+#[test]
+fn closed_inbox_of_the_peer_is_confirmed_immediately() {
+    let mut incoming = connected();
+    let mut closed = heartbeat(1);
+    closed.header.acknowledgement.intake = Intake::Closed;
+    assert_eq!(incoming.receive(closed.clone(), 1), Some(AckTiming::Immediate));
+    assert!(incoming.ack_to_send().knows_closed);
+    assert_eq!(incoming.receive(closed, 2), Some(AckTiming::Delayed));
 }
 
 #[test]
@@ -203,10 +231,28 @@ fn newer_process_replaces_the_current_one_immediately_and_older_one_after_silenc
     // The newer process was still running. It is accepted once its frames cannot be late ones.
     assert_eq!(hear(&mut incoming, newer, 10_000), Ok(older));
     assert_eq!(hear(&mut incoming, newer, 10_001), Ok(newer));
+    assert_eq!(hear(&mut incoming, older, 12_000), Ok(newer));
     assert_eq!(hear(&mut incoming, newer, 12_000), Ok(newer));
     assert_eq!(hear(&mut incoming, older, 15_001), conflict);
-    let other = [PeerEvent::Restarted, PeerEvent::Up];
-    assert_eq!(events(&mut incoming), [&[PeerEvent::Up][..], &other, &other, &other].concat());
+    let mut expected = vec![UP];
+    for (old, new) in [(PEER, newer), (newer, older), (older, newer)] {
+        expected.push(PeerEvent::Process(process(old), ProcessChange::Replaced));
+        expected.push(PeerEvent::Process(process(new), ProcessChange::Up));
+    }
+    assert_eq!(events(&mut incoming), expected);
+}
+
+/// The kernel retransmits what a killed process wrote, long after its successor has started.
+#[test]
+fn bursts_of_late_frames_neither_revive_a_replaced_process_nor_look_like_a_clone() {
+    let mut incoming = connected();
+    let successor = PEER + 1;
+    assert_eq!(hear(&mut incoming, successor, 1), Ok(successor));
+    // The successor is heard during the first burst, and suspended during the second.
+    assert_eq!(hear(&mut incoming, successor, 12_900), Ok(successor));
+    for millis in [13_000, 13_001, 13_200, 27_000, 27_001] {
+        assert_eq!(hear(&mut incoming, PEER, millis), Ok(successor));
+    }
 }
 
 #[test]
@@ -227,6 +273,7 @@ fn replaced_process_continues_where_it_was() {
     incoming.receive(batch(1), 0);
     incoming.pop(at(1));
     assert_eq!(hear(&mut incoming, PEER - 1, 5_001), Ok(PEER - 1));
+    incoming.receive(heartbeat(1), 8_000);
     incoming.receive(batch(1), 11_000);
     assert_eq!(incoming.next_arrival(), None);
     incoming.receive(batch(2), 11_001);
@@ -253,7 +300,7 @@ fn peer_that_is_never_heard_is_reported_absent_once() {
     assert_eq!(incoming.poll_timeout(), None);
     incoming.handle_timeout(at(50_000));
     incoming.receive(heartbeat(1), 60_000);
-    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
+    assert_eq!(events(&mut incoming), [UP]);
 }
 
 #[test]
@@ -261,7 +308,7 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
     let mut incoming = incoming(10_000);
     incoming.receive(with_silence(None, 1), 1_000);
     incoming.receive(with_silence(Some(100), 1), 2_000);
-    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
+    assert_eq!(events(&mut incoming), [UP]);
     // The peer still sends, but no longer hears this server.
     for second in 3..=6 {
         incoming.receive(with_silence(Some(second * 1_000 - 1_900), 1), second * 1_000);
@@ -270,7 +317,7 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
     assert_eq!(events(&mut incoming), []);
     assert_eq!(incoming.poll_timeout(), Some(at(6_900)));
     incoming.handle_timeout(at(6_900));
-    assert_eq!(events(&mut incoming), [PeerEvent::OneWay]);
+    assert_eq!(events(&mut incoming), [ONE_WAY]);
     // Frames that another process heard do not count.
     let mut other = with_silence(Some(0), 1);
     other.header.acknowledgement.of = IncarnationNumber::from_wire(6);
@@ -279,7 +326,7 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
     incoming.receive(with_silence(Some(5_000), 1), 7_150);
     assert_eq!(events(&mut incoming), []);
     incoming.receive(with_silence(Some(0), 1), 7_200);
-    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
+    assert_eq!(events(&mut incoming), [UP]);
 }
 
 #[test]

@@ -5,11 +5,12 @@ use std::time::Duration;
 use super::Outgoing;
 use crate::id::IncarnationNumber;
 use crate::link::PeerStatus;
-use crate::link::frame::{Payload, StreamId};
+use crate::link::frame::{Intake, Payload, StreamId};
 
 impl Outgoing {
     /// Sets all times to `now`, and forgets counters and measurements.
     pub(crate) fn reset_times(&mut self, now: Duration) {
+        self.acknowledged.clear();
         self.peer.reset_times(now);
         self.streams.reset_times(now);
         self.pacer.reset_times(&self.limits, now);
@@ -17,13 +18,24 @@ impl Outgoing {
         self.heartbeats.handle_progress(now);
     }
 
-    /// Returns the payloads that were acknowledged since the last call, in order.
-    pub(crate) fn take_acknowledged(&mut self) -> Vec<Payload> {
-        let mut acknowledged = Vec::new();
+    /// Notes that the peer's current process acknowledged the payloads that the streams just removed.
+    pub(super) fn record_acknowledged(&mut self) {
+        let by = self.peer_process().expect("the peer was heard");
         for stream in StreamId::all() {
-            acknowledged.extend(self.streams[stream].take_acknowledged());
+            for payload in self.streams[stream].take_acknowledged() {
+                self.acknowledged.push((by, payload));
+            }
         }
-        acknowledged
+    }
+
+    /// Returns the payloads that were acknowledged since the last call, and by which process.
+    pub(crate) fn take_acknowledged(&mut self) -> Vec<(IncarnationNumber, Payload)> {
+        std::mem::take(&mut self.acknowledged)
+    }
+
+    /// Whether the peer has removed this server.
+    pub(crate) fn is_removed_by_peer(&self) -> bool {
+        self.peer.intake() == Intake::Removed
     }
 
     /// Returns the retransmission epoch of the first stream. It begins with 1.

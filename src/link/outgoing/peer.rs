@@ -88,23 +88,35 @@ impl PeerView {
         self.status.presence == Presence::Up
     }
 
-    /// Whether payloads are worth sending.
+    /// Whether the peer is heard.
     pub(super) fn listens(&self) -> bool {
         self.status.presence.listens()
     }
 
-    /// Whether the peer heard this server within the peer timeout.
+    /// Whether payloads are worth sending.
+    pub(super) fn accepts_payloads(&self) -> bool {
+        self.listens() && self.is_open()
+    }
+
+    /// Whether the peer heard this server within the peer timeout. A peer that just came up gets
+    /// that much time to hear it, so that the application can send to it as soon as it sees `Up`.
     pub(super) fn is_reachable(&self, now: Duration) -> bool {
         now < self.unreachable_at()
     }
 
     pub(super) fn unreachable_at(&self) -> Duration {
-        self.confirmed + self.peer_timeout
+        self.confirmed_at() + self.peer_timeout
     }
 
-    /// Whether both servers hear each other.
+    /// Whether both servers hear each other, and the peer accepts envelopes.
     pub(super) fn is_alive(&self, now: Duration) -> bool {
-        self.is_up() && self.is_reachable(now)
+        self.is_up() && self.is_reachable(now) && self.is_open()
+    }
+
+    /// Whether the peer can be expected to free space in a full window, so that an outbox should
+    /// wait for it.
+    pub(super) fn exerts_backpressure(&self, now: Duration) -> bool {
+        self.is_reachable(now) && !self.status.presence.is_down() && self.is_open()
     }
 
     /// Whether the peer accepts envelopes. The last frame of a process that never heard this one is
@@ -113,14 +125,18 @@ impl PeerView {
     pub(super) fn intake(&self) -> Intake {
         let ack = &self.status.received_ack;
         match ack.intake {
-            Intake::Ended if ack.of != Some(self.own) => Intake::Open,
+            intake if intake.is_disconnected() && ack.of != Some(self.own) => Intake::Open,
             intake => intake,
         }
     }
 
-    /// Whether the peer shut down, or removed this server.
-    pub(super) fn has_ended(&self) -> bool {
-        self.intake() == Intake::Ended
+    pub(super) fn is_open(&self) -> bool {
+        self.intake() == Intake::Open
+    }
+
+    /// Whether the peer has ended, or removed this server.
+    pub(super) fn is_disconnected(&self) -> bool {
+        self.intake().is_disconnected()
     }
 
     pub(super) fn state(&self, now: Duration) -> PeerState {
@@ -136,7 +152,7 @@ impl PeerView {
     /// Whether the peer was still heard some time after it last heard this server. This excludes a
     /// link that is cut in both directions.
     fn is_one_way(&self) -> bool {
-        self.status.heard_at >= self.confirmed + self.heartbeat * 2
+        self.status.heard_at >= self.confirmed_at() + self.heartbeat * 2
     }
 
     /// The acknowledgement for a frame that is sent now.
@@ -150,11 +166,6 @@ impl PeerView {
 
     pub(super) fn set_ack_timing(&mut self, ack_timing: AckTiming) {
         self.status.ack_timing = ack_timing;
-    }
-
-    /// Makes the next acknowledgement say that this server no longer accepts envelopes.
-    pub(super) fn announce_end(&mut self) {
-        self.status.ack_to_send.intake = Intake::Ended;
     }
 
     /// Sets all times to `now`, and forgets the last acknowledgement, so that the model can compare

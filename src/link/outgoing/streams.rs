@@ -38,6 +38,11 @@ impl Streams {
         self.queues.iter().any(SendQueue::has_unsent)
     }
 
+    /// Whether any stream has dropped envelopes that the peer is not yet informed of.
+    pub(super) fn have_missed(&self) -> bool {
+        self.queues.iter().any(SendQueue::has_missed)
+    }
+
     /// How many bytes are in flight.
     pub(super) fn flight(&self) -> usize {
         self.queues.iter().map(SendQueue::flight).sum()
@@ -87,6 +92,13 @@ impl Streams {
         bytes
     }
 
+    /// Removes the envelopes of half-entered batches that the peer's closed inbox received.
+    pub(super) fn acknowledge_entered(&mut self, ack: &Acknowledgement) {
+        for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
+            queue.acknowledge_entered(progress);
+        }
+    }
+
     /// Rewinds each stream where the peer reports a gap. Returns whether there was any gap.
     pub(super) fn go_back_to_gaps(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
@@ -131,6 +143,13 @@ impl Streams {
         any
     }
 
+    /// Drops every envelope that is for one process only, because that process closed its inbox.
+    pub(super) fn drop_bound_to_closed(&mut self) {
+        for queue in &mut self.queues {
+            queue.drop_bound_to_closed();
+        }
+    }
+
     /// Drops every envelope with a message above `max_message` bytes. Returns whether there was any.
     pub(super) fn drop_too_large(&mut self, max_message: u32) -> bool {
         let mut any = false;
@@ -146,8 +165,6 @@ impl Streams {
         for queue in &mut self.queues {
             queue.drop_all(Reason::Removed);
             queue.counts = Counts::default();
-            #[cfg(test)]
-            drop(queue.take_acknowledged());
         }
     }
 
@@ -157,15 +174,6 @@ impl Streams {
 
     pub(super) fn poll_dropped(&mut self) -> Option<Returned> {
         self.queues.iter_mut().find_map(SendQueue::poll_dropped)
-    }
-
-    /// Returns how many queued envelopes were dropped since the last call.
-    pub(super) fn take_withdrawn(&mut self) -> u64 {
-        let mut withdrawn = 0;
-        for queue in &mut self.queues {
-            withdrawn += std::mem::take(&mut queue.withdrawn);
-        }
-        withdrawn
     }
 
     /// When the oldest unacknowledged envelope was pushed.

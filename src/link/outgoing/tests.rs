@@ -105,6 +105,9 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     }
     assert_eq!(outgoing.stats(at(2)).window_bytes, 4 * (100 + FRAME_OVERHEAD as u64));
     assert_eq!(outgoing.capacity(100, MAILBOX, at(5_000)), Capacity::Wait);
+    // One payload may still cross the limit of the window.
+    assert_eq!(outgoing.capacity(100, MAILBOX, at(5_001)), Capacity::Available);
+    outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(outgoing.capacity(100, MAILBOX, at(5_001)), Capacity::Refuse(Reason::PeerDown));
     // The link wakes blocked outboxes at this time.
     outgoing.handle_reconnect();
@@ -210,22 +213,61 @@ fn link_is_finished_once_both_servers_have_left_and_know_it() {
     assert!(is_finished(Presence::Left, true));
 }
 
+/// The last status of a peer that stopped after `entered` envelopes of the first payload.
+fn stopped(intake: Intake, entered: u32) -> PeerStatus {
+    let mut status = ack(2, 1);
+    status.received_ack.intake = intake;
+    status.received_ack.streams[MAILBOX].entered = entered;
+    status
+}
+
 #[test]
-fn ended_peer_gets_no_frames_and_blocks_no_outbox() {
+fn ended_peer_gets_no_frames_and_its_next_process_gets_the_rest_of_a_batch() {
     let mut outgoing = connected();
     outgoing.push(pair(), MAILBOX, None, at(0));
-    let mut ended = ack(2, 1);
-    ended.received_ack.intake = outgoing.clone().final_frame(at(2)).header.acknowledgement.intake;
-    outgoing.handle_status(&ended).unwrap();
-    assert_eq!(dropped(&mut outgoing), [Reason::InboxClosed]);
-    assert_eq!(outgoing.capacity(1, MAILBOX, at(3)), Capacity::Refuse(Reason::InboxClosed));
+    assert_eq!(sent(&mut outgoing, 1), [1]);
+    // The same acknowledgement arrives twice.
+    outgoing.handle_status(&stopped(Intake::Closed, 1)).unwrap();
+    outgoing.handle_status(&stopped(Intake::Ended, 1)).unwrap();
+    assert_eq!(outgoing.stats(at(3)).acknowledged, 1);
+    assert_eq!(dropped(&mut outgoing), []);
     assert_eq!(outgoing.poll_transmit(at(10_000)), None);
     assert_eq!(outgoing.poll_timeout(at(10_000)), None);
-    // This ends when the peer restarts.
-    let other = restarted(ack(10_001, 1));
-    outgoing.handle_status(&other).unwrap();
+
+    outgoing.handle_status(&restarted(ack(10_001, 1))).unwrap();
+    let resent = data_frames(&mut outgoing, 10_002).map(|frame| frame.payload.envelopes());
+    assert_eq!(resent.collect::<Vec<_>>(), [1]);
+}
+
+#[test]
+fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
+    let mut outgoing = connected();
+    outgoing.handle_status(&stopped(Intake::Closed, 0)).unwrap();
+    while outgoing.capacity(100, MAILBOX, at(3)) == Capacity::Available {
+        outgoing.push(pair(), MAILBOX, None, at(3));
+    }
+    assert_eq!(outgoing.capacity(100, MAILBOX, at(3)), Capacity::Refuse(Reason::InboxClosed));
+    assert_eq!(sent(&mut outgoing, 3), [0; 0]);
+    outgoing.say_goodbye();
+    assert!(outgoing.awaits_nothing());
+    assert!(outgoing.poll_transmit(at(3)).unwrap().header.settled);
+}
+
+#[test]
+fn half_a_batch_that_was_never_sent_cannot_be_acknowledged() {
+    let mut outgoing = outgoing();
     outgoing.push(pair(), MAILBOX, None, at(0));
-    assert_eq!(sent(&mut outgoing, 10_002), [2]);
+    outgoing.handle_status(&stopped(Intake::Closed, 1)).unwrap();
+    assert_eq!(outgoing.stats(at(3)).queued, 2);
+}
+
+#[test]
+fn peer_that_comes_up_late_can_receive_before_it_has_heard_this_server() {
+    let mut outgoing = outgoing();
+    let first_frame = PeerStatus { received_ack: Acknowledgement::NONE, ..ack(60_000, 1) };
+    outgoing.handle_status(&first_frame).unwrap();
+    assert!(outgoing.can_receive(at(64_999)));
+    assert!(!outgoing.can_receive(at(65_000)));
 }
 
 /// If two servers restart at the same time, each may receive the last frame that was meant for the
@@ -237,11 +279,11 @@ fn last_frame_for_the_previous_process_is_ignored() {
     final_frame.received_ack.intake = Intake::Ended;
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
     outgoing.handle_status(&final_frame).unwrap();
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(2)), Capacity::Available);
+    assert!(!outgoing.is_closed());
     assert!(outgoing.poll_transmit(at(2)).is_some());
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN);
     outgoing.handle_status(&final_frame).unwrap();
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(3)), Capacity::Refuse(Reason::InboxClosed));
+    assert!(outgoing.is_closed());
     assert_eq!(outgoing.poll_transmit(at(3)), None);
 }
 

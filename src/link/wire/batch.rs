@@ -9,6 +9,11 @@
 //! Bits 1 and 2 encode the `msg_id`. If they are 0, the `msg_id` follows. If they are 1, it equals
 //! the previous one. If they are 2, it is greater by one. Before the first envelope it is zero.
 //! Consecutive ids and unused ids therefore take no space.
+//!
+//! Each envelope occupies one *slot* of its batch. When the sender takes an envelope out of a batch,
+//! for example because the peer's previous process has received it, it leaves a [`PLACEHOLDER`] in
+//! that slot. Both servers can therefore say "the first 100 slots have entered the inbox" and mean
+//! the same envelopes, whichever version of the batch each of them holds.
 
 use bytes::Bytes;
 
@@ -30,6 +35,9 @@ const LENGTH_SHIFT: u32 = 8;
 const ID_FOLLOWS: u32 = 0;
 const ID_SAME: u32 = 1;
 const ID_NEXT: u32 = 2;
+
+/// An empty slot: a head in which only bits 1 and 2 are set.
+const PLACEHOLDER: [u8; 4] = [0b110, 0, 0, 0];
 
 /// The fields that precede a message.
 #[derive(Clone, Copy, Debug)]
@@ -93,6 +101,10 @@ pub(super) fn decode_batch(whole: Bytes) -> Option<Payload> {
     let mut delivery = Delivery::default();
     let mut previous_id = 0;
     while !body.is_empty() {
+        if let Some(rest) = body.strip_prefix(&PLACEHOLDER) {
+            body = rest;
+            continue;
+        }
         let (head, rest) = Head::read(body, previous_id)?;
         body = &rest[head.length..];
         previous_id = head.msg_id;
@@ -173,29 +185,46 @@ impl BatchBuilder {
 /// The two parts of a payload. Either may contain no envelopes.
 pub(crate) struct Split {
     pub(crate) kept: Payload,
-    pub(crate) dropped: Payload,
+    pub(crate) taken: Payload,
 }
 
-/// Splits a payload. `is_dropped` gets the delivery options of each envelope, and the length of its
-/// message.
-pub(crate) fn split(payload: Payload, is_dropped: impl Fn(Delivery, usize) -> bool) -> Split {
-    let mut kept = BatchBuilder::default();
-    let mut dropped = BatchBuilder::default();
-    if let Kind::Batch { .. } = payload.kind {
-        let mut rest = Reader { body: payload.body, at: 0, previous_id: 0 };
-        while let Some((head, msg)) = rest.next() {
-            if is_dropped(head.delivery, head.length) {
-                dropped.append(head, &msg);
-            } else {
-                kept.append(head, &msg);
-            }
-        }
-        Split { kept: kept.take(), dropped: dropped.take() }
-    } else if is_dropped(payload.delivery, payload.len()) {
-        Split { kept: kept.take(), dropped: payload }
-    } else {
-        Split { kept: payload, dropped: dropped.take() }
+/// What [`split`] knows about an envelope when it decides where the envelope goes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Slot {
+    /// The position in the batch, from 0.
+    pub(crate) index: u32,
+    pub(crate) delivery: Delivery,
+    /// The length of the message, in bytes.
+    pub(crate) length: usize,
+}
+
+/// Takes the envelopes that match `is_taken` out of a payload. The others keep their slots.
+pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split {
+    if !matches!(payload.kind, Kind::Batch { .. }) {
+        let slot = Slot { index: 0, delivery: payload.delivery, length: payload.len() };
+        return if is_taken(slot) {
+            Split { kept: Payload::MARKER, taken: payload }
+        } else {
+            Split { kept: payload, taken: Payload::MARKER }
+        };
     }
+    let mut kept = BatchBuilder::default();
+    let mut kept_slots = 0;
+    let mut taken = BatchBuilder::default();
+    let mut rest = Reader::new(payload.body);
+    while let Some((head, msg)) = rest.next() {
+        let index = rest.slots - 1;
+        if is_taken(Slot { index, delivery: head.delivery, length: head.length }) {
+            taken.append(head, &msg);
+            continue;
+        }
+        for _ in kept_slots..index {
+            kept.body.extend_from_slice(&PLACEHOLDER);
+        }
+        kept.append(head, &msg);
+        kept_slots = rest.slots;
+    }
+    Split { kept: kept.take(), taken: taken.take() }
 }
 
 /// Iterates over the envelopes of a payload. Each message is a slice of the body.
@@ -214,7 +243,8 @@ struct Addressing {
     incarnation: Incarnation,
     to: Pid,
     /// Whether the envelopes return undelivered to the process that sent them. Such envelopes keep
-    /// the delivery options that they were sent with.
+    /// the delivery options that they were sent with. A returned broadcast is addressed to the one
+    /// peer that missed it, so that sending it again does not repeat it at the others.
     returned: bool,
     /// The receiving process of envelopes that are for one process only.
     bound_to: Incarnation,
@@ -225,6 +255,8 @@ struct Addressing {
 struct Reader {
     body: Bytes,
     at: usize,
+    /// How many slots come before `at`.
+    slots: u32,
     /// The id of the last envelope.
     previous_id: i64,
 }
@@ -262,7 +294,7 @@ impl Envelopes {
         let Payload { kind, delivery, body, .. } = payload;
         let length = body.len();
         let mut single = None;
-        let mut batch = Reader { body: Bytes::new(), at: 0, previous_id: 0 };
+        let mut batch = Reader::new(Bytes::new());
         match kind {
             _ if is_fragment => {}
             Kind::Single { to, msg_id, role } => {
@@ -273,15 +305,45 @@ impl Envelopes {
         }
         Self { ends, single, batch }
     }
+
+    /// Returns the slot of the envelope that was read last.
+    pub(crate) fn last_slot(&self) -> u32 {
+        self.batch.slots.saturating_sub(1)
+    }
+
+    /// Skips the envelopes before this slot, and returns how many there were.
+    pub(crate) fn skip_to(&mut self, slot: u32) -> u64 {
+        let mut skipped = 0;
+        self.batch.skip_placeholders();
+        while self.batch.slots < slot && self.batch.next().is_some() {
+            skipped += 1;
+            self.batch.skip_placeholders();
+        }
+        skipped
+    }
 }
 
 impl Reader {
+    fn new(body: Bytes) -> Self {
+        Self { body, at: 0, slots: 0, previous_id: 0 }
+    }
+
+    #[inline]
+    fn skip_placeholders(&mut self) {
+        while self.body[self.at..].starts_with(&PLACEHOLDER) {
+            self.at += PLACEHOLDER.len();
+            self.slots += 1;
+        }
+    }
+
     /// Returns the head and the message of the next envelope.
     #[inline]
     fn next(&mut self) -> Option<(Head, Bytes)> {
-        let (head, rest) = Head::read(self.body.get(self.at..)?, self.previous_id)?;
+        self.skip_placeholders();
+        let (head, rest) = Head::read(&self.body[self.at..], self.previous_id)?;
         let start = self.body.len() - rest.len();
         self.at = start + head.length;
+        self.slots += 1;
         self.previous_id = head.msg_id;
         Some((head, self.body.slice(start..self.at)))
     }
@@ -299,7 +361,7 @@ impl Iterator for Envelopes {
             None => self.batch.next()?,
         };
         let Head { broadcast, msg_id, delivery, role, .. } = head;
-        let to = if broadcast { Recipient::Broadcast } else { Recipient::Peer(peer) };
+        let to = if broadcast && !returned { Recipient::Broadcast } else { Recipient::Peer(peer) };
         let delivery = if returned { delivery } else { Delivery::default() };
         let incarnation = if delivery.is_bound() { bound_to } else { incarnation };
         let role = if returned { role } else { role.received() };

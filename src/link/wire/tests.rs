@@ -31,11 +31,12 @@ fn any_envelopes(rng: &mut Rng) -> Vec<Envelope> {
 
 fn any_payload(rng: &mut Rng) -> Payload {
     let Envelope { to, msg_id, role, msg, .. } = any_envelope(rng);
-    match rng.u8(..4) {
+    match rng.u8(..5) {
         0 => Payload::HEARTBEAT,
         1 => Payload::GOODBYE,
         2 => Payload::single(Kind::Single { to, msg_id, role }, Delivery::NONE, msg),
-        _ => pack(&any_envelopes(rng)),
+        3 => pack(&any_envelopes(rng)),
+        _ => split(pack(&any_envelopes(rng)), |slot| slot.length % 2 == 0).kept,
     }
 }
 
@@ -43,7 +44,7 @@ fn any_payload(rng: &mut Rng) -> Payload {
 fn any_frame(rng: &mut Rng) -> Frame {
     let mut header = Header {
         to: PEER,
-        stream: StreamId::from_wire(rng.u16(..STREAMS as u16)).unwrap(),
+        stream: StreamId::from_wire(rng.u8(..STREAMS as u8)).unwrap(),
         missed: rng.u64(..),
         wants_ack: rng.bool(),
         settled: rng.bool(),
@@ -51,7 +52,8 @@ fn any_frame(rng: &mut Rng) -> Frame {
         ..golden::header_of_all_fields()
     };
     header.acknowledgement.intake =
-        rng.choice([Intake::Open, Intake::Closed, Intake::Ended]).unwrap();
+        rng.choice([Intake::Open, Intake::Closed, Intake::Ended, Intake::Removed]).unwrap();
+    header.acknowledgement.knows_closed = rng.bool();
     let mut payload = any_payload(rng);
     if payload.len() > 1 && rng.bool() {
         header.position.offset = rng.u32(..payload.whole_len);
@@ -70,12 +72,32 @@ fn decoding_reverses_encoding() {
 }
 
 #[test]
-fn returned_envelopes_equal_the_sent_ones() {
+fn returned_envelopes_equal_the_sent_ones_but_are_addressed_to_the_peer() {
     for_each_seed(|rng| {
         let sent = any_envelopes(rng);
         let returned = Envelopes::returned(pack(&sent), ends(), Some(process(2)));
         let all_fields = |it: Envelope| (it.incarnation, it.delivery, it.role, it);
-        assert!(returned.map(all_fields).eq(sent.into_iter().map(all_fields)));
+        let expected = sent.into_iter().map(|it| Envelope { to: PEER.into(), ..it });
+        assert!(returned.map(all_fields).eq(expected.map(all_fields)));
+    });
+}
+
+/// The receiver may hold the whole batch, while the sender has already taken envelopes out of it.
+#[test]
+fn envelopes_keep_their_slots_when_others_are_taken_out() {
+    for_each_seed(|rng| {
+        let sent = any_envelopes(rng);
+        let is_taken = |length: usize| length % 3 == 0;
+        let kept = split(pack(&sent), |slot| is_taken(slot.length)).kept;
+        let entered = rng.usize(..=sent.len());
+        let expected = sent[entered..].iter().filter(|it| !is_taken(it.msg.len())).cloned();
+        let expected: Vec<_> = expected.collect();
+
+        let mut resumed = Envelopes::received(kept.clone(), OWN, process(3), PEER);
+        resumed.skip_to(entered as u32);
+        assert_eq!(resumed.collect::<Vec<_>>(), expected);
+        let rest = split(kept, |slot| (slot.index as usize) < entered).kept;
+        assert_eq!(Envelopes::received(rest, OWN, process(3), PEER).collect::<Vec<_>>(), expected);
     });
 }
 
@@ -176,7 +198,7 @@ fn fragment_outside_its_payload_is_rejected() {
 #[test]
 fn numbers_out_of_range_are_rejected() {
     let header = encode_header(&header(5), &Payload::HEARTBEAT);
-    for (at, field) in [(32, "sequence"), (40, "base"), (104, "next"), (216, "next")] {
+    for (at, field) in [(32, "sequence"), (40, "base"), (104, "next"), (244, "next")] {
         for edge in [0, u64::MAX, u64::MAX / 2 + 1] {
             let mut header = header;
             header[at..at + 8].copy_from_slice(&edge.to_le_bytes());
@@ -198,10 +220,11 @@ fn repeated_and_consecutive_ids_take_no_space() {
 }
 
 #[test]
-fn unused_encoding_of_an_id_is_rejected() {
-    let batch = decode_batch(Bytes::from_static(&[0b010, 0, 0, 0]));
-    assert_eq!(batch.map(|batch| batch.envelopes()), Some(1));
-    assert_eq!(decode_batch(Bytes::from_static(&[0b110, 0, 0, 0])), None);
+fn placeholder_is_no_envelope_and_has_no_other_bits() {
+    let envelopes = |body| decode_batch(Bytes::from_static(body)).map(|batch| batch.envelopes());
+    assert_eq!(envelopes(&[0b010, 0, 0, 0]), Some(1));
+    assert_eq!(envelopes(&[0b110, 0, 0, 0]), Some(0));
+    assert_eq!(envelopes(&[0b111, 0, 0, 0]), None);
 }
 
 #[test]

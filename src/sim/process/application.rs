@@ -30,6 +30,10 @@ pub(crate) struct Application {
     pub(super) written: u64,
     /// How many envelopes the application read.
     pub(super) taken: usize,
+    /// When it last read one.
+    pub(super) taken_at: Duration,
+    /// When the application called `join`.
+    pub(super) joined_at: Option<Duration>,
     /// Until when the application sends whenever there is space.
     pub(crate) floods_until: Duration,
     /// When the application uses its channels next.

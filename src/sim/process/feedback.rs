@@ -1,25 +1,23 @@
-//! Observes the channel between the threads of a process.
-
-use std::collections::BTreeMap;
+//! Observes the channel between the threads of a process, and decides when its messages arrive.
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, unbounded};
 
-use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::Intake;
 use crate::sim::context::Context;
 use crate::sim::id::ProcessId;
 use crate::threads::feedback::Feedback;
 
-/// The channel from the input thread to the output thread. The simulation forwards each message, so
-/// that it can observe them.
+/// The channel from the input thread to the output thread. The simulation forwards each message.
+///
+/// Real threads run at the same time, so a message can arrive in the middle of the output thread's
+/// turn, and the application can react to it within that same turn. To imitate this, the simulation
+/// forwards only some messages before a turn, and the rest between its two halves.
 pub(super) struct FeedbackTap {
     from_input: Receiver<Feedback>,
-    /// The next message, if it was taken and not forwarded yet.
-    held: Option<Feedback>,
     /// `None` after the input thread ends.
     to_output: Option<Sender<Feedback>>,
-    /// The process of each peer in the last forwarded status.
-    pub(super) peer_processes: BTreeMap<Pid, Option<ProcessId>>,
+    /// Shows how many forwarded messages the output thread has not taken yet.
+    forwarded: Receiver<Feedback>,
 }
 
 impl FeedbackTap {
@@ -27,54 +25,57 @@ impl FeedbackTap {
     pub(super) fn new(capacity: usize) -> (Self, (Sender<Feedback>, Receiver<Feedback>)) {
         let (input_end, from_input) = bounded(capacity);
         let (to_output, output_end) = unbounded();
-        let tap = Self {
-            from_input,
-            held: None,
-            to_output: Some(to_output),
-            peer_processes: BTreeMap::new(),
-        };
+        let tap = Self { from_input, to_output: Some(to_output), forwarded: output_end.clone() };
         (tap, (input_end, output_end))
-    }
-
-    /// The process of a peer that the output thread knows.
-    pub(super) fn process_of(&self, peer: Pid) -> Option<ProcessId> {
-        *self.peer_processes.get(&peer)?
     }
 
     /// Whether a message is waiting for the output thread, or that thread will notice that the input thread ended.
     pub(super) fn is_ready(&self, input_has_ended: bool) -> bool {
         let ended = input_has_ended && self.to_output.is_some();
-        ended || self.held.is_some() || !self.from_input.is_empty()
+        ended || !self.from_input.is_empty()
     }
 
-    fn next(&mut self) -> Option<Feedback> {
-        if self.held.is_some() {
-            return self.held.take();
-        }
-        let next = self.from_input.try_recv();
-        if next == Err(TryRecvError::Disconnected) {
-            self.to_output = None;
-        }
-        next.ok()
+    /// Whether the output thread has taken all messages that were forwarded.
+    pub(super) fn is_taken(&self) -> bool {
+        self.forwarded.is_empty()
     }
 
-    /// Forwards some of the messages. Before each turn, these describe only one process per peer,
-    /// so the audit knows which process acknowledged an envelope.
-    pub(super) fn forward(&mut self, own: ProcessId, world: &mut Context<'_>) {
-        for count in 0.. {
-            let Some(feedback) = self.next() else { return };
-            let Feedback { peer, status } = feedback;
-            let peer_process = status.incarnation.map(IncarnationNumber::to_wire);
-            let known = self.peer_processes.get(&peer) == Some(&peer_process);
-            if count > 0 && (!known || world.rng.bool()) {
-                self.held = Some(feedback);
-                return;
-            }
-            self.peer_processes.insert(peer, peer_process);
-            if status.received_ack.intake != Intake::Open {
-                world.audit.link(own, peer).close();
-            }
-            self.to_output.as_ref().expect("an output thread").send(feedback).unwrap();
+    /// Forwards the messages that arrive before a turn.
+    pub(super) fn forward_some(&mut self, own: ProcessId, world: &mut Context<'_>) {
+        while world.rng.u32(..4) != 0 && self.forward_one(own, world) {}
+    }
+
+    /// Forwards the messages that arrive in the middle of a turn. Returns whether there were any.
+    pub(super) fn forward_rest(&mut self, own: ProcessId, world: &mut Context<'_>) -> bool {
+        let has_messages = !self.from_input.is_empty();
+        while !self.from_input.is_empty() {
+            self.forward_one(own, world);
         }
+        has_messages
+    }
+
+    /// Returns whether there was a message to forward.
+    fn forward_one(&mut self, own: ProcessId, world: &mut Context<'_>) -> bool {
+        let feedback = match self.from_input.try_recv() {
+            Ok(feedback) => feedback,
+            Err(TryRecvError::Empty) => return false,
+            Err(TryRecvError::Disconnected) => {
+                self.to_output = None;
+                return false;
+            }
+        };
+        let Feedback { peer, status } = feedback;
+        let ack = status.received_ack;
+        let is_for_this_process = ack.of.is_some_and(|process| process.to_wire() == own);
+        let link = world.audit.link(own, peer);
+        match (ack.intake, status.incarnation) {
+            (Intake::Removed, _) => link.note_removal_by_peer(),
+            (Intake::Closed | Intake::Ended, Some(process)) if is_for_this_process => {
+                link.note_clean_stop(process.to_wire());
+            }
+            _ => {}
+        }
+        self.to_output.as_ref().expect("an output thread").send(feedback).unwrap();
+        true
     }
 }

@@ -89,7 +89,6 @@ impl Process {
             Change::Remove(until) => {
                 link.removed_until = Some(until);
                 link.was_removed = true;
-                self.feedback.peer_processes.remove(&peer);
                 self.peer_states.forget_stall(peer);
                 world.audit.link(self.id, peer).remove_peer();
                 self.list_counters(None);

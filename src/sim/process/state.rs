@@ -1,6 +1,6 @@
 //! The state of a process, which the other modules here change and check.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,10 @@ pub(crate) struct Process {
     pub(super) output: Thread<Output, output::Wait>,
     pub(super) input: Thread<Input, input::Wait>,
     pub(super) feedback: FeedbackTap,
+    /// The process of each peer that the output thread sends to.
+    pub(super) receivers: BTreeMap<Pid, ProcessId>,
+    /// Whether the output thread took feedback in the middle of its last turn.
+    pub(super) had_late_feedback: bool,
     pub(crate) app: Application,
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) events: Receiver<Event>,
@@ -51,6 +55,8 @@ pub(crate) struct Process {
     /// How long the process was awake after its application stopped sending.
     pub(super) lingered: Option<Duration>,
     pub(super) ran_at: Duration,
+    /// Whether the output thread has stopped waiting for acknowledgements.
+    pub(super) is_settled: bool,
     pub(super) shared: Shared,
     pub(super) changes: Sender<ThreadChange>,
     pub(super) pending_change: Option<PendingChange>,

@@ -9,11 +9,12 @@ use super::state::Process;
 use crate::event::{Event, Reason, Rejection};
 use crate::id::Pid;
 use crate::message::{Envelope, Recipient};
-use crate::sim::audit::Audit;
+use crate::sim::audit::{Audit, Circumstances};
 use crate::sim::context::Context;
 use crate::sim::id::process_id;
 use crate::sim::message::{self, Mode, QuestionId, Record};
 use crate::sim::plan::{LINGER, NEVER};
+use crate::threads::lifecycle::Command;
 
 /// How much longer than the linger time a process may take to end. Its peers must leave first, and its threads need to
 /// wake several times.
@@ -24,14 +25,16 @@ impl Process {
     pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
         for event in self.events.try_iter() {
             match event {
-                Event::Missed { from, count } => {
-                    let sender = self.peer_states.process_of(from);
+                Event::Missed { from, incarnation, count } => {
+                    let sender = process_id(incarnation);
+                    assert_eq!(sender, self.peer_states.process_of(from));
                     world.audit.link(sender, self.pid).report_missed(count, self.id);
                 }
                 Event::Undeliverable { reason: Reason::NoSuchPeer, envelope, .. } => {
                     assert_eq!(envelope.to, Recipient::Peer(message::UNKNOWN_PID));
                 }
                 Event::Undeliverable { peer, envelope, reason } => {
+                    assert_eq!(envelope.to, Recipient::Peer(peer));
                     self.note_returned(
                         peer,
                         Record::of(&envelope),
@@ -51,6 +54,7 @@ impl Process {
                 Event::Rejected { reason: Rejection::TooLarge(_), .. } if self.has_predecessor => {}
                 Event::Rejected { reason, .. } => panic!("{} rejects: {reason}", self.id),
                 event => {
+                    self.peer_states.note_coming_up(&event, self.next_record(), world.now);
                     let refusing = |pid| world.network.is_refusing(pid, world.now);
                     self.peer_states.check_event(&event, refusing);
                 }
@@ -73,9 +77,28 @@ impl Process {
         let link = world.audit.link(self.id, peer);
         if matches!(reason, Reason::TooLarge { .. }) && bytes > self.limits.max_message as usize {
             link.reject_too_large(record);
-        } else {
-            link.return_to_sender(record, reason, self.feedback.process_of(peer));
+            return;
         }
+        // The output thread must not act on older news than the application had when it sent the envelope.
+        match (reason, link.mode(record)) {
+            (Reason::PeerDown, _) => self.peer_states.check_is_not_just_up(peer, record, world.now),
+            (Reason::Restarted, Some(Mode::ForIncarnation(incarnation))) => {
+                self.peer_states.check_is_not_current(peer, process_id(incarnation));
+            }
+            _ => {}
+        }
+        let receiver = self.receivers.get(&peer).copied();
+        let had_space = self.had_space(peer, bytes, world.now);
+        link.return_to_sender(record, reason, Circumstances { receiver, had_space });
+    }
+
+    /// Whether all windows to a peer had space for a message of `bytes` throughout the last turn.
+    fn had_space(&self, peer: Pid, bytes: usize, now: Duration) -> bool {
+        let Some(counters) = self.shared.counters.of(peer) else { return false };
+        let window = self.limits.window;
+        let has_space = counters.snapshot(now).window_bytes < window as u64 && bytes <= window;
+        // Feedback in the middle of the turn may have freed the space only afterwards.
+        has_space && !self.had_late_feedback
     }
 
     /// Reads at most this many envelopes from the inbox.
@@ -231,9 +254,19 @@ impl Process {
         self.wake_both();
     }
 
+    /// Calls `join`. Another thread of the application may still read the inbox.
+    pub(crate) fn join(&mut self, now: Duration) {
+        let Some(stop) = &self.app.stop else { return };
+        if self.app.joined_at.is_none() {
+            self.app.joined_at = Some(now);
+            stop.try_send(Command::Join).expect("the server runs");
+        }
+    }
+
     /// Shuts the server down. If `floods` is set, the application keeps sending as long as it can.
     pub(crate) fn shut_down(&mut self, floods: bool, now: Duration) {
-        if self.app.stop.take().is_some() {
+        // `join` has consumed the handle of the server.
+        if self.app.joined_at.is_none() && self.app.stop.take().is_some() {
             self.lingered.get_or_insert(Duration::ZERO);
             if floods {
                 self.app.floods_until = NEVER;

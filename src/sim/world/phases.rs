@@ -185,25 +185,15 @@ impl World {
         }
         for process in &mut self.processes {
             process.leave(&mut self.audit);
+            process.join(self.now);
         }
         // A server that misses a peer waits for the whole linger time.
-        let timeout = if healthy { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
-        if !unread {
-            self.end_within(timeout);
-            return;
+        let mut timeout = if healthy { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
+        if unread {
+            // The application that does not read blocks its peers, until `join` gives up on it.
+            timeout += LINGER;
         }
-        // An application that does not read blocks the outboxes of its peers. Their linger time starts only if the
-        // probes of the inbox let enough envelopes in, which can take arbitrarily long.
-        if self.run_until(self.now + timeout * 3, |world| world.processes.len() <= 1) {
-            // The last server waits until its peers count as down. Then it waits for the linger
-            // time, which a probe can restart. The last frame of a peer is still in flight.
-            self.end_within(FRAME_TIME + PEER_TIMEOUT + LINGER * 2);
-            return;
-        }
-        for process in &mut self.processes {
-            process.shut_down(false, self.now);
-        }
-        self.end_within(LINGER + PEER_TIMEOUT);
+        self.end_within(timeout);
     }
 
     pub(crate) fn leave_one(&mut self, pid: Pid) {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use super::bounded_inbox::BoundedInbox;
 use super::peer_receiver::PeerReceiver;
 use crate::report::Ending;
 use crate::threads::lifecycle::Stage;
 use crate::threads::peers::Peers;
 
-/// The longest time that the thread waits for peers to learn that their goodbyes arrived.
+/// The longest time that the thread waits for peers to confirm its last acknowledgement.
 const PARTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The input thread's side of the shutdown, and its timers.
@@ -17,16 +18,28 @@ pub(super) struct Shutdown {
     stage: Stage,
     /// When the last envelope entered the inbox, or when the last outbox ended if that was later.
     active_at: Duration,
-    /// Since when the server is leaving and all peers are gone.
-    alone_since: Option<Duration>,
-    /// Since when the thread waits only for [parting](PeerReceiver::is_parting) peers.
+    /// Whether the application has called `join`.
+    is_joined: bool,
+    /// How many envelopes the application had taken from the inbox at the last turn.
+    taken: usize,
+    /// Since when the application waits in `join`, and leaves envelopes in the inbox without taking any.
+    unread_since: Option<Duration>,
+    /// Since when the thread waits only for [parting](crate::link::Incoming::is_parting) peers.
     parting_since: Option<Duration>,
 }
 
 impl Shutdown {
     pub(super) fn new(idle_timeout: Option<Duration>, linger: Duration, now: Duration) -> Self {
-        let stage = Stage::Open;
-        Self { idle_timeout, linger, stage, active_at: now, alone_since: None, parting_since: None }
+        Self {
+            idle_timeout,
+            linger,
+            stage: Stage::Open,
+            active_at: now,
+            is_joined: false,
+            taken: 0,
+            unread_since: None,
+            parting_since: None,
+        }
     }
 
     pub(super) fn stage(&self) -> Stage {
@@ -44,6 +57,30 @@ impl Shutdown {
         self.stage = stage;
     }
 
+    pub(super) fn handle_join(&mut self) {
+        self.is_joined = true;
+    }
+
+    /// Watches whether the application still reads its inbox while it waits in `join`. As long as it
+    /// holds an outbox, it is at work, and may read as slowly as it likes.
+    pub(super) fn watch_reader(
+        &mut self,
+        inbox: &BoundedInbox,
+        peers: &Peers<PeerReceiver>,
+        now: Duration,
+    ) {
+        if !self.is_joined || self.stage == Stage::Open {
+            return;
+        }
+        let taken = inbox.taken();
+        if inbox.len() == 0 && !has_arrivals(peers, now) {
+            self.unread_since = None;
+        } else if self.unread_since.is_none() || taken != self.taken {
+            self.unread_since = Some(now);
+        }
+        self.taken = taken;
+    }
+
     /// Restarts the idle timeout, because an envelope entered the inbox.
     pub(super) fn handle_delivery(&mut self, now: Duration) {
         self.active_at = now;
@@ -52,42 +89,43 @@ impl Shutdown {
     /// Extends all timers by a pause of the process.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.active_at += pause;
-        self.alone_since = self.alone_since.map(|since| since + pause);
+        self.unread_since = self.unread_since.map(|since| since + pause);
         self.parting_since = self.parting_since.map(|since| since + pause);
     }
 
-    /// Returns why the inbox should end now: all peers are gone, or the idle timeout is over.
-    ///
-    /// Frames that wait for space delay the end. Once all peers are gone, they wait only until the linger time passes
-    /// without the application freeing any space.
-    pub(super) fn poll_ending(
-        &mut self,
-        peers: &Peers<PeerReceiver>,
-        now: Duration,
-    ) -> Option<Ending> {
+    /// Returns why the inbox should end now, if it should.
+    pub(super) fn ending(&self, peers: &Peers<PeerReceiver>, now: Duration) -> Option<Ending> {
         let is_alone = match self.stage {
             Stage::Open => return None,
+            Stage::Ending => return Some(Ending::Shutdown),
             // The server still waits for acknowledgements, so an absent peer may come in time.
             Stage::Leaving => peers.iter().all(PeerReceiver::is_gone),
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),
-            Stage::Stopping | Stage::Ending => false,
+            Stage::Stopping => false,
         };
-        if !is_alone {
-            self.alone_since = None;
-            let idle_deadline = self.idle_deadline(peers, now)?;
-            return (now >= idle_deadline).then_some(Ending::Idle);
+        let is_over = |deadline: Option<Duration>| deadline.is_some_and(|deadline| now >= deadline);
+        if is_alone && !has_arrivals(peers, now) {
+            Some(Ending::PeersLeft)
+        } else if is_over(self.idle_deadline(peers, now)) {
+            Some(Ending::Idle)
+        } else if is_over(self.unread_deadline()) {
+            Some(Ending::Unread)
+        } else {
+            None
         }
-        let alone_since = *self.alone_since.get_or_insert(now);
-        let is_unread = now >= alone_since.max(self.active_at).saturating_add(self.linger);
-        (is_unread || !has_arrivals(peers, now)).then_some(Ending::PeersLeft)
     }
 
-    /// Returns when the idle timeout is over. It does not run while an outbox is open, or while frames wait for space.
-    pub(super) fn idle_deadline(
+    /// Returns when the inbox ends unless an envelope arrives or is taken before.
+    pub(super) fn inbox_deadline(
         &self,
         peers: &Peers<PeerReceiver>,
         now: Duration,
     ) -> Option<Duration> {
+        [self.idle_deadline(peers, now), self.unread_deadline()].into_iter().flatten().min()
+    }
+
+    /// Returns when the idle timeout is over. It does not run while an outbox is open, or while frames wait for space.
+    fn idle_deadline(&self, peers: &Peers<PeerReceiver>, now: Duration) -> Option<Duration> {
         if self.stage == Stage::Open || has_arrivals(peers, now) {
             return None;
         }
@@ -95,10 +133,14 @@ impl Shutdown {
         Some(self.active_at.saturating_add(timeout))
     }
 
+    fn unread_deadline(&self) -> Option<Duration> {
+        self.unread_since.map(|since| since.saturating_add(self.linger))
+    }
+
     /// Starts or continues the wait for parting peers. Returns whether it is over.
     pub(super) fn poll_parted(&mut self, peers: &[PeerReceiver], now: Duration) -> bool {
         let since = *self.parting_since.get_or_insert(now);
-        !peers.iter().any(PeerReceiver::is_parting) || now >= since + PARTING_TIMEOUT
+        !peers.iter().any(|peer| peer.link.is_parting()) || now >= since + PARTING_TIMEOUT
     }
 
     /// Returns when the thread stops waiting for parting peers.

@@ -7,10 +7,13 @@ use bytes::Bytes;
 
 use super::*;
 use crate::event::Event;
-use crate::fixtures::{OWN, PEER, at, header, process, single};
+use crate::fixtures::{OWN, PEER, at, header, pack, process, single};
+use crate::id::Incarnation;
 use crate::link::frame::{Frame, Header, Kind, Payload, Sequence};
 use crate::message::{Delivery, Recipient, Role};
 use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
+
+const DOWN: Event = Event::Down { peer: PEER, incarnation: Incarnation::of(process(8)) };
 
 #[test]
 fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
@@ -43,7 +46,7 @@ fn a_burst_of_gaps_loses_no_count_and_no_other_event() {
     bench.put(GAPS + 1, Payload::GOODBYE);
     bench.waits(0);
     let mut events: Vec<_> = bench.events.try_iter().collect();
-    assert!(events.contains(&Event::Left(PEER)));
+    assert!(events.iter().any(|event| matches!(event, Event::Left { .. })));
     assert!(events.len() < GAPS as usize, "the channel is bounded");
 
     bench.put(GAPS + 2, Payload::HEARTBEAT);
@@ -114,6 +117,20 @@ fn stats_show_when_a_peer_was_last_heard() {
 }
 
 #[test]
+fn stats_follow_the_inbox_after_all_peers_are_down() {
+    let mut bench = Bench::new(&Bounds::default());
+    bench.put(1, batch(&["one"]));
+    for second in 0..=6 {
+        bench.waits(second * 1_000);
+    }
+    assert_eq!(bench.events.try_iter().last(), Some(DOWN));
+    assert_eq!(bench.waits(7_000).timeout, Some(HEARTBEAT));
+    bench.inbox.recv().unwrap();
+    assert_eq!(bench.waits(8_000).timeout, None);
+    assert_eq!(bench.input.counters.snapshot(at(8_000)).inbox_messages, 0);
+}
+
+#[test]
 fn feedback_is_sent_again_if_the_channel_was_full() {
     let mut bench = Bench::new(&Bounds { feedback: 1, ..Bounds::default() });
     bench.put(1, Payload::HEARTBEAT);
@@ -153,50 +170,6 @@ fn a_turn_reads_a_limited_number_of_frames_and_the_next_follows_at_once() {
     assert_eq!(bench.inbox.len(), FRAMES_AT_ONCE + 1);
 }
 
-/// If all peers are gone, the inbox stays open for the linger time while the application does not
-/// read. Pauses of the process do not count.
-#[test]
-fn unread_envelopes_keep_the_inbox_open_for_the_linger_time() {
-    let unread = || {
-        let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
-        bench.put(1, batch(&["one", "two"]));
-        bench.waits(0);
-        // The peer times out, and then the server leaves.
-        for second in 1..=6 {
-            assert!(bench.is_full(second * 900));
-        }
-        bench.waits(6_000);
-        bench.reach(&[Stage::Leaving]);
-        bench.waits(6_500);
-        bench
-    };
-    let mut bench = unread();
-    for millis in [7_000, 8_000, 9_000, 9_499] {
-        assert!(bench.is_full(millis));
-    }
-    bench.waits(9_500);
-    assert!(!bench.input.is_inbox_open());
-
-    let mut bench = unread();
-    // The turn was due after two milliseconds.
-    bench.waits(100_000);
-    let left = 9_500 + (100_000 - 6_500 - 2);
-    for millis in [101_000, 102_000, 102_900, left - 1] {
-        assert!(bench.is_full(millis), "at {millis}");
-    }
-    bench.waits(left);
-    assert!(!bench.input.is_inbox_open());
-
-    // If the application takes an envelope, the linger time starts again.
-    let mut bench = unread();
-    assert!(bench.is_full(9_000));
-    assert_eq!(bench.inbox.recv().unwrap().msg, "one");
-    bench.waits(9_400);
-    assert_eq!(bench.inbox.len(), 1, "the second envelope has entered");
-    bench.waits(9_500);
-    assert!(!bench.input.is_inbox_open(), "every envelope has entered");
-}
-
 /// The unread frames may include a recent one from that peer.
 #[test]
 fn a_peer_does_not_time_out_before_all_received_frames_are_read() {
@@ -214,12 +187,12 @@ fn a_peer_does_not_time_out_before_all_received_frames_are_read() {
     while bench.events.try_recv().is_ok() {}
     assert_eq!(bench.turn(5_000), Next::Again);
     bench.waits(5_000);
-    let down = bench.events.try_iter().any(|event| event == Event::Down(PEER));
+    let down = bench.events.try_iter().any(|event| event == DOWN);
     assert!(!down);
     for second in 1..=6 {
         assert!(!bench.is_full(5_000 + second * 900));
     }
-    assert_eq!(bench.events.try_iter().collect::<Vec<_>>(), [Event::Down(PEER)]);
+    assert_eq!(bench.events.try_iter().collect::<Vec<_>>(), [DOWN]);
 }
 
 #[test]
@@ -228,7 +201,7 @@ fn a_permanent_flood_does_not_hide_a_silent_peer() {
     bench.put(1, Payload::HEARTBEAT);
     bench.waits(0);
     let other = Header { to: Pid::new(3), ..header(1) };
-    let is_down = |bench: &Bench| bench.events.try_iter().any(|event| event == Event::Down(PEER));
+    let is_down = |bench: &Bench| bench.events.try_iter().any(|event| event == DOWN);
     for millis in (900..=5_000).step_by(900).chain([4_999, 5_000]) {
         assert!(!is_down(&bench), "before {millis}");
         for _ in 0..=FRAMES_AT_ONCE {
@@ -276,18 +249,23 @@ fn waiting_envelopes_of_a_replaced_process_are_discarded() {
     assert_eq!(bench.inbox.recv().unwrap().msg, "of the other");
 }
 
+/// The answer does not enter the inbox, but it takes a slot of the batch.
 #[test]
 fn a_process_that_returns_continues_where_it_was_without_duplicates() {
     let mut bench = Bench::new(&Bounds { inbox: 2, ..Bounds::default() });
-    let half_entered = || batch(&["one", "two", "three"]);
+    let answer = Envelope { role: Role::ANSWER, ..Envelope::to(OWN, "an answer") };
+    let [one, two, three] = ["one", "two", "three"].map(|text| Envelope::to(OWN, text));
+    let half_entered = pack(&[answer, one, two, three]);
     put_from(&bench, 8, 1, batch(&["zero"]));
-    put_from(&bench, 8, 2, half_entered());
+    put_from(&bench, 8, 2, half_entered.clone());
     bench.waits(0);
     put_from(&bench, 9, 1, Payload::HEARTBEAT);
-    for turn in 0..=6 {
-        bench.waits(1 + turn * 900);
+    bench.waits(1);
+    // Process 8 is heard throughout the peer timeout, while process 9 is silent.
+    for turn in 1..=6 {
+        put_from(&bench, 8, 2, half_entered.clone());
+        bench.waits(turn * 900);
     }
-    put_from(&bench, 8, 2, half_entered());
     let mut read = Vec::new();
     for turn in 0..2 {
         read.extend(bench.inbox.try_iter().map(|envelope| envelope.msg));

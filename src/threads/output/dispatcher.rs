@@ -38,6 +38,8 @@ pub(crate) struct Dispatcher {
     /// Whether a broadcast must wait for space.
     any_full: bool,
     any_unreachable: bool,
+    /// Whether a peer may have gone in this turn, and the application is to get back all that waited for it.
+    has_peer_change: bool,
     feedback: Receiver<Feedback>,
     /// Reports undeliverable envelopes and receipts.
     events: EventSink,
@@ -86,6 +88,7 @@ impl Dispatcher {
             peers,
             any_full: false,
             any_unreachable: false,
+            has_peer_change: false,
             feedback,
             events: shared.sink(Quota::Windows(plan.limits.window.max(MIN_RETURNED))),
             rejections: shared.rejection_reporter(),
@@ -131,6 +134,7 @@ impl Dispatcher {
     pub(super) fn handle_change(&mut self, change: &mut Change, now: Duration) {
         let peers = &mut self.peers;
         for pid in &change.removed {
+            self.has_peer_change |= self.events.admit_peer_change();
             peers.remove(*pid, |peer| peer.retire(now, &mut self.events));
         }
         for (pid, outlet) in change.rerouted.drain(..) {
@@ -160,10 +164,18 @@ impl Dispatcher {
             peer.transmit(now);
             // The counters must include an envelope before the application sees its event.
             peer.publish(now);
+            if peer.poll_availability_change(now) {
+                self.has_peer_change |= self.events.admit_peer_change();
+            }
             peer.report(&mut self.events);
             peer.poll_timeout(now)
         });
         self.rejections.report(now);
+    }
+
+    /// Returns whether a peer may have gone since the last call.
+    pub(super) fn take_peer_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_peer_change)
     }
 
     /// Returns when to [serve](Self::serve) again.
@@ -249,7 +261,7 @@ impl Dispatcher {
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
         }
-        if envelope.delivery.never_waits() && self.any_unreachable {
+        if self.any_unreachable {
             self.refresh_capacities(stream, now);
         }
         match self.packer.fit(envelope.msg.len(), addressee) {
@@ -266,7 +278,8 @@ impl Dispatcher {
         }
     }
 
-    /// Takes feedback again, since the application may already have seen [`Event::Up`].
+    /// Takes feedback again, since the application may already have seen [`Event::Up`]. An envelope
+    /// that it sends afterwards must not return because the peer was down.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;

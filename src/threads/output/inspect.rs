@@ -5,7 +5,7 @@ use std::time::Duration;
 use crossbeam_channel::never;
 
 use super::{Output, Wait};
-use crate::id::Pid;
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::Outgoing;
 use crate::link::wire::Envelopes;
 use crate::message::Envelope;
@@ -19,27 +19,42 @@ pub(crate) struct Snapshot {
     pub(crate) stage: Stage,
 }
 
+/// An envelope that the sender counts as delivered.
+pub(crate) struct Acknowledged {
+    pub(crate) peer: Pid,
+    /// The process of the peer that acknowledged it.
+    pub(crate) by: IncarnationNumber,
+    pub(crate) envelope: Envelope,
+}
+
 impl Output {
     /// Returns whether a wait would end at once. Ignores closed channels.
     pub(crate) fn is_ready(&self, wait: Wait) -> bool {
         !self.dispatcher.feedback().is_empty()
             || !self.intake.new_outboxes().is_empty()
             || !self.channels.changes.is_empty()
+            || !self.channels.stop.is_empty()
             || !self.channels.notified.is_empty()
             || wait.outbox && self.intake.sources().any(|(_, source)| !source.is_empty())
     }
 
-    /// Returns the envelopes that each peer acknowledged since the last call, in order.
-    pub(crate) fn take_acknowledged(&mut self) -> Vec<(Pid, Envelope)> {
+    /// Returns the envelopes that the peers acknowledged since the last call, in order.
+    pub(crate) fn take_acknowledged(&mut self) -> Vec<Acknowledged> {
         let mut acknowledged = Vec::new();
         for peer in self.dispatcher.peers_mut().iter_mut() {
             let ends = peer.link.ends();
-            for payload in peer.link.take_acknowledged() {
-                let envelopes = Envelopes::returned(payload, ends, None);
-                acknowledged.extend(envelopes.map(|envelope| (ends.peer, envelope)));
+            for (by, payload) in peer.link.take_acknowledged() {
+                for envelope in Envelopes::returned(payload, ends, None) {
+                    acknowledged.push(Acknowledged { peer: ends.peer, by, envelope });
+                }
             }
         }
         acknowledged
+    }
+
+    /// Returns the sending half of the link to each peer.
+    pub(crate) fn links(&self) -> impl Iterator<Item = &Outgoing> {
+        self.dispatcher.peers().iter().map(|peer| &peer.link)
     }
 
     /// Returns whether the thread took every envelope from the outboxes.

@@ -19,10 +19,6 @@ use crate::trace::log;
 /// A turn with this many envelopes shows that the application sends in bulk.
 const BULK: usize = 256;
 
-/// A turn with fewer envelopes and bytes than this is hardly worth its cost.
-const FEW: usize = 32;
-const FEW_BYTES: usize = 16 * 1024;
-
 /// After this many bytes, a turn skips the remaining outboxes.
 const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
 
@@ -100,16 +96,18 @@ impl OutboxIntake {
     /// Returns whether another turn could take more envelopes at once.
     pub(super) fn may_have_more(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
         let is_unblocked = |outbox: &OutboxReceiver| {
-            let mut peers = 0..dispatcher.peers().len();
-            outbox.has_deferred() && !peers.any(|peer| outbox.is_blocked_by(peer, dispatcher, now))
+            outbox.has_deferred() && !outbox.is_still_blocked(dispatcher, now)
         };
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Returns how many envelopes the last turn took, if more would have cost the same.
-    pub(super) fn took_few(&self) -> Option<usize> {
-        let Taken { envelopes, bytes, .. } = self.taken;
-        ((1..FEW).contains(&envelopes) && bytes < FEW_BYTES).then_some(envelopes)
+    /// Makes sure that the envelopes which are in the outboxes now will return as events if they are
+    /// undeliverable, however many there are. Call this when a peer may have gone.
+    pub(super) fn protect_contents(&mut self) {
+        self.add_new_outboxes();
+        for outbox in &mut self.outboxes {
+            outbox.protect_contents();
+        }
     }
 
     /// If the application sends in bulk, waits until the outbox fills up. Larger batches cost less, and the two threads
@@ -165,6 +163,8 @@ impl OutboxIntake {
 
     /// Dispatches all deferred envelopes, ignoring backpressure.
     pub(super) fn force_deferred(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
+        // The outboxes are closed, so only a limited number of envelopes can still return.
+        dispatcher.events().lift_quota();
         for outbox in &mut self.outboxes {
             outbox.force_deferred(dispatcher, now);
         }

@@ -31,6 +31,9 @@ pub(crate) struct OutboxReceiver {
     waits_for: Option<Needed>,
     /// The sizes of the envelopes that were taken out.
     sizes: Sizes,
+    /// How many of the next envelopes were already in the outbox when a peer last went. If they are
+    /// undeliverable, they return whatever the quota of events is.
+    protected: usize,
     has_ended: bool,
 }
 
@@ -51,6 +54,7 @@ impl OutboxReceiver {
             deferred: VecDeque::new(),
             waits_for: None,
             sizes: Sizes::default(),
+            protected: 0,
             has_ended: false,
         }
     }
@@ -59,6 +63,9 @@ impl OutboxReceiver {
     pub(super) fn dispatch(&mut self, dispatcher: &mut Dispatcher, now: Duration) -> Amount {
         let Some(first) = self.next() else { return Amount::default() };
         self.deferred.push_front(first);
+        if self.protected > 0 && !self.is_still_blocked(dispatcher, now) {
+            dispatcher.events().lift_quota();
+        }
         self.waits_for = None;
         let to = self.peer.map_or(Recipient::Broadcast, Recipient::Peer);
         dispatcher.measure_capacities(to, self.stream, now);
@@ -82,7 +89,13 @@ impl OutboxReceiver {
         }
         dispatcher.flush(self.stream, now);
         self.sizes.add(envelopes, bytes);
+        self.protected = self.protected.saturating_sub(envelopes);
         Amount { envelopes, bytes }
+    }
+
+    /// Exempts the envelopes that the outbox holds now from the quota of events.
+    pub(super) fn protect_contents(&mut self) {
+        self.protected = self.deferred.len() + self.envelopes.len();
     }
 
     /// Dispatches all deferred envelopes, ignoring backpressure.
@@ -135,6 +148,12 @@ impl OutboxReceiver {
 
     pub(super) fn is_blocked(&self) -> bool {
         self.waits_for.is_some()
+    }
+
+    /// Returns whether the first envelope waits for space at a peer that still has none.
+    pub(super) fn is_still_blocked(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
+        let mut peers = 0..dispatcher.peers().len();
+        peers.any(|peer| self.is_blocked_by(peer, dispatcher, now))
     }
 
     /// Returns whether the first envelope waits for space at the peer with this index.

@@ -2,12 +2,12 @@
 
 use super::packer::MAX_BATCH;
 use super::*;
-use crate::event::Reason;
-use crate::fixtures::{PEER, assemble, at, pack, plan};
-use crate::id::Pid;
+use crate::event::{Event, Reason};
+use crate::fixtures::{PEER, assemble, at, pack, plan, process};
+use crate::id::{Incarnation, Pid};
 use crate::link::frame::StreamId;
 use crate::link::wire::ENVELOPE_OVERHEAD;
-use crate::link::{Capacity, Limits};
+use crate::link::{Capacity, Limits, PeerStatus, Presence};
 use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
 use crate::threads::shared::Plan;
@@ -77,10 +77,80 @@ fn tiny_returned_messages_get_more_space_only_if_the_application_reads() {
 fn all_tiny_messages_of_a_window_return() {
     let (mut server, _departures) = server(300_000);
     flood(&mut server, PEER, 300_000);
-    let dispatcher = &mut server.output.dispatcher;
-    let peer = dispatcher.peers_mut().take_all().next().unwrap();
-    peer.retire(HEARTBEAT, dispatcher.events());
+    let (done, _is_done) = crossbeam_channel::bounded(1);
+    let change = Change {
+        removed: vec![PEER],
+        senders: Vec::new(),
+        receivers: Vec::new(),
+        rerouted: Vec::new(),
+        keys: None,
+        done,
+    };
+    server.changes.send(change).unwrap();
+    server.output.turn(HEARTBEAT);
     assert_eq!(server.events.len(), 300_000);
+}
+
+/// Returns the news that this process of the peer is up or down.
+fn news(number: u64, presence: Presence) -> Feedback {
+    let incarnation = Some(process(number));
+    let status = PeerStatus { incarnation, presence, ..PeerStatus::awaited(HEARTBEAT) };
+    Feedback { peer: PEER, status }
+}
+
+/// Fills the outbox with messages of 1 MiB, which share their memory, and lets the thread take what it can.
+fn fill_outbox(server: &mut ServerParts) {
+    let message = bytes::Bytes::from(vec![0; 1 << 20]);
+    while server.mailbox.outbox.try_send(Envelope::to(PEER, message.clone())).is_ok() {}
+    while server.output.turn(HEARTBEAT) == Next::Again {}
+}
+
+fn count_returned(server: &ServerParts) -> usize {
+    server.events.try_iter().filter(|event| matches!(event, Event::Undeliverable { .. })).count()
+}
+
+/// The quota of events is 16 MiB here, and the window takes two messages.
+#[test]
+fn a_whole_outbox_returns_when_its_peer_goes_but_later_messages_count_against_the_quota() {
+    let (mut server, _departures) = server(100);
+    server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
+    fill_outbox(&mut server);
+    server.output.dispatcher.handle_feedback(&news(8, Presence::Down));
+    while server.output.turn(HEARTBEAT) == Next::Again {}
+    fill_outbox(&mut server);
+    assert_eq!(count_returned(&server), 98);
+    assert_eq!(server.shared.counters.snapshot(HEARTBEAT).events_missed, 100);
+}
+
+#[test]
+fn a_flapping_peer_cannot_fill_the_memory_with_returned_messages() {
+    let (mut server, _departures) = server(100);
+    for _ in 0..20 {
+        server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
+        fill_outbox(&mut server);
+        server.output.dispatcher.handle_feedback(&news(8, Presence::Down));
+        while server.output.turn(HEARTBEAT) == Next::Again {}
+    }
+    let returned = count_returned(&server);
+    assert!((200..=500).contains(&returned), "{returned}");
+}
+
+#[test]
+fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_turn() {
+    let reply =
+        |number| Envelope::to(PEER, "reply").for_incarnation(Incarnation::of(process(number)));
+    let (feedback, feedback_end) = crossbeam_channel::unbounded();
+    let (mut server, _departures, _) = assemble(plan(), (feedback.clone(), feedback_end), at(0));
+    feedback.send(news(8, Presence::Up)).unwrap();
+    assert!(server.output.take_news(HEARTBEAT).is_continue());
+    feedback.send(news(9, Presence::Up)).unwrap();
+    for number in [8, 9] {
+        server.mailbox.outbox.send(reply(number)).unwrap();
+    }
+    server.output.send(HEARTBEAT);
+    let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
+    assert_eq!(stats.dropped.restarted, 1);
+    assert_eq!(stats.sent, 1);
 }
 
 #[test]

@@ -24,6 +24,14 @@ fn a_wrong_argument_is_named() {
 }
 
 #[test]
+fn the_pid_may_have_a_single_dash_as_in_go() {
+    let site = Site::of(&[7]);
+    for line in ["-pid=7", "-pid 7"] {
+        assert!(site.succeeds(line)[0].starts_with("server 7 listens"));
+    }
+}
+
+#[test]
 fn a_wrong_configuration_is_named_with_its_cause() {
     let site = Site::empty();
     site.configure("{\n\"object\": 3x}");

@@ -1,8 +1,8 @@
-//! Lines typed at a terminal.
+//! Lines that are typed at a terminal, or come from a pipe.
 
-use std::process::Command;
+use std::process::{Command, Stdio};
 
-use harness::{Finished, Site};
+use harness::{Finished, Process, Site, in_shell};
 use serde_json::Value;
 
 use crate::support::{NODE, RunNode, Terminal};
@@ -10,23 +10,23 @@ use crate::support::{NODE, RunNode, Terminal};
 #[test]
 fn a_typed_line_is_broadcast_or_goes_to_the_addressed_server() {
     let site = Site::of(&[1, 2, 3]);
-    let mut servers = [1, 2, 3].map(|pid| Terminal::server(&site, pid, &["--json", "--linger=20"]));
+    let mut typist = Terminal::server(&site, 1, &["--json", "--linger=60"]);
+    let listeners = ["--pid=2", "--pid=3"].map(|pid| site.node(&[pid, "--json", "--linger=60"]));
+    typist.node.stdout.until_all(&[r#""from":2"#, r#""from":3"#]);
     for line in ["good morning", "@3 only for you", "@x", "@9 who?", "@1 me?", "good bye"] {
-        servers[0].types(line);
+        typist.types(line);
     }
-    for server in &mut servers {
-        server.ends_input();
-    }
+    typist.ends_input();
 
-    let [first, second, third] = servers.map(|mut server| server.node.finish());
+    let first = typist.node.finish();
+    let [second, third] = listeners.map(|mut server| server.finish());
     let all = |text: &str| (Value::from("broadcast"), text.to_owned());
     let hello = all("hello there");
     let morning = all("good morning");
     let bye = all("good bye");
     let only = (Value::from(3), "only for you".to_owned());
     assert_eq!(messages_from(1, &second), [hello.clone(), morning.clone(), bye.clone()]);
-    assert_eq!(messages_from(1, &third), [hello.clone(), morning, only, bye]);
-    assert_eq!(messages_from(2, &first), [hello]);
+    assert_eq!(messages_from(1, &third), [hello, morning, only, bye]);
 
     assert_eq!(first.stderr.len(), 3, "{:#?}", first.stderr);
     assert!(first.stderr[0].contains("`@3 text`"), "{first:#?}");
@@ -44,10 +44,11 @@ fn messages_from(peer: u32, server: &Finished) -> Vec<(Value, String)> {
         .collect()
 }
 
+/// The linger time is longer than the test waits, so the server must not wait for its peer to leave.
 #[test]
 fn the_end_of_the_input_ends_a_server_whose_peer_stays() {
     let site = Site::of(&[1, 2]);
-    let [mut leaves, stays] = Terminal::two_servers(&site, &[]);
+    let [mut leaves, stays] = Terminal::two_servers(&site, &["--linger=3600"]);
     leaves.ends_input();
     assert_eq!(leaves.node.finish().code, Some(0));
     stays.node.stdout.until("peer 1 has left");
@@ -98,4 +99,35 @@ fn with_all_the_first_server_or_the_named_one_sends_a_typed_line() {
     let Finished { code, stdout, stderr } = all.node.finish();
     assert_eq!(code, Some(0), "{stdout:#?}");
     assert!(stderr.is_empty(), "{stdout:#?}: {stderr:#?}");
+}
+
+#[test]
+fn piped_lines_are_sent_on_request() {
+    let site = Site::of(&[1, 2]);
+    let listener = site.server(2, &["--stay"]);
+    let sender = site.node_command(&["--pid=1", "--stdin", "--linger=60"]);
+    let mut sender = in_shell("exec <<END\none\n@2 two\nEND", &sender);
+    let Finished { code, stderr, .. } = Process::spawn(&mut sender).finish();
+    assert_eq!(code, Some(0), "{stderr:#?}");
+    assert!(stderr.is_empty(), "{stderr:#?}");
+    listener.stdout.until("peer 1 to all: one");
+    listener.stdout.until("peer 1 to 2: two");
+}
+
+#[test]
+fn piped_lines_cause_a_warning_unless_they_are_requested() {
+    let site = Site::of(&[1, 2]);
+    let server = Process::spawn(site.node_command(&["--pid=1", "--stay"]).stdin(Stdio::piped()));
+    server.stdout.until("listens on");
+    server.write_line("is anybody there?");
+    server.stderr.until("the standard input is ignored; to send its lines, pass `--stdin`");
+}
+
+#[test]
+fn a_silent_pipe_does_not_keep_a_server_running() {
+    let site = Site::of(&[1]);
+    let mut server = Process::spawn(site.node_command(&["--pid=1"]).stdin(Stdio::piped()));
+    let Finished { code, stderr, .. } = server.finish();
+    assert_eq!(code, Some(0));
+    assert!(stderr.is_empty(), "{stderr:#?}");
 }

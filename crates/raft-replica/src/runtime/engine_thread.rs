@@ -214,16 +214,16 @@ impl EngineThread {
 
 fn handle_event(engine: &mut Engine, transport_faults: &mut TransportFaults, event: &Event) {
     match *event {
-        Event::Up(pid) => engine.handle_link(pid, Link::Up),
-        Event::OneWay(pid) => engine.handle_link(pid, Link::OneWay),
-        Event::Down(pid) => engine.handle_link(pid, Link::Down),
-        Event::Left(pid) => {
-            engine.handle_link(pid, Link::Down);
-            engine.handle_transport_fault(TransportFault::ConnectionFailed(pid, PeerFault::Left));
+        Event::Up { peer, .. } => engine.handle_link(peer, Link::Up),
+        Event::OneWay { peer, .. } => engine.handle_link(peer, Link::OneWay),
+        Event::Down { peer, .. } => engine.handle_link(peer, Link::Down),
+        Event::Left { peer, .. } => {
+            engine.handle_link(peer, Link::Down);
+            engine.handle_transport_fault(TransportFault::ConnectionFailed(peer, PeerFault::Left));
         }
-        Event::Restarted(pid) => {
-            engine.handle_link(pid, Link::Down);
-            engine.handle_link(pid, Link::Up);
+        Event::Restarted { peer, .. } => {
+            engine.handle_link(peer, Link::Down);
+            engine.handle_link(peer, Link::Up);
         }
         Event::Undeliverable { peer, .. } => engine.handle_undeliverable(peer),
         Event::Rejected { reason, .. } => transport_faults.handle_rejection(reason),

@@ -23,21 +23,21 @@ fn peer_that_resumes_after_its_goodbye_is_up_again() {
     let mut incoming = connected();
     incoming.receive(goodbye(1), 1);
     incoming.pop(at(2));
-    assert_eq!(events(&mut incoming), [PeerEvent::Up, PeerEvent::Left]);
+    assert_eq!(events(&mut incoming), [UP, LEFT]);
     // Frames from before the goodbye, or without `resumed`, do not bring the peer up.
     for frame in [heartbeat(1), resumed(1), heartbeat(2)] {
         incoming.receive(frame, 3);
         assert_eq!(incoming.presence(), Presence::Left);
     }
     incoming.handle_frame(resumed(2), at(4)).unwrap();
-    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
+    assert_eq!(events(&mut incoming), [UP]);
     assert!(!incoming.is_announced(), "the sending half must learn this before the application");
     incoming.poll_status();
     // Afterwards the peer can leave for good.
     incoming.receive(goodbye(2), 5);
     incoming.pop(at(6));
     incoming.receive(resumed(2), 7);
-    assert_eq!(events(&mut incoming), [PeerEvent::Left]);
+    assert_eq!(events(&mut incoming), [LEFT]);
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn peer_that_resumes_before_its_goodbye_is_read_leaves_and_comes_up() {
     let mut incoming = connected();
     incoming.receive(goodbye(1), 1);
     incoming.receive(resumed(2), 2);
-    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
+    assert_eq!(events(&mut incoming), [UP]);
     incoming.pop(at(3));
-    assert_eq!(events(&mut incoming), [PeerEvent::Left, PeerEvent::Up]);
+    assert_eq!(events(&mut incoming), [LEFT, UP]);
 }
 
 /// The old connection delivers the frame late. The sending half would drop everything in its queues.
@@ -55,10 +55,10 @@ fn peer_that_resumes_before_its_goodbye_is_read_leaves_and_comes_up() {
 fn final_frame_of_a_removal_is_ignored_once_the_peer_has_resumed() {
     let mut incoming = connected();
     incoming.receive(resumed(2), 1);
-    for (goodbye_sequence, expected) in [(1, None), (2, Some(Intake::Ended))] {
+    for (goodbye_sequence, expected) in [(1, None), (2, Some(Intake::Removed))] {
         let mut frame = heartbeat(goodbye_sequence + 1);
         frame.header.base = base(goodbye_sequence);
-        frame.header.acknowledgement.intake = Intake::Ended;
+        frame.header.acknowledgement.intake = Intake::Removed;
         incoming.handle_frame(frame, at(2)).unwrap();
         assert_eq!(incoming.poll_status().map(|status| status.received_ack.intake), expected);
     }
@@ -71,7 +71,7 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
         incoming.receive(batch(sequence), 1);
     }
     incoming.pop(at(2));
-    incoming.note_entered(1);
+    incoming.set_entered(1);
     incoming.retire();
     assert!(!incoming.has_arrivals() && incoming.poll_status().is_none());
     assert_eq!(incoming.presence(), Presence::Awaited);
@@ -80,7 +80,7 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
     assert_eq!(events(&mut incoming), [PeerEvent::Absent]);
     // The peer did not notice its removal, and continues where it was.
     incoming.receive(batch(2), 11);
-    assert_eq!(events(&mut incoming), [PeerEvent::Up]);
+    assert_eq!(events(&mut incoming), [UP]);
     assert_eq!(incoming.next_arrival().unwrap().sequence, base(2));
     assert_eq!(incoming.entered(), 1);
 }
@@ -90,7 +90,7 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
 fn entered_envelopes_are_forgotten_if_their_payload_is_not_resent() {
     let mut incoming = connected();
     incoming.receive(batch(1), 1);
-    incoming.note_entered(1);
+    incoming.set_entered(1);
     incoming.retire();
     incoming.revive(at(10));
     let mut next = batch(2);

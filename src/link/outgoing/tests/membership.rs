@@ -14,7 +14,7 @@ fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
     assert_eq!(goodbye.header.base.to_wire(), 3);
     assert_eq!(goodbye.header.position.sequence.to_wire(), 3);
     assert_eq!(final_frame.payload, Payload::HEARTBEAT);
-    assert_eq!(final_frame.header.acknowledgement.intake, Intake::Ended);
+    assert_eq!(final_frame.header.acknowledgement.intake, Intake::Removed);
     assert!(final_frame.header.settled, "the peer must not wait for this server");
     assert_eq!(dropped(&mut outgoing), [Reason::Removed; 2]);
     let stats = outgoing.stats(at(4));

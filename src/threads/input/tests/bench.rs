@@ -123,6 +123,13 @@ impl Bench {
         self.waits(millis).timeout.is_some_and(|timeout| timeout <= INBOX_POLL_INTERVAL)
     }
 
+    /// Says that the application has called `join`, as the output thread does.
+    pub(super) fn join(&mut self) {
+        let (joined, joined_end) = bounded(1);
+        joined.send(()).unwrap();
+        self.input.channels.joined = joined_end;
+    }
+
     /// Sends these stages of the shutdown, as the output thread does.
     pub(super) fn reach(&mut self, stages: &[Stage]) {
         for stage in stages {

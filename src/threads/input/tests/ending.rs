@@ -154,3 +154,52 @@ fn the_idle_timeout_does_not_run_during_pauses_or_while_envelopes_wait() {
     bench.waits(63_600);
     assert_eq!(bench.inbox.recv().unwrap().msg, "two");
 }
+
+/// Returns a server that has dropped its outboxes. Its inbox is over the limit in bytes, so nothing
+/// further enters until the application has taken all of the first three envelopes.
+fn leaving_with_a_full_inbox() -> Bench {
+    let mut bench = Bench::new(&Bounds { window: 4, ..Bounds::default() });
+    bench.put(1, batch(&["one", "two", "three"]));
+    bench.waits(0);
+    bench.put(2, batch(&["four", "five", "six"]));
+    bench.reach(&[Stage::Leaving]);
+    bench.waits(0);
+    bench
+}
+
+/// Runs a turn every half second. Returns whether the inbox is still open afterwards.
+fn stays_open(bench: &mut Bench, millis: std::ops::RangeInclusive<u64>) -> bool {
+    for now in millis.step_by(500) {
+        bench.waits(now);
+    }
+    bench.input.is_inbox_open()
+}
+
+#[test]
+fn join_ends_an_inbox_that_is_unread_for_the_linger_time() {
+    let mut bench = leaving_with_a_full_inbox();
+    assert!(stays_open(&mut bench, 0..=20_000), "without `join`, the inbox waits for its reader");
+    bench.join();
+    assert!(stays_open(&mut bench, 20_000..=22_500));
+    assert!(!stays_open(&mut bench, 23_000..=23_000));
+    assert_eq!(bench.input.ended, Ending::Unread);
+}
+
+#[test]
+fn join_does_not_cut_off_a_slow_reader() {
+    let mut bench = leaving_with_a_full_inbox();
+    bench.join();
+    for (start, expected) in [(0, "one"), (3_000, "two"), (6_000, "three")] {
+        assert!(stays_open(&mut bench, start..=start + 2_500));
+        assert_eq!(bench.inbox.try_recv().unwrap().msg, expected);
+    }
+}
+
+#[test]
+fn join_gives_the_reader_more_time_after_a_pause_of_the_process() {
+    let mut bench = leaving_with_a_full_inbox();
+    bench.join();
+    bench.waits(0);
+    assert!(stays_open(&mut bench, 100_000..=102_500));
+    assert!(!stays_open(&mut bench, 103_000..=103_000));
+}

@@ -1,0 +1,103 @@
+//! Questions and answers of the application's own types, encoded as JSON.
+
+use std::time::Duration;
+
+use crossbeam_channel::TrySendError;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+use super::Asker;
+use crate::id::Pid;
+use crate::message::Envelope;
+use crate::threads::questions::NoAnswer;
+
+impl Asker {
+    /// Works like [`ask`](Self::ask), but sends the question as JSON, and parses the answer.
+    ///
+    /// # Errors
+    ///
+    /// If the question cannot be encoded, if there is no answer, or if the answer is not an `A`.
+    ///
+    /// ```
+    /// use std::thread;
+    /// use std::time::Duration;
+    /// use raft_cluster::{Config, Pid, Server};
+    /// use serde::{Deserialize, Serialize};
+    ///
+    /// #[derive(Serialize, Deserialize)]
+    /// struct Price {
+    ///     item: String,
+    ///     count: u32,
+    /// }
+    ///
+    /// let config = Config::local(2);
+    /// let (mailbox, shop) = Server::start(&config, Pid::new(2))?;
+    /// let answerer = shop.asker();
+    /// thread::spawn(move || {
+    ///     for question in &mailbox.inbox {
+    ///         let Ok(Price { count, .. }) = question.parse_json() else { continue };
+    ///         if let Err(error) = answerer.answer_json(&question, &(count * 3)) {
+    ///             eprintln!("{error}");
+    ///         }
+    ///     }
+    /// });
+    ///
+    /// let (_mailbox, customer) = Server::start(&config, Pid::new(1))?;
+    /// let question = Price { item: "tea".into(), count: 4 };
+    /// let price: u32 = customer.asker().ask_json(Pid::new(2), &question, Duration::from_secs(5))?;
+    /// assert_eq!(price, 12);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn ask_json<A: DeserializeOwned>(
+        &self,
+        peer: Pid,
+        question: &(impl Serialize + ?Sized),
+        timeout: Duration,
+    ) -> Result<A, AskError> {
+        let question = serde_json::to_vec(question).map_err(AskError::Encode)?;
+        let answer = self.ask(peer, question, timeout).map_err(AskError::NoAnswer)?;
+        answer.parse_json().map_err(AskError::Decode)
+    }
+
+    /// Works like [`answer`](Self::answer), but sends the answer as JSON. It never blocks.
+    ///
+    /// # Errors
+    ///
+    /// If the answer cannot be encoded, or for the same reasons as `answer`.
+    pub fn answer_json(
+        &self,
+        question: &Envelope,
+        answer: &(impl Serialize + ?Sized),
+    ) -> Result<(), AnswerError> {
+        let answer = serde_json::to_vec(answer).map_err(AnswerError::Encode)?;
+        self.answer(question, answer).map_err(AnswerError::NotSent)
+    }
+}
+
+/// Why [`Asker::ask_json`] returned no answer.
+#[derive(Error)]
+#[non_exhaustive]
+pub enum AskError {
+    /// JSON cannot represent the question, so it was not sent.
+    #[error("the question cannot be encoded as JSON")]
+    Encode(#[source] serde_json::Error),
+    /// No answer arrived. The peer may or may not have acted on the question.
+    #[error(transparent)]
+    NoAnswer(NoAnswer),
+    /// The peer answered, but not with JSON of the expected type.
+    #[error("the answer does not have the expected type")]
+    Decode(#[source] serde_json::Error),
+}
+
+/// Why [`Asker::answer_json`] sent no answer.
+#[derive(Error)]
+#[non_exhaustive]
+pub enum AnswerError {
+    /// JSON cannot represent the answer.
+    #[error("the answer cannot be encoded as JSON")]
+    Encode(#[source] serde_json::Error),
+    /// [`Asker::answer`] failed with this error, which contains the answer.
+    #[error("the answer was not sent, because the asker reads too slowly or no longer waits")]
+    NotSent(TrySendError<Envelope>),
+}

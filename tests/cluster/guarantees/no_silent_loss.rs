@@ -1,0 +1,104 @@
+//! **No silent loss.** Undeliverable messages return to the sender.
+
+use std::collections::BTreeSet;
+
+use raft_cluster::{Bytes, Envelope, Event, Reason, Recipient};
+
+use crate::support::{
+    Cluster, ONE, THREE, TWO, await_event, await_returned, await_stats, receive, shut_down,
+    until_end,
+};
+
+#[test]
+fn undeliverable_messages_are_returned() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, _server_two)] =
+        cluster.start_all_with(|builder| builder.max_message(1_000));
+    one.outbox.send(Envelope::to(TWO, vec![0; 1_001]).with_id(1)).unwrap();
+    assert_eq!(await_returned(&server_one), (TWO, 1, Reason::TooLarge { limit: 1_000 }));
+    one.outbox.send(Envelope::to(THREE, "are you there?").with_id(2)).unwrap();
+    assert_eq!(await_returned(&server_one), (THREE, 2, Reason::NoSuchPeer));
+    one.outbox.send(Envelope::to(TWO, vec![0; 1_000]).with_id(3).with_receipt()).unwrap();
+    let is_receipt = |event: &Event| matches!(event, Event::Acknowledged { msg_id: 3, .. });
+    await_event(&server_one, is_receipt);
+    assert_eq!(receive(&two).msg_id, 3);
+    drop(two.inbox);
+    one.outbox.send(Envelope::to(TWO, "do you read?").with_id(4).or_return()).unwrap();
+    assert_eq!(await_returned(&server_one), (TWO, 4, Reason::InboxClosed));
+
+    drop(one);
+    let report = shut_down(server_one);
+    assert_eq!(report.undelivered(), 3);
+    let peer = report.stats.peer(TWO).unwrap();
+    assert_eq!(peer.accepted, 3);
+    assert_eq!(peer.acknowledged, 1);
+    assert_eq!(peer.dropped.total(), 2);
+}
+
+/// The outbox holds 25 times as much as the quota of events. The application reads its events only at the end.
+#[test]
+fn all_that_an_outbox_holds_returns_when_its_peer_stops() {
+    const CHUNKS: i64 = 200;
+    let cluster = Cluster::new(2);
+    let [(_one, server_one), (two, server_two)] =
+        cluster.start_all_with(|builder| builder.window(1 << 20));
+    let outbox = server_one.outbox_to(TWO).unwrap();
+    let chunk = Bytes::from(vec![7; 1 << 20]);
+    for id in 0..CHUNKS {
+        outbox.send(Envelope::to(TWO, chunk.clone()).with_id(id)).unwrap();
+    }
+    shut_down(server_two);
+    await_stats(&server_one, TWO, |peer| peer.accepted == CHUNKS as u64);
+    let events = server_one.events().clone();
+    let report = shut_down(server_one);
+
+    let mut ids: Vec<_> = until_end(&two.inbox).map(|envelope| envelope.msg_id).collect();
+    ids.extend(report.peers[0].undelivered.iter().map(|envelope| envelope.msg_id));
+    for event in until_end(&events) {
+        if let Event::Undeliverable { envelope, .. } = event {
+            ids.push(envelope.msg_id);
+        }
+    }
+    ids.sort_unstable();
+    assert_eq!(ids, Vec::from_iter(0..CHUNKS));
+}
+
+#[test]
+fn no_message_both_arrives_and_returns_when_its_peer_stops() {
+    const MESSAGES: i64 = 1_000;
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, server_two)] =
+        cluster.start_all_with(|builder| builder.inbox_capacity(7));
+    for id in 0..MESSAGES {
+        let envelope = Envelope::to(TWO, "for you alone").with_id(id);
+        one.outbox.send(envelope.for_incarnation(server_two.incarnation())).unwrap();
+    }
+    let mut ids = BTreeSet::from([receive(&two).msg_id]);
+    shut_down(server_two);
+    ids.extend(until_end(&two.inbox).map(|envelope| envelope.msg_id));
+    while ids.len() < MESSAGES as usize {
+        let (_, id, _) = await_returned(&server_one);
+        assert!(ids.insert(id), "message {id} has both arrived and returned");
+    }
+}
+
+#[test]
+fn a_returned_broadcast_is_addressed_to_the_peer_that_missed_it() {
+    let cluster = Cluster::new(3);
+    let (one, server_one) = cluster.start(ONE);
+    let (two, _server_two) = cluster.start(TWO);
+    await_event(&server_one, |event| matches!(event, Event::Up { peer: TWO, .. }));
+    one.outbox.send(Envelope::broadcast("once").or_return()).unwrap();
+    let returned = await_event(&server_one, |event| matches!(event, Event::Undeliverable { .. }));
+    let Event::Undeliverable { envelope, .. } = returned else { unreachable!() };
+    assert_eq!(envelope.to, Recipient::Peer(THREE));
+
+    let (three, _server_three) = cluster.start(THREE);
+    await_event(&server_one, |event| matches!(event, Event::Up { peer: THREE, .. }));
+    one.outbox.send(envelope).unwrap();
+    one.outbox.send(Envelope::broadcast("the end")).unwrap();
+    for mailbox in [two, three] {
+        assert_eq!(receive(&mailbox).msg, "once");
+        assert_eq!(receive(&mailbox).msg, "the end");
+    }
+}
