@@ -1,7 +1,7 @@
 //! Distributes jobs to workers that crash and restart: `cargo run --example worker_pool`.
 //!
 //! Server 1 is the boss. It starts servers 2 to 4 as worker processes, sends them jobs, and collects the results. On
-//! the way, one worker is killed and restarted, and another one is killed for good. Every job still gets a result.
+//! the way, it kills a worker and restarts it, and later kills one for good. Every job still gets a result.
 //!
 //! A worker may die after it has done a job and before its result arrives. Such a job runs twice, so jobs must be
 //! idempotent.

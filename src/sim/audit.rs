@@ -40,6 +40,8 @@ pub(super) struct Link {
     dropped: Dropped,
     /// The deliveries to each process of the peer.
     receivers: BTreeMap<ProcessId, Receiver>,
+    /// The sum of the `Missed` events at all of them.
+    reported_missed: u64,
     /// The number of entries at the last removal, in either direction.
     removed_at: usize,
     /// Whether the sender may believe that the peer has removed it.
@@ -124,9 +126,16 @@ impl Audit {
         }
     }
 
-    /// Checks that no envelope entered two inboxes, or both entered one and returned. This holds if
-    /// all processes stopped cleanly, over a network that worked.
+    /// Checks that no envelope entered two inboxes, or both entered one and returned, and that no gap
+    /// was reported twice. This holds if all processes stopped cleanly, over a network that worked.
     pub(super) fn check_no_doubles(&self) {
+        for link in self.links.values() {
+            let missed = link.entries.iter().filter(|entry| entry.outcome == Outcome::Missed);
+            assert!(
+                link.reported_missed <= missed.count() as u64,
+                "restarts: a gap was reported twice"
+            );
+        }
         for entry in self.links.values().flat_map(|link| &link.entries) {
             let Entry { record, outcome, delivered_to, .. } = entry;
             let has_returned = matches!(outcome, Outcome::Missed | Outcome::Returned);
@@ -293,6 +302,7 @@ impl Link {
 
     /// Records that a process learned how many envelopes it missed.
     pub(super) fn report_missed(&mut self, count: u64, at: ProcessId) {
+        self.reported_missed += count;
         self.receiver(at).missed.push_back(count);
     }
 

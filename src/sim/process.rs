@@ -28,6 +28,7 @@ use crate::sim::id::ProcessId;
 use crate::sim::network::SimNetwork;
 use crate::sim::peer_state::PeerStates;
 use crate::sim::plan::{HEARTBEAT, LINGER, NEVER, Plan, up_to};
+use crate::threads::lifecycle::Stage;
 use crate::threads::shared::Plan as ServerPlan;
 use crate::threads::{input, output};
 use crate::transport::memory::MemoryInlet;
@@ -211,6 +212,15 @@ impl Process {
         self.read_events(world);
         self.check_answers(world);
         self.peer_states.check_silence(self.id);
+        let stage = self.output.logic.as_ref().map(output::Output::stage);
+        if matches!(stage, Some(Stage::Stopping | Stage::Ending)) {
+            assert_eq!(
+                self.app.entered(),
+                entered,
+                "restarts: {} accepts envelopes as it stops",
+                self.id
+            );
+        }
         if let Some(ending) = ending {
             self.check_end_of_inbox(ending, now);
         }

@@ -58,6 +58,10 @@ fn a_one_way_cut_leaves_the_other_direction_open() {
     send(&one, TWO, "held");
     send(&two, ONE, "still heard");
     assert_eq!(receive(&one).msg, "still heard");
+    // The open direction can also connect again.
+    cluster.network().reset(ONE, TWO);
+    send(&two, ONE, "heard again");
+    assert_eq!(receive(&one).msg, "heard again");
     assert!(two.inbox.is_empty());
     cluster.network().heal();
     assert_eq!(receive(&two).msg, "held");

@@ -46,7 +46,8 @@ pub fn start(
             process::exit(Exit::Interrupted as i32);
         }
         if is_interactive() {
-            warn(hint);
+            let key = if stay { "Ctrl-C" } else { "Ctrl-D" };
+            warn(format_args!("{hint}; {key} quits"));
         } else if !reads_any_input {
             ignore_input(|| execute(Command::CloseOutbox));
             return;

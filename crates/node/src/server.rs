@@ -1,6 +1,6 @@
 //! `--pid`: runs one server until its peers leave, or until it is shut down.
 //!
-//! The main thread prints. A control thread owns the [`Server`], so that messages are still printed
+//! The main thread prints. A control thread owns the [`Server`], so that events are still printed
 //! while the shutdown blocks.
 
 mod files;
@@ -23,7 +23,7 @@ use crate::input::{self, Command, split_pid};
 use crate::signals::{self, Trigger};
 use crate::threads;
 
-const HINT: &str = "a line typed goes to all, `@3 text` to server 3; Ctrl-D quits";
+const HINT: &str = "a line typed goes to all, `@3 text` to server 3";
 
 pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let files = Files::new(args, pid);

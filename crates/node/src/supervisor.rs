@@ -14,7 +14,7 @@ use crate::input::{self, Command, split_pid};
 use crate::signals::{self, Trigger};
 
 const HINT: &str = "a line typed goes from the first server to all, `@3 text` to server 3, and \
-                    `2> text` from server 2; Ctrl-D quits";
+                    `2> text` from server 2";
 
 /// Starts all servers, and returns the worst of their exit statuses.
 pub fn run(args: &Args) -> Result<Exit> {

@@ -110,10 +110,11 @@ fn closed_inbox_acknowledges_half_a_batch_and_waits_for_the_confirmation() {
     let entered = |incoming: &Incoming| incoming.ack_to_send().streams[StreamId::MAILBOX].entered;
     let mut incoming = connected();
     incoming.receive(batch(1), 1);
+    assert_eq!(incoming.take_missed(), 0);
     incoming.set_entered(1);
-    assert_eq!(entered(&incoming), 0);
+    assert_eq!(entered(&incoming), None);
     incoming.close();
-    assert_eq!(entered(&incoming), 1);
+    assert_eq!(entered(&incoming), Some(1));
     assert!(incoming.is_parting());
     let mut confirmation = heartbeat(2);
     confirmation.header.acknowledgement.knows_closed = true;

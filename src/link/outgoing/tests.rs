@@ -217,7 +217,7 @@ fn link_is_finished_once_both_servers_have_left_and_know_it() {
 fn stopped(intake: Intake, entered: u32) -> PeerStatus {
     let mut status = ack(2, 1);
     status.received_ack.intake = intake;
-    status.received_ack.streams[MAILBOX].entered = entered;
+    status.received_ack.streams[MAILBOX].entered = Some(entered);
     status
 }
 

@@ -96,12 +96,11 @@ impl Shutdown {
     /// Returns why the inbox should end now, if it should.
     pub(super) fn ending(&self, peers: &Peers<PeerReceiver>, now: Duration) -> Option<Ending> {
         let is_alone = match self.stage {
-            Stage::Open => return None,
-            Stage::Ending => return Some(Ending::Shutdown),
+            // A shutdown has closed the inbox already.
+            Stage::Open | Stage::Stopping | Stage::Ending => return None,
             // The server still waits for acknowledgements, so an absent peer may come in time.
             Stage::Leaving => peers.iter().all(PeerReceiver::is_gone),
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),
-            Stage::Stopping => false,
         };
         let is_over = |deadline: Option<Duration>| deadline.is_some_and(|deadline| now >= deadline);
         if is_alone && !has_arrivals(peers, now) {

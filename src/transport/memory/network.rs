@@ -116,7 +116,7 @@ impl Network {
         let Some(Connection { ends, .. }) = self.connections.get(&id) else { return };
         let route = ends.route;
         let listens = self.listeners.contains_key(&ends.address);
-        let is_cut = self.is_cut(route, now) || self.is_cut(route.reversed(), now);
+        let is_cut = self.is_cut(route, now);
         let line = self.line(route);
         line.forget_order();
         let refuses = line.faults.refuses || !listens && !is_cut;

@@ -7,8 +7,8 @@ use std::thread;
 use raft_cluster::{Envelope, Event, Reason};
 
 use crate::support::{
-    Cluster, ONE, TWO, await_connection, await_event, await_returned, await_stats, receive,
-    shut_down, start, until_end,
+    Cluster, DAY, ONE, THREE, TWO, await_connection, await_event, await_returned, await_stats,
+    receive, shut_down, start, until_end,
 };
 
 #[test]
@@ -91,6 +91,24 @@ fn messages_wait_for_the_successor_of_a_process_that_panicked() {
     await_event(&server_one, |event| matches!(event, Event::Left { peer: TWO, .. }));
     one.outbox.send(Envelope::broadcast("meanwhile")).unwrap();
     await_stats(&server_one, TWO, |peer| peer.accepted == 1);
+
+    let (two, _server_two) = cluster.start(TWO);
+    assert_eq!(receive(&two).msg, "meanwhile");
+}
+
+/// Server 2 lingers, because it has a message for server 3, which has not started yet.
+#[test]
+fn a_server_that_lingers_leaves_new_messages_to_its_successor() {
+    let cluster = Cluster::new(3);
+    let (one, server_one) = cluster.start(ONE);
+    let (two, server_two) = start(cluster.builder(TWO).linger(DAY));
+    two.outbox.send(Envelope::to(THREE, "are you there?")).unwrap();
+    let stopping = thread::spawn(move || drop(server_two));
+    assert_eq!(until_end(&two.inbox).count(), 0);
+    one.outbox.send(Envelope::to(TWO, "meanwhile")).unwrap();
+    await_stats(&server_one, TWO, |peer| peer.accepted == 1);
+    let _three = cluster.start(THREE);
+    stopping.join().unwrap();
 
     let (two, _server_two) = cluster.start(TWO);
     assert_eq!(receive(&two).msg, "meanwhile");

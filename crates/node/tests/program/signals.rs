@@ -20,14 +20,14 @@ fn an_interrupted_server_reports_what_was_not_delivered() {
 }
 
 #[test]
-fn a_leaving_server_still_shows_messages_and_ignores_sighup() {
+fn a_leaving_server_still_shows_events_and_ignores_sighup() {
     let site = Site::of(&[1, 2, 3]);
     let mut first = site.server(1, &["--linger=3600"]);
     first.signal(Signal::INT);
     first.stderr.until("interrupt again");
     first.signal(Signal::HUP);
     let _second = site.server(2, &[]);
-    first.stdout.until("peer 2 to all: hello there");
+    first.stdout.until("peer 2 is up");
     // Server 1 waits until server 3 acknowledges its greeting.
     let _third = site.server(3, &[]);
     let Finished { code, stdout, .. } = first.finish();

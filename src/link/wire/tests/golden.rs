@@ -26,7 +26,7 @@ pub(super) fn header_of_all_fields() -> Header {
                 let sequence = Sequence::from_wire(0x0807_0605 + stream as u64).unwrap();
                 let next = Position { sequence, offset: 0x81 + stream as u32 };
                 let nack = Epoch::from_wire(0x91 + stream as u32);
-                Progress { next, nack, entered: 0xc1 + stream as u32 }
+                Progress { next, nack, entered: Some(0xc0 + stream as u32) }
             }),
             intake: Intake::Closed,
             knows_closed: true,

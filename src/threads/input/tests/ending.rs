@@ -16,14 +16,12 @@ fn the_input_thread_ends_after_the_output_thread() {
 }
 
 #[test]
-fn shutdown_takes_precedence_over_the_idle_timeout() {
-    let idle_timeout = Some(at(2_000));
-    let mut bench = Bench::new(&Bounds { idle_timeout, ..Bounds::default() });
+fn a_shutdown_closes_the_inbox_before_further_envelopes_enter() {
+    let mut bench = Bench::new(&Bounds::default());
     bench.reach(&[Stage::Stopping]);
-    for millis in [0, 900, 1_800, 2_000] {
-        bench.waits(millis);
-    }
-    assert!(!bench.input.is_inbox_open());
+    bench.put(1, batch(&["for the next process"]));
+    bench.waits(0);
+    assert_eq!(bench.inbox.try_recv(), Err(TryRecvError::Disconnected));
     assert_eq!(bench.input.ended, Ending::Shutdown);
 }
 

@@ -16,6 +16,7 @@ impl Route {
     }
 
     /// Returns the way back.
+    #[cfg(test)]
     pub(crate) fn reversed(self) -> Self {
         Self { from: self.to, to: self.from }
     }

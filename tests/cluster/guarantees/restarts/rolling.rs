@@ -104,8 +104,6 @@ fn run_server(pid: Pid) -> History {
     // With these limits, a stop usually meets a half-entered batch, and the windows overflow during a restart.
     let config = Config::load("config.json").unwrap();
     let builder = builder(&config, pid).inbox_capacity(16).outbox_capacity(256).window(16 << 10);
-    // At the end, all servers stop at once, and none reads its inbox. They then wait for the whole linger time.
-    let builder = builder.linger(Duration::from_secs(1));
     let (Mailbox { outbox, inbox, .. }, server) = builder.start().unwrap();
     let incarnation = server.incarnation().to_string();
 
