@@ -16,7 +16,6 @@ fn a_failed_copy_stops_a_procedure() {
         assert!(errors.contains("cancelled"), "{errors}");
         let errors = site.run_to_failure("./cluster upgrade next/$name --no-rehearsal");
         assert!(errors.contains("cannot run"), "{errors}");
-        site.follow("After right results");
         let errors = site.follow_to_failure("First start");
         assert!(errors.contains("already has data"), "{errors}");
 
@@ -24,7 +23,9 @@ fn a_failed_copy_stops_a_procedure() {
             ("Restore", "machine-1/var/lib/$name/restore.backup.new"),
             ("New addresses", "machine-2$config.new"),
         ] {
-            site.run(&format!("ln -s /dev/full {destination}"));
+            site.run(&format!(
+                "rm -f machine-1/var/lib/$name/restore.backup; ln -s /dev/full {destination}"
+            ));
             let errors = site.follow_to_failure(heading);
             assert!(errors.contains("No space left on device"), "{errors}");
         }

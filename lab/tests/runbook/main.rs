@@ -115,18 +115,12 @@ fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
         let mut trial = Trial::new(site);
         trial.follow_and_check("First start");
         // During the rotation, another operator reconfigures the cluster with an older file, which revokes the new key.
-        site.run(
-            r#"on 1 cp $config /tmp/older.json
-            printf '%s\n' '#!/bin/bash' "PATH='$PATH'" \
-                "[[ \$* != *'systemctl restart'* ]] || on 1 raftctl -d $data reconfigure /tmp/older.json" \
-                'exec ssh -F ssh_config "$@"' >racing-ssh
-            chmod +x racing-ssh
-            cp settings settings.saved
-            printf '%s\n' ssh=./racing-ssh patience=10 >>settings"#,
-        );
+        site.run("on 1 cp $config /tmp/older.json; echo patience=20 >>settings");
+        let revoke = "on 1 raftctl -d /var/lib/raft-kv/data reconfigure /tmp/older.json";
+        site.before_remote_command("systemctl restart", revoke);
         let errors = site.follow_to_failure("Rotate a key");
         assert!(errors.contains("in vain until server 3 is ready"), "{errors}");
-        site.run("mv settings.saved settings");
+        site.run("rm ssh-hook; echo patience=120 >>settings");
         diagnosis::await_diagnosis(site, "their key is not listed");
         // The recovery must work without a majority, because the cluster may need server 3 for one.
         site.crash(2);

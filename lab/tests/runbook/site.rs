@@ -123,6 +123,15 @@ impl Site {
         ));
     }
 
+    /// Runs a script whenever `./cluster` is about to run ssh with matching arguments, until `ssh-hook` is deleted.
+    /// A `*` in the pattern stands for any text.
+    pub fn before_remote_command(&self, pattern: &str, script: &str) {
+        let pattern = pattern.replace('*', "'*'");
+        let hook = format!("if [[ $* == *'{pattern}'* ]]; then {script}; fi");
+        fs::write(self.directory.path().join("ssh-hook"), hook).unwrap();
+        self.run(r#"echo "ssh='$LAB/tests/runbook/bin/hooked-ssh -F ssh_config'" >>settings"#);
+    }
+
     /// Returns the process id of each server, which shows whether any has restarted.
     pub fn processes(&self) -> String {
         self.run("for machine in 1 2 3; do on $machine systemctl show -P MainPID $name; done")

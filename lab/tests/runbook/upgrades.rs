@@ -94,6 +94,27 @@ fn the_rollback_after_wrong_results_changes_no_answer_even_with_a_preferred_lead
     });
 }
 
+#[test]
+fn the_rollback_after_wrong_results_gives_up_if_the_leader_or_the_version_changes_at_the_last_moment()
+ {
+    with_work_queue("", |site| {
+        let work = Work::start(ALL);
+        stage_release(site, "added-field");
+        site.follow("Roll out");
+        let raise = r#"curl -fsS --json '"Raise"' http://10.0.0.1:8080/v1/command"#;
+        let transfer = "on 3 raftctl -d /var/lib/queue/data transfer-leader 3";
+        for (event, error) in [(transfer, "another server has led"), (raise, "Roll out a fix")] {
+            site.run("await 1 transfer-leader 1");
+            site.before_remote_command("10.0.0.2 *systemctl disable", event);
+            let errors = site.follow_to_failure("After wrong results");
+            assert!(errors.contains(error) && errors.contains("Nothing was changed"), "{errors}");
+            work.await_progress();
+        }
+        assert_running(site, ALL, "added-field");
+        work.assert_intact(ALL);
+    });
+}
+
 /// This also proves that the checks of these tests can fail.
 #[test]
 fn a_rolling_restart_after_wrong_results_would_reopen_finished_jobs() {
@@ -109,9 +130,10 @@ fn a_rolling_restart_after_wrong_results_would_reopen_finished_jobs() {
 /// Begins an upgrade, and lets it fail once the servers before this one run the release.
 fn roll_out_up_to(site: &Site, machine: u32, release: &str) {
     stage_release(site, release);
-    site.run(&format!("mkdir machine-{machine}/opt/$name.next.new"));
-    site.follow_to_failure("Roll out");
-    site.run(&format!("rmdir machine-{machine}/opt/$name.next.new"));
+    site.before_remote_command(&format!("10.0.0.{machine} *systemctl stop"), "exit 255");
+    let errors = site.follow_to_failure("Roll out");
+    assert!(errors.contains("run this again: ./cluster upgrade next/queue"), "{errors}");
+    site.run("rm ssh-hook");
     assert_running(site, &[machine - 1], release);
     assert_running(site, &[machine], "first");
 }
@@ -163,7 +185,9 @@ fn an_undo_brings_back_a_destroyed_state_although_a_server_has_rejoined_since() 
 
 #[test]
 fn procedures_work_with_any_pids_and_host_names_and_without_a_dead_machine() {
-    let rename = r#"sed -i -E 's/"mypid": (.)/"mypid": \10/; s/10\.0\.0\./machine-/g' config.json"#;
+    // A server with a host name would listen on all addresses, which the containers share.
+    let rename = r#"sed -i -E 's/"mypid": (.)/"mypid": \10, "listen": "10.0.0.\1:4001"/' config.json
+        sed -i -E 's/("(url|clients)": ")10.0.0./\1machine-/g' config.json"#;
     with_work_queue(rename, |site| {
         let work = roll_out_hidden_defect(site, ALL, "forgetful");
 
@@ -180,9 +204,9 @@ fn procedures_work_with_any_pids_and_host_names_and_without_a_dead_machine() {
         let errors = site.follow_to_failure("Roll out");
         assert!(errors.contains("an upgrade needs all servers"), "{errors}");
 
-        site.run("./cluster replace 10 7 machine-4");
+        site.run("./cluster replace 10 7 10.0.0.4");
         assert_eq!(site.run("./cluster pids"), "7\n20\n30\n");
-        site.run("./cluster restart; ./cluster rotate-key 7");
+        site.run("./cluster restart; ./cluster rotate-key 7; ./cluster --yes replace 20");
         work.assert_intact(&[2, 3, 4]);
     });
 }
