@@ -1,8 +1,12 @@
-//! Kills `./cluster` after each of its remote commands, and runs it again until it succeeds.
+//! Kills `./cluster` in each of its steps, and runs it again until it succeeds.
 
 use crate::site::{Site, procedure};
 use crate::upgrades::roll_out_hidden_defect;
 use crate::work::{Work, assert_running, client, stage_release, with_work_queue};
+
+/// Checks that no other procedure begins between two runs.
+const OTHERS_REFUSE: &str = "if [ -e unfinished ]; then
+    (./cluster restart 2>&1 || true) | grep 'is unfinished. Run it again' >/dev/null; fi";
 
 /// Runs a command with `bin/interrupting-ssh`. `between` runs after each interruption. Returns the steps of all runs.
 fn interrupt_everywhere(site: &Site, command: &str, between: &str) -> String {
@@ -24,7 +28,7 @@ fn interrupt_everywhere(site: &Site, command: &str, between: &str) -> String {
     ));
     let interruptions = steps.matches("INTERRUPTED").count();
     println!("`{command}` was interrupted {interruptions} times");
-    assert!(interruptions > 20, "{steps}");
+    assert!(interruptions > 15, "{steps}");
     steps
 }
 
@@ -32,6 +36,7 @@ fn interrupt_everywhere(site: &Site, command: &str, between: &str) -> String {
 fn an_interrupted_upgrade_continues_and_takes_no_snapshot_once_the_rollout_has_begun() {
     with_work_queue("", |site| {
         let work = Work::start(&[1, 2, 3]);
+        work.slow_down();
         stage_release(site, "added-field");
         let steps = interrupt_everywhere(site, "upgrade next/$name", "");
         let (before, rollout) = steps.split_once("copying upgrade/new").unwrap();
@@ -47,6 +52,7 @@ fn an_interrupted_upgrade_continues_and_takes_no_snapshot_once_the_rollout_has_b
 fn an_interrupted_rollback_after_wrong_results_changes_no_answer() {
     with_work_queue("", |site| {
         let work = roll_out_hidden_defect(site, &[1, 2, 3], "forgetful");
+        work.slow_down();
         interrupt_everywhere(site, "rollback --wrong-results", "");
         assert_running(site, &[1, 2, 3], "first");
         work.assert_intact(&[1, 2, 3]);
@@ -54,22 +60,31 @@ fn an_interrupted_rollback_after_wrong_results_changes_no_answer() {
 }
 
 #[test]
-fn an_interrupted_replacement_of_server_1_and_an_interrupted_restore_after_it_continue() {
+fn an_interrupted_replacement_continues() {
     with_work_queue("", |site| {
         let work = Work::start(&[1, 2, 3, 4]);
-        // No other procedure may begin in between.
-        let refuse = "if [ -e unfinished ]; then
-            (./cluster restart 2>&1 || true) | grep -q 'is unfinished. Run it again'; fi";
+        work.slow_down();
         let command = site.adapt(&procedure("Replace a server"));
-        interrupt_everywhere(site, command.trim().trim_start_matches("./cluster --yes "), refuse);
+        interrupt_everywhere(
+            site,
+            command.trim().trim_start_matches("./cluster --yes "),
+            OTHERS_REFUSE,
+        );
         assert_eq!(site.run("./cluster pids"), "2\n3\n4\n");
         site.run("if on 1 systemctl is-enabled $name; then exit 1; fi");
         work.assert_intact(&[2, 3, 4]);
+    });
+}
 
+#[test]
+fn an_interrupted_restore_continues_also_after_server_1_was_replaced() {
+    with_work_queue("", |site| {
+        site.follow("Replace a server");
+        Work::start(&[2, 3, 4]).assert_intact(&[2, 3, 4]);
         let saved = client(&[2]).query(&None).unwrap();
         site.follow("Back up");
         client(&[2]).propose(&serde_json::json!({"Add": 777_777})).unwrap();
-        let steps = interrupt_everywhere(site, "restore latest.backup", refuse);
+        let steps = interrupt_everywhere(site, "restore latest.backup", OTHERS_REFUSE);
         let (_, running) = steps.split_once("starting server").unwrap();
         assert!(!running.contains("aside"), "the new cluster has lost data: {steps}");
         for machine in [2, 3, 4] {

@@ -84,6 +84,7 @@ struct Answers {
 struct Shared {
     next_job: AtomicU64,
     is_stopping: AtomicBool,
+    is_slow: AtomicBool,
     answers: Mutex<Answers>,
 }
 
@@ -117,6 +118,11 @@ impl Work {
         let count = || self.shared.answers.lock().finished.len();
         let before = count();
         poll("further finished jobs", count, |count| *count >= before + 20);
+    }
+
+    /// Keeps the log short in a test that takes many minutes.
+    pub fn slow_down(&self) {
+        self.shared.is_slow.store(true, Ordering::Relaxed);
     }
 
     /// Lets the hidden defects strike from now on.
@@ -194,7 +200,10 @@ struct Caller {
 impl Caller {
     /// Yields once per pause, until the test stops the clients.
     fn rounds(&self) -> impl Iterator<Item = ()> {
-        let pauses = iter::repeat_with(|| thread::sleep(PAUSE));
+        let pauses = iter::repeat_with(|| {
+            let factor = if self.shared.is_slow.load(Ordering::Relaxed) { 10 } else { 1 };
+            thread::sleep(factor * PAUSE);
+        });
         pauses.take_while(|()| !self.shared.is_stopping.load(Ordering::Relaxed))
     }
 
