@@ -377,6 +377,7 @@ pub enum ConfigWarning {
     #[error(
         "server {position} (pid {pid}): port {listed} in `url` is above 65535 and wraps to {port}"
     )]
+    #[non_exhaustive]
     WrappedPort {
         /// The position of the server in the list, counted from 1.
         position: usize,

@@ -131,6 +131,7 @@ impl fmt::Debug for SecretKey {
 pub enum KeyFileError {
     /// The file cannot be read.
     #[error("cannot read the secret key in {path}")]
+    #[non_exhaustive]
     Read {
         /// The file.
         path: PathBuf,
@@ -142,6 +143,7 @@ pub enum KeyFileError {
         "other users can access the secret key in {path} (its mode is {mode:03o}): run `chmod 600` \
          on it"
     )]
+    #[non_exhaustive]
     TooOpen {
         /// The file.
         path: PathBuf,
@@ -150,6 +152,7 @@ pub enum KeyFileError {
     },
     /// The file does not contain a key.
     #[error("cannot use {path} as a secret key: {reason}")]
+    #[non_exhaustive]
     NotAKey {
         /// The file.
         path: PathBuf,
@@ -158,12 +161,14 @@ pub enum KeyFileError {
     },
     /// The file already exists.
     #[error("{path} already exists and may contain a secret key: move it away first")]
+    #[non_exhaustive]
     Exists {
         /// The file.
         path: PathBuf,
     },
     /// The file cannot be written.
     #[error("cannot write the secret key to {path}")]
+    #[non_exhaustive]
     Write {
         /// The file.
         path: PathBuf,

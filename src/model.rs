@@ -161,7 +161,7 @@ fn fragmented(faults: Faults) -> Scope {
 }
 
 #[test]
-#[ignore = "takes half a minute; `.ci/run` runs it"]
+#[ignore = "takes half a minute; `.ci/nightly` runs it"]
 fn link_keeps_its_promises_under_each_fault() {
     check(scope(Faults::Restarts));
     check(scope(Faults::Partitions));

@@ -125,7 +125,7 @@ pub struct PeerStats {
     pub connection_failures: ConnectionFailures,
 }
 
-/// The number of dropped messages to one peer, by [`Reason`](crate::Reason).
+/// The number of dropped messages to one peer, by [`UndeliverableReason`](crate::UndeliverableReason).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Dropped {

@@ -41,6 +41,7 @@ impl FromStr for Address {
 pub enum UrlError {
     /// The scheme is neither `tcp://` nor `ipc://`.
     #[error("unknown scheme `{}`; write `tcp://host:port` or `ipc:///path`", scheme.escape_debug())]
+    #[non_exhaustive]
     UnknownScheme {
         /// The text before `://`.
         scheme: String,
@@ -53,6 +54,7 @@ pub enum UrlError {
         "host `{host}` is a wildcard, which no peer can connect to; name the address where peers \
          find this server, and write the wildcard in the field `listen`"
     )]
+    #[non_exhaustive]
     WildcardHost {
         /// The host.
         host: String,
@@ -61,12 +63,14 @@ pub enum UrlError {
     #[error(
         "invalid host {host:?}; use a name of letters, digits, `-`, `_` and dots, or an address"
     )]
+    #[non_exhaustive]
     InvalidHost {
         /// The host.
         host: String,
     },
     /// The host ends in a number, but is not a valid IPv4 address.
     #[error("invalid IPv4 address {host:?}; write four numbers from 0 to 255, separated by dots")]
+    #[non_exhaustive]
     InvalidIpv4 {
         /// The host.
         host: String,
@@ -88,6 +92,7 @@ pub enum UrlError {
     NoPort,
     /// The port is not a number.
     #[error("invalid port {port:?}; use a number from 1 to 65535")]
+    #[non_exhaustive]
     InvalidPort {
         /// The port.
         port: String,
@@ -97,6 +102,7 @@ pub enum UrlError {
     PortZero,
     /// The port is a multiple of 65536, so it wraps to 0.
     #[error("port {port} is above 65535 and wraps to 0; use 1 to 65535")]
+    #[non_exhaustive]
     PortWrapsToZero {
         /// The port.
         port: u64,
@@ -112,6 +118,7 @@ pub enum UrlError {
     InvalidPath,
     /// The path of the socket exceeds 107 bytes, the limit of Linux.
     #[error("the path has {length} bytes; the maximum is {MAX_PATH_BYTES}")]
+    #[non_exhaustive]
     PathTooLong {
         /// The length of the path in bytes.
         length: usize,

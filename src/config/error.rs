@@ -23,6 +23,7 @@ pub(crate) const LISTEN_WANTED: &str = "an address of the server's machine with 
 pub enum ConfigError {
     /// The file cannot be read: it does not exist, is a directory, or the permissions are missing.
     #[error("cannot read the configuration file {path}")]
+    #[non_exhaustive]
     Read {
         /// The file.
         path: PathBuf,
@@ -31,6 +32,7 @@ pub enum ConfigError {
     },
     /// The file is not text in UTF-8.
     #[error("{path} is not UTF-8; save the configuration as UTF-8 text")]
+    #[non_exhaustive]
     NotUtf8 {
         /// The file.
         path: PathBuf,
@@ -39,12 +41,14 @@ pub enum ConfigError {
     },
     /// The text is empty, or only white space.
     #[error("{place} is empty; it must be a JSON object with the field `object`")]
+    #[non_exhaustive]
     Empty {
         /// The configuration.
         place: ConfigPlace,
     },
     /// The text is not valid JSON.
     #[error("{place} is not JSON")]
+    #[non_exhaustive]
     NotJson {
         /// The configuration.
         place: ConfigPlace,
@@ -53,6 +57,7 @@ pub enum ConfigError {
     },
     /// The value must be an object, but is not.
     #[error("{place}: must be an object with {}, not {found}", names(known))]
+    #[non_exhaustive]
     NotAnObject {
         /// The place in the configuration.
         place: ConfigPlace,
@@ -63,6 +68,7 @@ pub enum ConfigError {
     },
     /// An object contains an unknown field.
     #[error("{place}: unknown field {field:?}; known here: {}", names(known))]
+    #[non_exhaustive]
     UnknownField {
         /// The place in the configuration.
         place: ConfigPlace,
@@ -73,6 +79,7 @@ pub enum ConfigError {
     },
     /// An object contains the same field twice. Upper and lower case do not matter.
     #[error("{place}: field `{field}` appears twice; remove one of them")]
+    #[non_exhaustive]
     RepeatedField {
         /// The place in the configuration.
         place: ConfigPlace,
@@ -81,6 +88,7 @@ pub enum ConfigError {
     },
     /// A required field is missing.
     #[error("{place}: field `{field}` is missing; it must be {wanted}")]
+    #[non_exhaustive]
     MissingField {
         /// The place in the configuration.
         place: ConfigPlace,
@@ -91,6 +99,7 @@ pub enum ConfigError {
     },
     /// The value of a field has the wrong type, or is a number out of range.
     #[error("{place}: field `{field}` must be {wanted}, not {found}")]
+    #[non_exhaustive]
     WrongType {
         /// The place in the configuration.
         place: ConfigPlace,
@@ -103,18 +112,21 @@ pub enum ConfigError {
     },
     /// The name of the cluster is empty, or only white space.
     #[error("{place}: field `cluster` is blank; give the cluster a name, or leave the field out")]
+    #[non_exhaustive]
     BlankCluster {
         /// The place in the configuration.
         place: ConfigPlace,
     },
     /// The list of servers is empty.
     #[error("{place}: field `Servers` is empty; it must list at least one server")]
+    #[non_exhaustive]
     NoServers {
         /// The place in the configuration.
         place: ConfigPlace,
     },
     /// `total` differs from the number of servers in the list.
     #[error("{place}: field `total` is {total}, but `Servers` lists {servers}; make them agree")]
+    #[non_exhaustive]
     WrongTotal {
         /// The place in the configuration.
         place: ConfigPlace,
@@ -127,6 +139,7 @@ pub enum ConfigError {
     #[error(
         "{place}: field `mypid` is {pid}, the same as for server {first}; each must have its own"
     )]
+    #[non_exhaustive]
     RepeatedPid {
         /// The later server.
         place: ConfigPlace,
@@ -137,6 +150,7 @@ pub enum ConfigError {
     },
     /// The url of a server is invalid, or its peers could not connect to it.
     #[error("{place}: field `url` is {url:?}: {reason}")]
+    #[non_exhaustive]
     InvalidUrl {
         /// The server.
         place: ConfigPlace,
@@ -147,6 +161,7 @@ pub enum ConfigError {
     },
     /// The field `listen` of a server is not an address with a port.
     #[error("{place}: field `listen` is {listen:?}; it must be {}", LISTEN_WANTED)]
+    #[non_exhaustive]
     InvalidListen {
         /// The server.
         place: ConfigPlace,
@@ -158,6 +173,7 @@ pub enum ConfigError {
         "{place}: field `url` is {listed:?}, which is {url}, the address of pid {first}; \
          each must have its own"
     )]
+    #[non_exhaustive]
     RepeatedAddress {
         /// The later server.
         place: ConfigPlace,
@@ -174,6 +190,7 @@ pub enum ConfigError {
         "{place}: field `url` is {listed:?}, which conflicts with {first_url:?} of pid {first}: a \
          server also locks the file `PATH.lock` beside its own path; rename one of the two"
     )]
+    #[non_exhaustive]
     PathOfLock {
         /// The later server.
         place: ConfigPlace,
@@ -189,6 +206,7 @@ pub enum ConfigError {
         "{place}: field `public_key` lists {found} keys; it must list one, or the old one and the \
          new"
     )]
+    #[non_exhaustive]
     WrongNumberOfKeys {
         /// The server.
         place: ConfigPlace,
@@ -197,6 +215,7 @@ pub enum ConfigError {
     },
     /// An entry in the list of keys is not a string.
     #[error("{place}: {} must be a string, a public key, not {found}", key_field(Some(*.entry)))]
+    #[non_exhaustive]
     KeyNotAString {
         /// The server.
         place: ConfigPlace,
@@ -207,6 +226,7 @@ pub enum ConfigError {
     },
     /// A public key is invalid.
     #[error("{place}: {}: {reason}", key_field(*.entry))]
+    #[non_exhaustive]
     InvalidKey {
         /// The server.
         place: ConfigPlace,
@@ -220,12 +240,14 @@ pub enum ConfigError {
         "{place}: field `public_key` lists the same key twice; list the old one and the new, or \
          the one alone"
     )]
+    #[non_exhaustive]
     SameKeyTwice {
         /// The server.
         place: ConfigPlace,
     },
     /// Two servers share a public key, so either could pretend to be the other.
     #[error("{place}: {} is the key of pid {first}; each must have its own", key_field(*.entry))]
+    #[non_exhaustive]
     RepeatedKey {
         /// The later server.
         place: ConfigPlace,
@@ -241,6 +263,7 @@ pub enum ConfigError {
          all servers or to none",
         list(.without)
     )]
+    #[non_exhaustive]
     MissingKeys {
         /// The place in the configuration.
         place: ConfigPlace,

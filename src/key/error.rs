@@ -8,12 +8,14 @@ use thiserror::Error;
 pub enum KeyError {
     /// The text is not 64 characters long, as a public key must be.
     #[error("a key has 64 characters, not {found}")]
+    #[non_exhaustive]
     WrongLength {
         /// The number of characters.
         found: usize,
     },
     /// A character of a public key is not a hexadecimal digit.
     #[error("character {position} is not valid in a key; copy the key as `node keygen` printed it")]
+    #[non_exhaustive]
     NotHex {
         /// The position of the character, counted from 1.
         position: usize,

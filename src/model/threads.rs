@@ -108,7 +108,7 @@ impl Threads {
     pub(super) fn is_output_due(&self, now: Duration) -> bool {
         let Some(stage) = self.output.as_ref().map(Output::stage) else { return false };
         let outbox = self.outbox.as_ref().map_or(stage == Stage::Open, |it| !it.is_empty());
-        let stop = self.stop.is_none() && !matches!(stage, Stage::Stopping | Stage::Ending);
+        let stop = self.stop.is_none() && !matches!(stage, Stage::Stopping | Stage::ShutdownCause);
         let feedback = !self.feedback.is_empty() || self.input.is_none();
         now >= self.output_wait.until || self.output_wait.outbox && outbox || stop || feedback
     }

@@ -23,7 +23,7 @@ use crate::transport::Dialer;
 /// The changes that a [reconfiguration](crate::Server::reconfigure) made.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Changes {
+pub struct PeerChanges {
     /// The new peers.
     pub added: Vec<Pid>,
     /// The servers that are no longer peers.
@@ -32,14 +32,14 @@ pub struct Changes {
     pub changed: Vec<Pid>,
 }
 
-impl Changes {
+impl PeerChanges {
     /// Returns `true` if nothing changed.
     pub fn is_empty(&self) -> bool {
         self.added.is_empty() && self.removed.is_empty() && self.changed.is_empty()
     }
 }
 
-impl std::fmt::Display for Changes {
+impl std::fmt::Display for PeerChanges {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let parts =
             [("added", &self.added), ("removed", &self.removed), ("changed", &self.changed)];
@@ -95,7 +95,7 @@ impl Membership {
         &self,
         config: &Config,
         secret: Option<SecretKey>,
-    ) -> Result<Changes, ReconfigureError> {
+    ) -> Result<PeerChanges, ReconfigureError> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         let secret = secret.or_else(|| current.secret.clone());
         self.check(&current, config, secret.as_ref())?;
@@ -140,7 +140,12 @@ impl Membership {
         Ok(())
     }
 
-    fn compare(&self, before: &Current, config: &Config, secret: Option<&SecretKey>) -> Changes {
+    fn compare(
+        &self,
+        before: &Current,
+        config: &Config,
+        secret: Option<&SecretKey>,
+    ) -> PeerChanges {
         let old = &before.config;
         let is_other = |pid: &Pid| {
             old.url(*pid) != config.url(*pid) || old.public_keys(*pid) != config.public_keys(*pid)
@@ -152,7 +157,7 @@ impl Membership {
             config.pids().iter().partition(|pid| old.pids().contains(pid));
         let removed = old.pids().iter().filter(|pid| !config.pids().contains(pid));
         let changed = common.into_iter().filter(is_changed).collect();
-        Changes { added, removed: removed.copied().collect(), changed }
+        PeerChanges { added, removed: removed.copied().collect(), changed }
     }
 
     /// Passes the change to the threads, and blocks until both apply it.
@@ -160,7 +165,7 @@ impl Membership {
         &self,
         old: &Config,
         new: &Config,
-        changes: &Changes,
+        changes: &PeerChanges,
         keys: Option<Arc<Keyring>>,
     ) -> Result<(), ReconfigureError> {
         let now = self.clock.now();

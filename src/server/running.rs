@@ -6,7 +6,7 @@ use std::process;
 use std::thread::{self, JoinHandle};
 
 use crate::id::Pid;
-use crate::report::{Ending, PeerReport};
+use crate::report::{PeerReport, ShutdownCause};
 use crate::threads::clock::Clock;
 use crate::threads::idle::Idle;
 use crate::threads::input::Input;
@@ -17,7 +17,7 @@ use crate::trace::{Scope, log};
 #[derive(Debug)]
 pub(super) struct Threads {
     output: JoinHandle<Vec<PeerReport>>,
-    input: JoinHandle<io::Result<Ending>>,
+    input: JoinHandle<io::Result<ShutdownCause>>,
     /// The process that started them. A child process that it forks inherits a copy of the handle, but not the threads.
     process: u32,
 }
@@ -27,7 +27,7 @@ pub(super) struct Joined {
     /// The unacknowledged envelopes of each peer.
     pub(super) peers: Vec<PeerReport>,
     /// Why the inbox ended, or why the input thread failed.
-    pub(super) ending: io::Result<Ending>,
+    pub(super) ending: io::Result<ShutdownCause>,
 }
 
 impl Threads {

@@ -15,6 +15,7 @@ use crate::key::PublicKey;
 pub enum StartError {
     /// The configuration does not list the pid.
     #[error("server {pid} is not listed in the configuration, which lists {}", list(.listed))]
+    #[non_exhaustive]
     NotListed {
         /// The pid that is missing.
         pid: Pid,
@@ -23,12 +24,14 @@ pub enum StartError {
     },
     /// The address of [`Builder::listen`](crate::Builder::listen) is invalid.
     #[error("cannot listen on {listen:?}: it must be {}", LISTEN_WANTED)]
+    #[non_exhaustive]
     InvalidListen {
         /// The text that was set.
         listen: String,
     },
     /// The server cannot listen.
     #[error("cannot listen on {url}{}", advice(url, .source))]
+    #[non_exhaustive]
     Bind {
         /// Where it should [listen](crate::Config::listen). `tcp://*:PORT` stands for all addresses
         /// of the machine.
@@ -41,6 +44,7 @@ pub enum StartError {
         "the heartbeat of {heartbeat:?} is out of range: it must be at least 1 ms, and at most a \
          third of the peer timeout of {peer_timeout:?}"
     )]
+    #[non_exhaustive]
     Heartbeat {
         /// The [heartbeat](crate::Builder::heartbeat) that was set.
         heartbeat: Duration,
@@ -49,6 +53,7 @@ pub enum StartError {
     },
     /// The limit for messages exceeds what the protocol can carry.
     #[error("the limit of {bytes} bytes for messages is too large: the maximum is {most} bytes")]
+    #[non_exhaustive]
     MaxMessage {
         /// The [limit](crate::Builder::max_message) that was set, in bytes.
         bytes: usize,
@@ -60,6 +65,7 @@ pub enum StartError {
         "the capacity of {envelopes} envelopes for an outbox or inbox is too large: the maximum is \
          {most}"
     )]
+    #[non_exhaustive]
     Capacity {
         /// The capacity that was set, in envelopes.
         envelopes: usize,
@@ -70,6 +76,7 @@ pub enum StartError {
     #[error(
         "server {pid} needs the secret key that belongs to its public key in the configuration"
     )]
+    #[non_exhaustive]
     NoSecretKey {
         /// The server.
         pid: Pid,
@@ -79,6 +86,7 @@ pub enum StartError {
         "server {pid} has a secret key, but the configuration has no public keys: add the public \
          key of every server, or start without a key and without encryption"
     )]
+    #[non_exhaustive]
     NoPublicKeys {
         /// The server.
         pid: Pid,
@@ -89,6 +97,7 @@ pub enum StartError {
          belongs to public key {actual}{}; use the key file of server {pid}",
         listed_for(.owner)
     )]
+    #[non_exhaustive]
     WrongSecretKey {
         /// The server.
         pid: Pid,
@@ -108,6 +117,7 @@ pub enum StartError {
     NoZmq,
     /// The system could not provide the sockets or threads for the server.
     #[error("cannot create the sockets or threads of the server")]
+    #[non_exhaustive]
     System {
         /// The error of the system.
         source: io::Error,

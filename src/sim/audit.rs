@@ -16,7 +16,7 @@ mod questions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::event::Reason;
+use crate::event::UndeliverableReason;
 use crate::id::Pid;
 use crate::sim::audit::questions::QuestionAudit;
 use crate::sim::id::{ProcessId, process_id};
@@ -165,20 +165,20 @@ impl Link {
     pub(super) fn return_to_sender(
         &mut self,
         record: Record,
-        reason: Reason,
+        reason: UndeliverableReason,
         circumstances: Circumstances,
     ) {
-        if reason == Reason::Removed {
+        if reason == UndeliverableReason::Removed {
             self.return_after_removal(record);
             return;
         }
         let mode = self.entry(record).mode;
         let dropped = &mut self.dropped;
         let (count, outcome) = match reason {
-            Reason::TooLarge { .. } => (&mut dropped.too_large, Outcome::Missed),
-            Reason::PeerDown => (&mut dropped.peer_down, Outcome::Missed),
-            Reason::WindowFull => (&mut dropped.window_full, Outcome::Missed),
-            Reason::Restarted => (&mut dropped.restarted, Outcome::Returned),
+            UndeliverableReason::TooLarge { .. } => (&mut dropped.too_large, Outcome::Missed),
+            UndeliverableReason::PeerDown => (&mut dropped.peer_down, Outcome::Missed),
+            UndeliverableReason::WindowFull => (&mut dropped.window_full, Outcome::Missed),
+            UndeliverableReason::Restarted => (&mut dropped.restarted, Outcome::Returned),
             _ if mode == Mode::Plain => (&mut dropped.inbox_closed, Outcome::Missed),
             _ => (&mut dropped.inbox_closed, Outcome::Returned),
         };
@@ -186,18 +186,22 @@ impl Link {
         self.resolve(record, outcome);
         let could_wait = mode == Mode::Plain && circumstances.had_space;
         match reason {
-            Reason::WindowFull => {
+            UndeliverableReason::WindowFull => {
                 assert_eq!(mode, Mode::OrReturn, "{record:?} should have waited for space");
             }
-            Reason::Restarted => {
+            UndeliverableReason::Restarted => {
                 assert_ne!(mode, Mode::Plain, "restarts: {record:?} was for any process");
                 if let Some(receiver) = circumstances.receiver {
                     self.entry(record).forbid(receiver);
                 }
             }
-            Reason::PeerDown => assert!(!could_wait, "late start: {record:?} did not wait"),
-            Reason::InboxClosed if self.is_removed_by_peer => self.removed_at = self.entries.len(),
-            Reason::InboxClosed => {
+            UndeliverableReason::PeerDown => {
+                assert!(!could_wait, "late start: {record:?} did not wait")
+            }
+            UndeliverableReason::InboxClosed if self.is_removed_by_peer => {
+                self.removed_at = self.entries.len()
+            }
+            UndeliverableReason::InboxClosed => {
                 assert!(!could_wait, "restarts: {record:?} did not wait for the next process");
                 let stopped: Vec<_> = self.clean_stops.keys().copied().collect();
                 for process in stopped {

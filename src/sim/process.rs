@@ -213,7 +213,7 @@ impl Process {
         self.check_answers(world);
         self.peer_states.check_silence(self.id);
         let stage = self.output.logic.as_ref().map(output::Output::stage);
-        if matches!(stage, Some(Stage::Stopping | Stage::Ending)) {
+        if matches!(stage, Some(Stage::Stopping | Stage::ShutdownCause)) {
             assert_eq!(
                 self.app.entered(),
                 entered,

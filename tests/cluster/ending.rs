@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use raft_cluster::{Bytes, Ending, Envelope, Event, ReconfigureError, StartError};
+use raft_cluster::{Bytes, Envelope, Event, ReconfigureError, ShutdownCause, StartError};
 
 use crate::support::{Cluster, ONE, TWO, await_event, join, receive, shut_down, start, until_end};
 
@@ -26,7 +26,7 @@ fn a_server_without_an_outbox_leaves_and_still_receives() {
     for server in [server_one, server_two] {
         let report = join(server);
         assert!(report.all_acknowledged());
-        assert_eq!(report.ended, Ending::PeersLeft);
+        assert_eq!(report.ended, ShutdownCause::PeersLeft);
     }
 }
 
@@ -62,7 +62,7 @@ fn an_idle_server_ends_although_its_peer_never_started() {
     assert_eq!(until_end(server_one.events()).count(), 0);
     let change = server_one.reconfigure(&cluster.config);
     assert!(matches!(change, Err(ReconfigureError::Ended)), "{change:?}");
-    assert_eq!(join(server_one).ended, Ending::Idle);
+    assert_eq!(join(server_one).ended, ShutdownCause::Idle);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use harness::BOUND;
-use raft_cluster::{AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, Reason};
+use raft_cluster::{AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, UndeliverableReason};
 
 use crate::support::{Cluster, ONE, THREE, TWO, receive, shut_down, until_end};
 
@@ -86,7 +86,7 @@ fn an_unanswered_question_returns_the_reason() {
         cluster.start_all_with(|builder| builder.max_message(1_000));
     let asker = server_one.asker();
     assert_eq!(asker.ask(THREE, "you?", BOUND), Err(NoAnswer::NoSuchPeer));
-    let too_large = Err(NoAnswer::Undeliverable(Reason::TooLarge { limit: 1_000 }));
+    let too_large = Err(NoAnswer::Undeliverable(UndeliverableReason::TooLarge { limit: 1_000 }));
     assert_eq!(asker.ask(TWO, vec![0; 1_001], BOUND), too_large);
 
     let ask = |asker: &Asker| {

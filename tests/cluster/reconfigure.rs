@@ -3,7 +3,7 @@
 use std::thread;
 
 use harness::BOUND;
-use raft_cluster::{Config, Envelope, Event, NoAnswer, Reason, ReconfigureError};
+use raft_cluster::{Config, Envelope, Event, NoAnswer, ReconfigureError, UndeliverableReason};
 
 use crate::support::{
     Cluster, ONE, THREE, TWO, await_event, await_returned, builder, join, receive, start, until_end,
@@ -43,11 +43,11 @@ fn messages_to_a_removed_server_are_returned() {
     let to_three = server_one.outbox_to(THREE).unwrap();
     one.outbox.send(Envelope::to(THREE, "before").with_id(1)).unwrap();
     assert_eq!(server_one.reconfigure(&cluster.only(&[ONE, TWO])).unwrap().removed, [THREE]);
-    assert_eq!(await_returned(&server_one), (THREE, 1, Reason::Removed));
+    assert_eq!(await_returned(&server_one), (THREE, 1, UndeliverableReason::Removed));
     one.outbox.send(Envelope::to(THREE, "after").with_id(2)).unwrap();
-    assert_eq!(await_returned(&server_one), (THREE, 2, Reason::Removed));
+    assert_eq!(await_returned(&server_one), (THREE, 2, UndeliverableReason::Removed));
     to_three.send(Envelope::to(THREE, "another way").with_id(3)).unwrap();
-    assert_eq!(await_returned(&server_one), (THREE, 3, Reason::Removed));
+    assert_eq!(await_returned(&server_one), (THREE, 3, UndeliverableReason::Removed));
     assert!(server_one.outbox_to(THREE).is_none());
     assert!(server_one.stats_of(THREE).is_none());
 }

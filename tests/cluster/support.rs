@@ -9,8 +9,8 @@ use harness::{BOUND, Site, free_address, poll, within_bound};
 use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Config, Envelope, Event, Mailbox, PeerStats, Pid, Reason, Receiver, Rejection,
-    SecretKey, Server, ServerEntry, ShutdownReport,
+    Builder, Config, Envelope, Event, Mailbox, PeerStats, Pid, Receiver, Rejection, SecretKey,
+    Server, ServerEntry, ShutdownReport, UndeliverableReason,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
@@ -207,7 +207,7 @@ pub fn await_rejection(server: &Server, wanted: Rejection) {
 
 /// Waits for the next undelivered envelope. Returns the peer, the id of the envelope and the
 /// reason.
-pub fn await_returned(server: &Server) -> (Pid, i64, Reason) {
+pub fn await_returned(server: &Server) -> (Pid, i64, UndeliverableReason) {
     match await_event(server, |event| matches!(event, Event::Undeliverable { .. })) {
         Event::Undeliverable { peer, envelope, reason, .. } => (peer, envelope.msg_id, reason),
         other => unreachable!("{other}"),

@@ -11,8 +11,8 @@ use std::panic;
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Changes, Envelope, Mailbox, Monitor, Pid, ReconfigureError, Server, ShutdownReport, StartError,
-    prometheus,
+    Envelope, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server, ShutdownReport,
+    StartError, prometheus,
 };
 
 use self::files::{Files, Settings};
@@ -145,7 +145,7 @@ fn control(
     server: Server,
     shutdown: &Trigger,
     reloads: &Receiver<Result<Settings>>,
-    results: &Sender<Result<Changes>>,
+    results: &Sender<Result<PeerChanges>>,
 ) -> ShutdownReport {
     let reconfigure = |Settings { config, secret_key }| match secret_key {
         Some(key) => server.reconfigure_with_key(&config, key),

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, io, thread};
 
-use raft_replica::{Config, Entry, EventId, Feed, Gone, Pid, Replica, StateMachine};
+use raft_replica::{Config, CursorGone, Entry, EventId, Feed, Pid, Replica, StateMachine};
 use serde::{Deserialize, Serialize};
 
 /// How many changes the store remembers.
@@ -57,7 +57,7 @@ impl Store {
         let update = match self.changes.after(cursor, HISTORY) {
             Ok(changes) if changes.is_empty() => return None,
             Ok(changes) => Update::Changes(changes),
-            Err(Gone) => Update::Reset(self.values.clone()),
+            Err(CursorGone) => Update::Reset(self.values.clone()),
         };
         Some((update, self.changes.last()))
     }

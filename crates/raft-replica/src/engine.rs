@@ -53,7 +53,7 @@ use self::apply_queue::ApplyQueue;
 use self::availability::Availability;
 pub(crate) use self::calls::Call;
 use self::calls::Calls;
-pub use self::calls::Until;
+pub use self::calls::ReconfigureUntil;
 use self::clock::Clock;
 use self::conditions::Conditions;
 use self::deadlines::Deadlines;

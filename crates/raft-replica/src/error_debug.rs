@@ -8,7 +8,7 @@ use std::fmt::{self, Debug, Formatter};
 
 use crate::admin::AdminError;
 use crate::{
-    BackupError, CheckError, Gone, InvalidEventId, InvalidRequestId, ProposeError, ReadError,
+    BackupError, CheckError, CursorGone, InvalidEventId, InvalidRequestId, ProposeError, ReadError,
     ReconfigureError, SnapshotError, StartError, TransferError,
 };
 
@@ -26,7 +26,7 @@ print_with_causes!(
     AdminError,
     BackupError,
     CheckError,
-    Gone,
+    CursorGone,
     InvalidEventId,
     InvalidRequestId,
     ReadError,

@@ -30,7 +30,7 @@ pub(crate) use self::applier::{Applied, Applier, ApplyProgress, Deadline, Failed
 pub(crate) use self::checksum::{Checksum, Checksums};
 pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
 pub(crate) use self::error::MachineError;
-pub use self::feed::{EventId, Feed, Gone, InvalidEventId};
+pub use self::feed::{CursorGone, EventId, Feed, InvalidEventId};
 pub use self::host::Machine;
 pub(crate) use self::host::{Captured, DynMachine, Host};
 pub(crate) use self::outcomes::{NoResponse, Outcome, Outcomes};
@@ -122,8 +122,10 @@ pub trait StateMachine: State + Send + Sync + 'static {
     ///
     /// A new field must be an `Option`, and `Some` must require the new version. An old server ignores the field while it is
     /// `None`, and stops at any other value. Serde hides unknown fields in types with `tag`, `untagged` or `flatten`, where
-    /// only `Simulation::upgrade_from` finds a mistake. `docs/writing/changing.md` in the repository covers each
+    /// only `Simulation::upgrade_from` finds a mistake. [`writing/changing.md`] in the book covers each
     /// kind of change.
+    ///
+    #[doc = concat!("[`writing/changing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/changing.md")]
     fn required_version(_command: &Self::Command) -> u32 {
         0
     }

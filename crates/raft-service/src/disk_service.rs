@@ -9,10 +9,12 @@ use crate::caller::Caller;
 
 /// A [`DiskMachine`] that other programs can call. Its state may be larger than memory.
 ///
-/// Pass an [`OnDisk`](crate::OnDisk) to [`run`](crate::run). See `docs/writing/on-disk.md` in the repository for an
+/// Pass an [`OnDisk`](crate::OnDisk) to [`run`](crate::run). See [`writing/on-disk.md`] in the book for an
 /// example. All methods run on ordinary threads, several at a time. A panic in one of them fails only its request.
 ///
 /// **This is experimental**, as [`DiskMachine`] explains.
+///
+#[doc = concat!("[`writing/on-disk.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/on-disk.md")]
 pub trait DiskService: DiskMachine {
     /// A question about the state, usually an enum.
     type Query: Serialize + DeserializeOwned;

@@ -35,8 +35,8 @@
 //!
 //! `cargo run -- --local 3` starts three servers, and prints `curl` commands that call them.
 //!
-//! The book is in the folder `docs/` of the repository. Begin with `start/tutorial.md` there, and continue with
-//! `writing/service.md`. The authors of clients need only `calling/http.md`.
+//! The book is in the folder `docs/` of the repository. Begin with [`start/tutorial.md`] there, and continue with
+//! [`writing/service.md`]. The authors of clients need only [`calling/http.md`].
 //!
 //! # The parts
 //!
@@ -50,7 +50,10 @@
 //!
 //! Servers without keys need the default feature `zmq`, which compiles libzmq. If your servers use keys, set
 //! `default-features = false`, and the build needs no C++ compiler. `--local` generates its own keys.
-
+//!
+#![doc = concat!("[`start/tutorial.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/start/tutorial.md")]
+#![doc = concat!("[`writing/service.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/service.md")]
+#![doc = concat!("[`calling/http.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/calling/http.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(
     // A client must not be able to cause a panic. Return an error instead.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use console::style;
-use raft_replica::admin::{Client, ServerList, Until};
+use raft_replica::admin::{Client, ReconfigureUntil, ServerList};
 use raft_replica::{Plan, Status, Step};
 use serde_json::Value;
 
@@ -49,7 +49,9 @@ pub fn steps_to_json(plan: &Plan) -> Value {
 /// Gives the cluster a new list, if its current list is still `base`. Does not wait for the steps.
 pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
     let _progress = spinner("changing the list of servers");
-    client.reconfigure_from(base, config, Until::Listed).map_err(|error| explain(error, client))
+    client
+        .reconfigure_from(base, config, ReconfigureUntil::Listed)
+        .map_err(|error| explain(error, client))
 }
 
 /// Works like [`begin`], but waits until the members are as listed. Shows each step when it is done.
@@ -60,7 +62,7 @@ pub fn complete(args: &Args, base: &ServerList, config: &str, plan: &Plan) -> Re
     let result = thread::scope(|scope| {
         let (_running, ended) = sync_channel(0);
         scope.spawn(|| show_progress(&client, &mut open, ended));
-        slow_client.reconfigure_from(base, config, Until::Complete)
+        slow_client.reconfigure_from(base, config, ReconfigureUntil::Complete)
     });
     result.map_err(|error| explain(error, &client))?;
     for step in &open {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::counts::Counts;
 use super::send_queue::{Returned, SendQueue, Undelivered};
-use crate::event::Reason;
+use crate::event::UndeliverableReason;
 use crate::id::IncarnationNumber;
 use crate::link::Limits;
 use crate::link::frame::{Acknowledgement, Payload, STREAMS, StreamId};
@@ -127,7 +127,7 @@ impl Streams {
     }
 
     /// Drops all unacknowledged payloads.
-    pub(super) fn drop_all(&mut self, reason: Reason) {
+    pub(super) fn drop_all(&mut self, reason: UndeliverableReason) {
         for queue in &mut self.queues {
             queue.drop_all(reason);
         }
@@ -163,7 +163,7 @@ impl Streams {
     pub(super) fn revive(&mut self) {
         self.next_stream = StreamId::MAILBOX;
         for queue in &mut self.queues {
-            queue.drop_all(Reason::Removed);
+            queue.drop_all(UndeliverableReason::Removed);
             queue.counts = Counts::default();
         }
     }

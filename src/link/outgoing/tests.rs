@@ -32,7 +32,7 @@ fn connected() -> Outgoing {
 
 /// A payload that was dropped because the peer is down.
 fn returned(payload: Payload) -> Returned {
-    Returned { payload, reason: Reason::PeerDown, bound_to: None }
+    Returned { payload, reason: UndeliverableReason::PeerDown, bound_to: None }
 }
 
 /// The peer received everything before `next` on the stream of the mailbox, and nothing on the others.
@@ -75,7 +75,7 @@ fn sent(outgoing: &mut Outgoing, millis: u64) -> Vec<u64> {
     data_frames(outgoing, millis).map(|frame| frame.header.position.sequence.to_wire()).collect()
 }
 
-fn dropped(outgoing: &mut Outgoing) -> Vec<Reason> {
+fn dropped(outgoing: &mut Outgoing) -> Vec<UndeliverableReason> {
     std::iter::from_fn(|| outgoing.poll_dropped()).map(|returned| returned.reason).collect()
 }
 
@@ -108,7 +108,10 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     // One payload may still cross the limit of the window.
     assert_eq!(outgoing.capacity(100, MAILBOX, at(5_001)), Capacity::Available);
     outgoing.push(pair(), MAILBOX, None, at(0));
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(5_001)), Capacity::Refuse(Reason::PeerDown));
+    assert_eq!(
+        outgoing.capacity(100, MAILBOX, at(5_001)),
+        Capacity::Refuse(UndeliverableReason::PeerDown)
+    );
     // The link wakes blocked outboxes at this time.
     outgoing.handle_reconnect();
     for probe in 0..4 {
@@ -246,7 +249,10 @@ fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
     while outgoing.capacity(100, MAILBOX, at(3)) == Capacity::Available {
         outgoing.push(pair(), MAILBOX, None, at(3));
     }
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(3)), Capacity::Refuse(Reason::InboxClosed));
+    assert_eq!(
+        outgoing.capacity(100, MAILBOX, at(3)),
+        Capacity::Refuse(UndeliverableReason::InboxClosed)
+    );
     assert_eq!(sent(&mut outgoing, 3), [0; 0]);
     outgoing.say_goodbye();
     assert!(outgoing.awaits_nothing());

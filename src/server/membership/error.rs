@@ -15,6 +15,7 @@ pub enum ReconfigureError {
          configuration (to remove the server from the cluster, shut it down)",
         list(.listed)
     )]
+    #[non_exhaustive]
     NotListed {
         /// This server.
         pid: Pid,
@@ -26,6 +27,7 @@ pub enum ReconfigureError {
         "server {pid} listens on {current}, and the configuration says {listed}: to move a server, \
          start it again"
     )]
+    #[non_exhaustive]
     OtherUrl {
         /// This server.
         pid: Pid,
@@ -41,6 +43,7 @@ pub enum ReconfigureError {
         cluster(.listed),
         cluster(.current)
     )]
+    #[non_exhaustive]
     OtherCluster {
         /// The name of this server's cluster, if any.
         current: Option<String>,
@@ -49,12 +52,14 @@ pub enum ReconfigureError {
     },
     /// The change would switch encryption on or off.
     #[error("{}", other_security(*.has_keys))]
+    #[non_exhaustive]
     OtherSecurity {
         /// Whether this server uses keys.
         has_keys: bool,
     },
     /// The server's secret key does not match the configuration.
     #[error("the server's secret key does not match the configuration")]
+    #[non_exhaustive]
     Keys {
         /// The details.
         source: StartError,

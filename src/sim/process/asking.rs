@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
-use crate::event::Reason;
+use crate::event::UndeliverableReason;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::Asker;
@@ -32,7 +32,7 @@ pub(crate) struct Asking {
     /// The questions that will be answered, and when.
     pub(super) scheduled: Vec<(Duration, Envelope)>,
     /// The questions that returned in events, and why.
-    pub(super) returned: Vec<(QuestionId, Reason)>,
+    pub(super) returned: Vec<(QuestionId, UndeliverableReason)>,
     /// How many answers arrived, for any question.
     pub(super) answers: usize,
     /// How many questions to ask each peer after the faults.

@@ -9,7 +9,7 @@ use crossbeam_channel::TrySendError;
 
 use super::asking::Question;
 use super::state::Process;
-use crate::event::Reason;
+use crate::event::UndeliverableReason;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::Asker;
@@ -199,7 +199,13 @@ impl Process {
     }
 
     /// Records that a question returned, as its asker knows.
-    fn note_return(&mut self, peer: Pid, msg_id: i64, reason: Reason, world: &mut Context<'_>) {
+    fn note_return(
+        &mut self,
+        peer: Pid,
+        msg_id: i64,
+        reason: UndeliverableReason,
+        world: &mut Context<'_>,
+    ) {
         let mut open = self.app.asking.open.iter_mut();
         let question = open.find(|question| question.peer == peer && question.msg_id == msg_id);
         let question = question.expect("an open question");

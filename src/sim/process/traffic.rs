@@ -6,7 +6,7 @@ use crossbeam_channel::{Sender, TrySendError};
 
 use super::application::ExtraOutbox;
 use super::state::Process;
-use crate::event::{Event, Reason, Rejection};
+use crate::event::{Event, Rejection, UndeliverableReason};
 use crate::id::Pid;
 use crate::message::{Envelope, Recipient};
 use crate::sim::audit::{Audit, Circumstances};
@@ -30,7 +30,9 @@ impl Process {
                     assert_eq!(sender, self.peer_states.process_of(from));
                     world.audit.link(sender, self.pid).report_missed(count, self.id);
                 }
-                Event::Undeliverable { reason: Reason::NoSuchPeer, envelope, .. } => {
+                Event::Undeliverable {
+                    reason: UndeliverableReason::NoSuchPeer, envelope, ..
+                } => {
                     assert_eq!(envelope.to, Recipient::Peer(message::UNKNOWN_PID));
                 }
                 Event::Undeliverable { peer, envelope, reason } => {
@@ -68,21 +70,25 @@ impl Process {
         peer: Pid,
         record: Record,
         bytes: usize,
-        reason: Reason,
+        reason: UndeliverableReason,
         world: &mut Context<'_>,
     ) {
-        if let Reason::TooLarge { limit } = reason {
+        if let UndeliverableReason::TooLarge { limit } = reason {
             assert!(bytes > limit as usize, "{record:?} has only {bytes} bytes");
         }
         let link = world.audit.link(self.id, peer);
-        if matches!(reason, Reason::TooLarge { .. }) && bytes > self.limits.max_message as usize {
+        if matches!(reason, UndeliverableReason::TooLarge { .. })
+            && bytes > self.limits.max_message as usize
+        {
             link.reject_too_large(record);
             return;
         }
         // The output thread must not act on older news than the application had when it sent the envelope.
         match (reason, link.mode(record)) {
-            (Reason::PeerDown, _) => self.peer_states.check_is_not_just_up(peer, record, world.now),
-            (Reason::Restarted, Some(Mode::ForIncarnation(incarnation))) => {
+            (UndeliverableReason::PeerDown, _) => {
+                self.peer_states.check_is_not_just_up(peer, record, world.now)
+            }
+            (UndeliverableReason::Restarted, Some(Mode::ForIncarnation(incarnation))) => {
                 self.peer_states.check_is_not_current(peer, process_id(incarnation));
             }
             _ => {}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::bounded_inbox::BoundedInbox;
 use super::peer_receiver::PeerReceiver;
-use crate::report::Ending;
+use crate::report::ShutdownCause;
 use crate::threads::lifecycle::Stage;
 use crate::threads::peers::Peers;
 
@@ -94,21 +94,25 @@ impl Shutdown {
     }
 
     /// Returns why the inbox should end now, if it should.
-    pub(super) fn ending(&self, peers: &Peers<PeerReceiver>, now: Duration) -> Option<Ending> {
+    pub(super) fn ending(
+        &self,
+        peers: &Peers<PeerReceiver>,
+        now: Duration,
+    ) -> Option<ShutdownCause> {
         let is_alone = match self.stage {
             // A shutdown has closed the inbox already.
-            Stage::Open | Stage::Stopping | Stage::Ending => return None,
+            Stage::Open | Stage::Stopping | Stage::ShutdownCause => return None,
             // The server still waits for acknowledgements, so an absent peer may come in time.
             Stage::Leaving => peers.iter().all(PeerReceiver::is_gone),
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),
         };
         let is_over = |deadline: Option<Duration>| deadline.is_some_and(|deadline| now >= deadline);
         if is_alone && !has_arrivals(peers, now) {
-            Some(Ending::PeersLeft)
+            Some(ShutdownCause::PeersLeft)
         } else if is_over(self.idle_deadline(peers, now)) {
-            Some(Ending::Idle)
+            Some(ShutdownCause::Idle)
         } else if is_over(self.unread_deadline()) {
-            Some(Ending::Unread)
+            Some(ShutdownCause::Unread)
         } else {
             None
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
-use crate::event::{Event, Reason};
+use crate::event::{Event, UndeliverableReason};
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
 use crate::link::{Capacity, FRAME_OVERHEAD, Returned};
@@ -351,10 +351,13 @@ impl Dispatcher {
             let bound_to =
                 if delivery.is_bound() { incarnation.number() } else { peer.link.peer_process() };
             if bytes > limit as usize {
-                let reason = Reason::TooLarge { limit };
+                let reason = UndeliverableReason::TooLarge { limit };
                 peer.link.refuse(Returned { payload, reason, bound_to }, stream);
             } else if peer.is_too_late_for(envelope) {
-                peer.link.refuse(Returned { payload, reason: Reason::Restarted, bound_to }, stream);
+                peer.link.refuse(
+                    Returned { payload, reason: UndeliverableReason::Restarted, bound_to },
+                    stream,
+                );
             } else {
                 let capacity = peer.link.capacity(bytes, stream, now);
                 peer.push(payload, stream, bound_to, capacity, now);
@@ -368,7 +371,11 @@ impl Dispatcher {
         envelope.from = self.own;
         envelope.role = envelope.role.sent();
         let was_removed = self.peers.was_removed(peer);
-        let reason = if was_removed { Reason::Removed } else { Reason::NoSuchPeer };
+        let reason = if was_removed {
+            UndeliverableReason::Removed
+        } else {
+            UndeliverableReason::NoSuchPeer
+        };
         if self.questions.return_to_asker(peer, &envelope, reason) {
             return;
         }

@@ -88,7 +88,7 @@ impl Output {
             Stage::Leaving => &[Step::OutboxEnded],
             Stage::Stopping => &[Step::Stop],
             Stage::Settled => &[Step::OutboxEnded, Step::Settled],
-            Stage::Ending => &[Step::Stop, Step::Settled],
+            Stage::ShutdownCause => &[Step::Stop, Step::Settled],
         };
         for step in steps {
             self.lifecycle.take(*step, now);
@@ -97,7 +97,7 @@ impl Output {
         if snapshot.stage != Stage::Open {
             self.intake.close();
         }
-        if matches!(snapshot.stage, Stage::Stopping | Stage::Ending) {
+        if matches!(snapshot.stage, Stage::Stopping | Stage::ShutdownCause) {
             self.channels.stop = never();
         }
         for stage in control {
@@ -112,7 +112,7 @@ impl Output {
 
     /// Returns whether the thread stopped waiting for acknowledgements, although some are missing.
     pub(crate) fn has_given_up(&self) -> bool {
-        matches!(self.stage(), Stage::Settled | Stage::Ending) && !self.link().is_settled()
+        matches!(self.stage(), Stage::Settled | Stage::ShutdownCause) && !self.link().is_settled()
     }
 
     pub(crate) fn stage(&self) -> Stage {

@@ -2,7 +2,7 @@
 
 use super::packer::MAX_BATCH;
 use super::*;
-use crate::event::{Event, Reason};
+use crate::event::{Event, UndeliverableReason};
 use crate::fixtures::{PEER, assemble, at, pack, plan, process};
 use crate::id::{Incarnation, Pid};
 use crate::link::frame::StreamId;
@@ -160,7 +160,7 @@ fn an_envelope_that_must_not_wait_is_returned_if_the_peer_is_down() {
     let batch = pack(&[Envelope::to(PEER, "now or never").or_return()]);
     peer.push(batch, StreamId::MAILBOX, None, Capacity::Wait, at(0));
     let reasons = std::iter::from_fn(|| peer.link.poll_dropped()).map(|returned| returned.reason);
-    assert_eq!(reasons.collect::<Vec<_>>(), [Reason::PeerDown]);
+    assert_eq!(reasons.collect::<Vec<_>>(), [UndeliverableReason::PeerDown]);
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use std::thread;
 use std::time::Duration;
 
-use raft_cluster::{Ending, Envelope, Event};
+use raft_cluster::{Envelope, Event, ShutdownCause};
 
 use crate::support::{
     Cluster, DAY, ONE, TWO, await_event, await_stats, join, shut_down, start, until_end,
@@ -60,7 +60,7 @@ fn join_ends_although_the_inbox_is_full() {
     }
     harness::wait_until(|| one.inbox.is_full());
     drop(one.outbox);
-    assert_eq!(join(server_one).ended, Ending::Unread);
+    assert_eq!(join(server_one).ended, ShutdownCause::Unread);
 
     assert!(until_end(&one.inbox).map(|envelope| envelope.msg_id).eq(0..4));
     await_stats(&server_two, ONE, |peer| peer.acknowledged == 4);
@@ -78,5 +78,5 @@ fn join_waits_for_another_thread_that_reads_the_inbox() {
     drop(two.outbox);
     let joined = thread::spawn(move || join(server_one));
     assert!(until_end(&one.inbox).map(|envelope| envelope.msg_id).eq(0..1_000));
-    assert_eq!(joined.join().unwrap().ended, Ending::PeersLeft);
+    assert_eq!(joined.join().unwrap().ended, ShutdownCause::PeersLeft);
 }

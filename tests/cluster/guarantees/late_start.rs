@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_cluster::{Envelope, Event, Reason};
+use raft_cluster::{Envelope, Event, UndeliverableReason};
 
 use crate::support::{
     Cluster, ONE, TWO, await_event, await_returned, await_stats, join, receive, start,
@@ -37,7 +37,7 @@ fn exactly_eight_mebibytes_wait_for_an_absent_peer() {
     for id in 0..9 {
         one.outbox.send(Envelope::to(TWO, vec![7; 1 << 20]).with_id(id)).unwrap();
     }
-    assert_eq!(await_returned(&server_one), (TWO, 8, Reason::PeerDown));
+    assert_eq!(await_returned(&server_one), (TWO, 8, UndeliverableReason::PeerDown));
     await_stats(&server_one, TWO, |peer| peer.queued == 8);
 
     let (two, server_two) = cluster.start(TWO);

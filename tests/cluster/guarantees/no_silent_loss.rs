@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raft_cluster::{Bytes, Envelope, Event, Reason, Recipient};
+use raft_cluster::{Bytes, Envelope, Event, Recipient, UndeliverableReason};
 
 use crate::support::{
     Cluster, ONE, THREE, TWO, await_event, await_returned, await_stats, receive, shut_down,
@@ -15,16 +15,19 @@ fn undeliverable_messages_are_returned() {
     let [(one, server_one), (two, _server_two)] =
         cluster.start_all_with(|builder| builder.max_message(1_000));
     one.outbox.send(Envelope::to(TWO, vec![0; 1_001]).with_id(1)).unwrap();
-    assert_eq!(await_returned(&server_one), (TWO, 1, Reason::TooLarge { limit: 1_000 }));
+    assert_eq!(
+        await_returned(&server_one),
+        (TWO, 1, UndeliverableReason::TooLarge { limit: 1_000 })
+    );
     one.outbox.send(Envelope::to(THREE, "are you there?").with_id(2)).unwrap();
-    assert_eq!(await_returned(&server_one), (THREE, 2, Reason::NoSuchPeer));
+    assert_eq!(await_returned(&server_one), (THREE, 2, UndeliverableReason::NoSuchPeer));
     one.outbox.send(Envelope::to(TWO, vec![0; 1_000]).with_id(3).with_receipt()).unwrap();
     let is_receipt = |event: &Event| matches!(event, Event::Acknowledged { msg_id: 3, .. });
     await_event(&server_one, is_receipt);
     assert_eq!(receive(&two).msg_id, 3);
     drop(two.inbox);
     one.outbox.send(Envelope::to(TWO, "do you read?").with_id(4).or_return()).unwrap();
-    assert_eq!(await_returned(&server_one), (TWO, 4, Reason::InboxClosed));
+    assert_eq!(await_returned(&server_one), (TWO, 4, UndeliverableReason::InboxClosed));
 
     drop(one);
     let report = shut_down(server_one);

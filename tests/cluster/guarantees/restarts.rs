@@ -4,7 +4,7 @@ mod rolling;
 
 use std::thread;
 
-use raft_cluster::{Envelope, Event, Reason};
+use raft_cluster::{Envelope, Event, UndeliverableReason};
 
 use crate::support::{
     Cluster, DAY, ONE, THREE, TWO, await_connection, await_event, await_returned, await_stats,
@@ -36,7 +36,7 @@ fn a_restarted_peer_receives_unacknowledged_messages() {
     await_event(&server_one, |event| matches!(event, Event::Restarted { peer: TWO, .. }));
     // A reply is only for the process that sent the question.
     one.outbox.send(question.reply("I do").with_id(77)).unwrap();
-    assert_eq!(await_returned(&server_one), (TWO, 77, Reason::Restarted));
+    assert_eq!(await_returned(&server_one), (TWO, 77, UndeliverableReason::Restarted));
     let to_successor = Envelope::to(TWO, "for you alone").for_incarnation(server_two.incarnation());
     one.outbox.send(to_successor).unwrap();
     assert_eq!(receive(&two).msg, "for you alone");
@@ -125,7 +125,7 @@ fn messages_beyond_the_window_return_and_the_next_process_learns_how_many() {
         one.outbox.send(Envelope::to(TWO, vec![0; 16 << 10]).with_id(id as i64)).unwrap();
     }
     for id in 4..MESSAGES {
-        assert_eq!(await_returned(&server_one), (TWO, id as i64, Reason::InboxClosed));
+        assert_eq!(await_returned(&server_one), (TWO, id as i64, UndeliverableReason::InboxClosed));
     }
 
     let (two, server_two) = cluster.start(TWO);
@@ -145,8 +145,8 @@ fn messages_for_one_process_return_when_it_has_stopped() {
     one.outbox.send(Envelope::to(TWO, "now").with_id(1).or_return()).unwrap();
     one.outbox.send(Envelope::to(TWO, "you").with_id(2).for_incarnation(stopped)).unwrap();
     one.outbox.send(Envelope::to(TWO, "anyone").with_id(3)).unwrap();
-    assert_eq!(await_returned(&server_one), (TWO, 1, Reason::InboxClosed));
-    assert_eq!(await_returned(&server_one), (TWO, 2, Reason::InboxClosed));
+    assert_eq!(await_returned(&server_one), (TWO, 1, UndeliverableReason::InboxClosed));
+    assert_eq!(await_returned(&server_one), (TWO, 2, UndeliverableReason::InboxClosed));
 
     let (two, server_two) = cluster.start(TWO);
     assert_eq!(receive(&two).msg_id, 3);

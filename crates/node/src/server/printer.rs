@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Instant;
 
 use anyhow::Result;
-use raft_cluster::{Changes, Envelope, Event, Pid, Recipient, ShutdownReport};
+use raft_cluster::{Envelope, Event, PeerChanges, Pid, Recipient, ShutdownReport};
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -58,9 +58,9 @@ impl Printer {
         }
     }
 
-    pub fn reconfigured(&mut self, result: &Result<Changes>) {
+    pub fn reconfigured(&mut self, result: &Result<PeerChanges>) {
         match result {
-            Ok(changes @ Changes { added, removed, changed, .. }) => self.print(
+            Ok(changes @ PeerChanges { added, removed, changed, .. }) => self.print(
                 format!("server {} has read its configuration again: {changes}", self.pid),
                 "reconfigured",
                 &[

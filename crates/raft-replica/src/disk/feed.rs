@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DiskMachine, Encoded, OnDisk};
-use crate::machine::{Entry, EventId, Gone};
+use crate::machine::{CursorGone, Entry, EventId};
 
 /// The parts of an [`EventId`].
 type EventKey = (u64, u32, u64);
@@ -113,7 +113,7 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
         drop_through(tx, self.table, id)
     }
 
-    /// Returns up to `limit` events that follow a cursor, oldest first, or else [`Gone`].
+    /// Returns up to `limit` events that follow a cursor, oldest first, or else [`CursorGone`].
     ///
     /// # Errors
     ///
@@ -123,11 +123,11 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
         tx: &dyn AnyTransaction,
         cursor: EventId,
         limit: usize,
-    ) -> Result<Result<EventPage<T>, Gone>, redb::Error> {
+    ) -> Result<Result<EventPage<T>, CursorGone>, redb::Error> {
         let range = (Included(key(cursor)), Unbounded);
         let rows = tx.rows(self.table, range, ScanOrder::OldestFirst, limit.saturating_add(1))?;
         if cursor != id_of_first(&rows) {
-            return Ok(Err(Gone));
+            return Ok(Err(CursorGone));
         }
         rows.iter().skip(1).map(FeedRow::decode).collect::<Result<_, _>>().map(Ok)
     }

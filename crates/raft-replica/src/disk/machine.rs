@@ -39,7 +39,7 @@ const RESERVE_PER_CACHE: u64 = 8;
 /// How commands change a state that is in a database. The state may be larger than memory.
 ///
 /// The library owns the [`redb`] database. It commits your changes together with their position in the log, so each command
-/// takes effect exactly once, even if the server crashes. `docs/writing/on-disk.md` in the repository compares this with a
+/// takes effect exactly once, even if the server crashes. [`writing/on-disk.md`] in the book compares this with a
 /// state in memory.
 ///
 /// **This is experimental.** A later release may be unable to read the data directories and backups of such a machine. It
@@ -78,6 +78,8 @@ const RESERVE_PER_CACHE: u64 = 8;
 /// ```
 ///
 /// Commands and responses are [encoded](crate::StateMachine#encoding) as for a machine in memory.
+///
+#[doc = concat!("[`writing/on-disk.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/on-disk.md")]
 pub trait DiskMachine: 'static {
     /// A change of the state, usually an enum. Its encoding may take up to 8 MiB.
     type Command: Serialize + DeserializeOwned;

@@ -25,7 +25,7 @@ pub(crate) enum Call {
     ReconfigureFrom {
         base: Servers,
         servers: Servers,
-        until: Until,
+        until: ReconfigureUntil,
     },
     TransferLeadership(Pid),
     /// Waits until this server's commit index covers every answered command. A read would also wait for the state
@@ -35,7 +35,7 @@ pub(crate) enum Call {
 
 /// Determines when the call for a membership change returns. The cluster completes the change either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Until {
+pub enum ReconfigureUntil {
     /// The new list is committed.
     Listed,
     /// The members are as listed.
@@ -173,7 +173,7 @@ impl OpenCall {
             Call::Reconfigure(servers) => self.reconfigure(&servers.clone(), raft, sessions),
             Call::ReconfigureFrom { base, servers, until } => {
                 let target = &raft.committed_membership().target;
-                if target == servers && *until == Until::Listed {
+                if target == servers && *until == ReconfigureUntil::Listed {
                     return Some(Ok(()));
                 }
                 // Only the first request needs this check. `reconfigure` gives up if the target changes after that.
@@ -342,7 +342,7 @@ mod tests {
         let call = Call::ReconfigureFrom {
             base: servers(&[1, 3]),
             servers: servers(&[1, 2]),
-            until: Until::Complete,
+            until: ReconfigureUntil::Complete,
         };
         let decisions = Server::calling(call).confirm_read_and_poll();
         assert_eq!(decisions, [Decision::Reply(FIRST, Err(CallError::ListChanged))]);

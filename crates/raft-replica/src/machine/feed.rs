@@ -18,7 +18,7 @@ use super::Entry;
 /// constant time. A machine on disk uses a `DiskFeed` instead.
 ///
 /// ```
-/// use raft_replica::{Entry, EventId, Feed, Gone};
+/// use raft_replica::{Entry, EventId, Feed, CursorGone};
 ///
 /// let mut changes = Feed::default();
 ///
@@ -32,7 +32,7 @@ use super::Entry;
 /// // In a read or a query. The reader's cursor is the id of the last event that it has handled.
 /// assert_eq!(changes.after(booked, 500), Ok(vec![(paid, "paid"), (shipped, "shipped")]));
 /// assert_eq!(changes.after(shipped, 500), Ok(vec![]));
-/// assert_eq!(changes.after(EventId::START, 500), Err(Gone)); // this reader would miss "booked"
+/// assert_eq!(changes.after(EventId::START, 500), Err(CursorGone)); // this reader would miss "booked"
 /// ```
 ///
 /// A feed never drops events automatically. A feed of changes keeps a fixed number of them, with
@@ -44,7 +44,7 @@ use super::Entry;
 /// # Cursors
 ///
 /// **A cursor must be the id of an event in the feed, or of the most recently dropped event.** Any
-/// other cursor gets [`Gone`]. A reader therefore gets each event once and in order, or learns that
+/// other cursor gets [`CursorGone`]. A reader therefore gets each event once and in order, or learns that
 /// it cannot:
 ///
 /// - The reader was too slow, and the feed dropped an unread event.
@@ -54,8 +54,8 @@ use super::Entry;
 /// A new reader begins at [`EventId::START`], or at a cursor that it fetches once. Never replace a missing cursor by the
 /// current [`floor`](Self::floor), which moves while the reader waits and would hide the dropped events.
 ///
-/// After `Gone`, fetch the whole state together with [`last`](Self::last) in one read, and continue from there.
-/// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags also reports `Gone`.
+/// After `CursorGone`, fetch the whole state together with [`last`](Self::last) in one read, and continue from there.
+/// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags also reports `CursorGone`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feed<T: Clone> {
     floor: EventId,
@@ -65,7 +65,7 @@ pub struct Feed<T: Clone> {
 /// A [`Feed`] cannot continue at a cursor: it dropped later events, or a restore undid that event.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the feed cannot continue at this cursor; read the whole state again")]
-pub struct Gone;
+pub struct CursorGone;
 
 impl<T: Clone> Feed<T> {
     /// Appends an event, and returns its id. Pass the entry that `apply` or `on_deadline` received.
@@ -93,10 +93,10 @@ impl<T: Clone> Feed<T> {
     ///
     /// # Errors
     ///
-    /// Returns [`Gone`] unless the [cursor](Self#cursors) is the [`floor`](Self::floor) or an event of the feed.
-    pub fn after(&self, cursor: EventId, limit: usize) -> Result<Vec<(EventId, T)>, Gone> {
+    /// Returns [`CursorGone`] unless the [cursor](Self#cursors) is the [`floor`](Self::floor) or an event of the feed.
+    pub fn after(&self, cursor: EventId, limit: usize) -> Result<Vec<(EventId, T)>, CursorGone> {
         if cursor != self.floor && !self.events.contains_key(&cursor) {
-            return Err(Gone);
+            return Err(CursorGone);
         }
         let later = self.events.range((Excluded(cursor), Unbounded));
         Ok(later.take(limit).map(|(id, event)| (*id, event.clone())).collect())
@@ -157,8 +157,8 @@ mod tests {
         let (mut feed, [a, b, c, d]) = letters();
         assert_eq!(feed.after(EventId::START, 2), Ok(vec![(a, 'a'), (b, 'b')]));
         feed.keep_last(2);
-        assert_eq!(feed.after(EventId::START, 9), Err(Gone));
-        assert_eq!(feed.after(a, 9), Err(Gone));
+        assert_eq!(feed.after(EventId::START, 9), Err(CursorGone));
+        assert_eq!(feed.after(a, 9), Err(CursorGone));
         assert_eq!(feed.after(b, 9), Ok(vec![(c, 'c'), (d, 'd')]));
     }
 
@@ -179,7 +179,7 @@ mod tests {
         let mut other = feed.clone();
         feed.push(&Entry { index: 7, tag: 1, ..Entry::default() }, ());
         let foreign = other.push(&Entry { index: 7, tag: 2, ..Entry::default() }, ());
-        assert_eq!(feed.after(foreign, 9), Err(Gone));
+        assert_eq!(feed.after(foreign, 9), Err(CursorGone));
         feed.drop_through(foreign);
         assert_eq!(feed.len(), 1);
     }

@@ -23,4 +23,4 @@ mod socket;
 pub use self::client::{AdminError, Client};
 pub use self::list::{ListedServer, ServerList};
 pub(super) use self::listener::serve;
-pub use crate::engine::Until;
+pub use crate::engine::ReconfigureUntil;

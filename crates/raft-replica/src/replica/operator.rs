@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_cluster::{Config, Pid};
 
 use super::error::{ReadError, TransferError};
-use crate::engine::{Call, Question, Until};
+use crate::engine::{Call, Question, ReconfigureUntil};
 use crate::membership::{Servers, servers_of};
 use crate::runtime::Shared;
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError};
@@ -44,7 +44,7 @@ impl Operator<'_> {
         self,
         base: Servers,
         config: &Config,
-        until: Until,
+        until: ReconfigureUntil,
     ) -> Result<(), ReconfigureError> {
         let servers = self.target(config)?;
         let call = Call::ReconfigureFrom { base, servers, until };

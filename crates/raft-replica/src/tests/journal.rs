@@ -22,7 +22,7 @@ use self::on_disk::FEED;
 pub(super) use self::on_disk::{DELETION_INTERVAL, DiskJournal, begin_query, diverge_on_disk};
 use crate::disk::OnDisk;
 use crate::id::MachineKind;
-use crate::machine::{Entry, EventId, Feed, Gone, Snapshot, State, StateMachine};
+use crate::machine::{CursorGone, Entry, EventId, Feed, Snapshot, State, StateMachine};
 use crate::testing::Cluster;
 use crate::testing::process::Program;
 
@@ -226,7 +226,7 @@ pub(super) fn read<R>(
 
 /// What a reader of the feed gets.
 pub(super) struct Page {
-    pub events: Result<Vec<(EventId, u64)>, Gone>,
+    pub events: Result<Vec<(EventId, u64)>, CursorGone>,
     pub last: EventId,
 }
 

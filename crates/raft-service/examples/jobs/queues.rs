@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raft_service::raft_replica::{EventId, Feed, Gone};
+use raft_service::raft_replica::{CursorGone, EventId, Feed};
 use raft_service::{Caller, Entry, Service, StateMachine};
 use serde::{Deserialize, Serialize};
 
@@ -215,7 +215,7 @@ impl Queues {
         let record = |(cursor, change)| AuditRecord { cursor, change };
         match self.audit.after(after, AUDIT_PAGE) {
             Ok(page) => Answer::Audit(page.into_iter().map(record).collect()),
-            Err(Gone) => Answer::Gone { floor: self.audit.floor() },
+            Err(CursorGone) => Answer::Gone { floor: self.audit.floor() },
         }
     }
 }

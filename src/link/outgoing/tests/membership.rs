@@ -16,7 +16,7 @@ fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
     assert_eq!(final_frame.payload, Payload::HEARTBEAT);
     assert_eq!(final_frame.header.acknowledgement.intake, Intake::Removed);
     assert!(final_frame.header.settled, "the peer must not wait for this server");
-    assert_eq!(dropped(&mut outgoing), [Reason::Removed; 2]);
+    assert_eq!(dropped(&mut outgoing), [UndeliverableReason::Removed; 2]);
     let stats = outgoing.stats(at(4));
     assert_eq!(stats.accepted, 4);
     assert_eq!(stats.dropped.removed, 4);
@@ -29,7 +29,7 @@ fn silent_peer_is_removed_without_a_frame() {
     let mut outgoing = outgoing();
     outgoing.push(pair(), MAILBOX, None, at(0));
     assert!(outgoing.retire(at(1)).is_empty());
-    assert_eq!(dropped(&mut outgoing), [Reason::Removed]);
+    assert_eq!(dropped(&mut outgoing), [UndeliverableReason::Removed]);
 }
 
 #[test]

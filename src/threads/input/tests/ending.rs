@@ -22,7 +22,7 @@ fn a_shutdown_closes_the_inbox_before_further_envelopes_enter() {
     bench.put(1, batch(&["for the next process"]));
     bench.waits(0);
     assert_eq!(bench.inbox.try_recv(), Err(TryRecvError::Disconnected));
-    assert_eq!(bench.input.ended, Ending::Shutdown);
+    assert_eq!(bench.input.ended, ShutdownCause::Shutdown);
 }
 
 /// The thread waits until a peer that left knows that its goodbye arrived. It waits for one second at most, without
@@ -79,7 +79,7 @@ fn the_idle_timeout_starts_when_the_last_outbox_ends() {
     assert!(bench.input.is_inbox_open());
     bench.waits(11_500);
     assert!(!bench.input.is_inbox_open());
-    assert_eq!(bench.input.ended, Ending::Idle);
+    assert_eq!(bench.input.ended, ShutdownCause::Idle);
 }
 
 #[test]
@@ -115,12 +115,12 @@ fn the_inbox_stays_open_for_an_absent_peer_while_the_server_lingers() {
     let mut bench = lingering();
     bench.reach(&[Stage::Settled]);
     assert_eq!(bench.turn(6_001), Next::End);
-    assert_eq!(bench.input.ended, Ending::PeersLeft);
+    assert_eq!(bench.input.ended, ShutdownCause::PeersLeft);
 
     let mut bench = lingering();
     bench.waits(7_000);
     assert!(!bench.input.is_inbox_open());
-    assert_eq!(bench.input.ended, Ending::Idle);
+    assert_eq!(bench.input.ended, ShutdownCause::Idle);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn a_settled_server_waits_for_an_absent_peer_only_for_the_peer_timeout() {
         assert!(bench.input.is_inbox_open(), "at {millis}: the peer may still come up");
     }
     assert_eq!(bench.turn(5_000), Next::End);
-    assert_eq!(bench.input.ended, Ending::PeersLeft);
+    assert_eq!(bench.input.ended, ShutdownCause::PeersLeft);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn join_ends_an_inbox_that_is_unread_for_the_linger_time() {
     bench.join();
     assert!(stays_open(&mut bench, 20_000..=22_500));
     assert!(!stays_open(&mut bench, 23_000..=23_000));
-    assert_eq!(bench.input.ended, Ending::Unread);
+    assert_eq!(bench.input.ended, ShutdownCause::Unread);
 }
 
 #[test]

@@ -268,7 +268,7 @@ impl Exploration {
 
 /// `CONSENSUS_SEEDS=<count>` runs more seeds than usual.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn random_schedules_keep_all_promises() {
     let count = std::env::var("CONSENSUS_SEEDS").map_or(1_000, |count| count.parse().unwrap());
     for seed in 0..count {

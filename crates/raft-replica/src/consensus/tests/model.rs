@@ -394,7 +394,7 @@ const TWO: Scope = Scope { servers: 2, voters: 2, has_heartbeats: true, ..THREE 
 const CHAIN: Scope = Scope { cut: &[(1, 2)], has_heartbeats: true, ..THREE };
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn servers_agree() {
     check(Scope { budget: Budget { campaigns: 2, commands: 1, crashes: 1, ..ELECTION }, ..THREE });
     check(Scope { terms: 3, budget: Budget { campaigns: 4, ..ELECTION }, ..THREE });
@@ -413,7 +413,7 @@ fn a_crash_never_looks_like_a_rollback() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn reads_are_linearizable() {
     let budget = Budget { reads: 1, ..ELECTION };
     check(Scope { budget, ..CHAIN });
@@ -424,7 +424,7 @@ fn reads_are_linearizable() {
 
 /// No heartbeats arrive, so only the request of a follower can confirm a read.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn reads_without_a_round_are_linearizable() {
     // A new leader may not know the commit index.
     let budget = Budget { reads: 1, commands: 1, ..ELECTION };
@@ -445,7 +445,7 @@ fn two_of_five_voters_confirm_no_read() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn servers_agree_while_the_membership_changes() {
     check(Scope { voters: 2, budget: Budget { changes: 1, ..ELECTION }, ..THREE });
     let budget = Budget { campaigns: 2, changes: 2, ..ELECTION };

@@ -159,7 +159,7 @@ fn random_messages_leave_a_member_consistent() {
 
 /// Members trust each other, so this test forges no entries and no reports of a rollback.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_cluster_recovers_from_random_messages() {
     for seed in 0..200 {
         let mut random = Rng::with_seed(seed);

@@ -68,7 +68,7 @@ fn a_compaction_that_fills_the_disk_gives_its_space_back() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_crash_or_a_disk_error_during_a_compaction_loses_nothing_even_with_a_power_cut() {
     let original = thinned();
     let undisturbed = original.copy();

@@ -26,7 +26,7 @@ fn find_value(disk: &SimulatedDisk, process: &Process) -> Vec<usize> {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn no_old_block_gives_a_wrong_answer_or_reaches_another_server() {
     let original = new_disk();
     let mut process = Process::filled(&original);

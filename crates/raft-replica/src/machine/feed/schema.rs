@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use super::{EventId, Gone};
+use super::{CursorGone, EventId};
 
 impl JsonSchema for EventId {
     fn inline_schema() -> bool {
@@ -20,13 +20,13 @@ impl JsonSchema for EventId {
     }
 }
 
-impl JsonSchema for Gone {
+impl JsonSchema for CursorGone {
     fn inline_schema() -> bool {
         true
     }
 
     fn schema_name() -> Cow<'static, str> {
-        "Gone".into()
+        "CursorGone".into()
     }
 
     fn json_schema(_: &mut SchemaGenerator) -> Schema {

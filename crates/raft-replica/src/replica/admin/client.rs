@@ -12,7 +12,7 @@ use super::list::ServerList;
 use super::protocol::{Operation, Request, ResponseLine, receive, send};
 use super::socket::connect;
 use crate::backup::BackupInfo;
-use crate::engine::Until;
+use crate::engine::ReconfigureUntil;
 use crate::position::LogPosition;
 use crate::status::{ClusterStatus, Plan, Status};
 
@@ -124,7 +124,7 @@ impl Client {
         &self,
         base: &ServerList,
         config: &str,
-        until: Until,
+        until: ReconfigureUntil,
     ) -> Result<(), AdminError> {
         let operation =
             Operation::ReconfigureFrom { base: base.clone(), config: config.to_owned(), until };

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::list::ServerList;
-use crate::engine::Until;
+use crate::engine::ReconfigureUntil;
 
 const MAX_LINE_BYTES: u64 = 16 << 20;
 
@@ -29,7 +29,7 @@ pub(super) enum Operation {
     TransferLeadership(Pid),
     Plan(String),
     Reconfigure(String),
-    ReconfigureFrom { base: ServerList, config: String, until: Until },
+    ReconfigureFrom { base: ServerList, config: String, until: ReconfigureUntil },
     ServerList,
     Snapshot,
     Backup,

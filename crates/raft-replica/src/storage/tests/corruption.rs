@@ -36,7 +36,7 @@ fn with_three_batches() -> (SimulatedDisk, Server) {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_log_that_is_changed_or_cut_at_any_byte_is_corrupt_without_a_note() {
     let (intact, _) = with_three_batches();
     let batches = batches(&intact, 1);
@@ -58,7 +58,7 @@ fn a_log_that_is_changed_or_cut_at_any_byte_is_corrupt_without_a_note() {
 
 /// The commands differ in length, so the last batch begins and ends at each possible place of a sector.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn zeros_in_a_command_do_not_hide_a_flipped_bit() {
     for length in 0..SECTOR {
         let (intact, mut server) = Server::new(4096);

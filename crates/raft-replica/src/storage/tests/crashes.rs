@@ -78,7 +78,7 @@ pub(super) fn check_restart(disk: &SimulatedDisk, expected: &[Expected]) {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_crash_at_any_operation_loses_nothing() {
     let disk = SimulatedDisk::new(SEGMENT);
     let complete = work(&disk, &actions());
@@ -161,7 +161,7 @@ fn a_crash_during_a_restart_loses_nothing() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn random_work_with_random_crashes_loses_nothing() {
     for seed in 0..2_000 {
         println!("seed {seed}");

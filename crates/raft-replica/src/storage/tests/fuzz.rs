@@ -53,7 +53,7 @@ fn recover(disk: &SimulatedDisk) -> Recovered {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn changed_files_lose_nothing_or_make_a_new_member() {
     let mut kept = 0;
     for seed in 0..3_000 {
@@ -107,7 +107,7 @@ fn mutate(disk: &SimulatedDisk, random: &mut Rng) {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn nonsense_with_valid_checksums_gives_a_well_formed_log() {
     for seed in 0..2_000 {
         println!("seed {seed}");

@@ -30,7 +30,7 @@ fn log_of(entries: &[LogEntry]) -> Expected {
 
 /// The first entry moves the batch to each place of a sector, and at last into the next segment.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_batch_with_any_selection_of_its_sectors_is_complete_or_cut_off() {
     let with_zeros = [vec![1; 100], vec![0; 2 * SECTOR], vec![1; 400]].concat();
     for command in [vec![1; 3 * SECTOR], vec![0; 3 * SECTOR], with_zeros] {
@@ -68,7 +68,7 @@ fn tear_again(disk: &SimulatedDisk, bits: u32) {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_torn_batch_never_mixes_with_the_next_one_whatever_interrupts_the_start() {
     for lost in 0..4 {
         let complete = torn(lost).copy();

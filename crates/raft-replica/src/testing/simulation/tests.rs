@@ -151,13 +151,13 @@ fn assert_finds(result: Result<(), Failure>, check: Check, max_entries: usize, d
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_correct_machine_with_a_hash_map_passes() {
     upgrade(None).invariant("there are four keys", |it| it.ends.len() <= 4).run().unwrap();
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn finds_each_bug_and_shrinks_its_log() {
     let lost_field = "- original\n+ restored\n- Leases > evictions: 1\n+ Leases > evictions: 0";
     for (bug, check, max_entries, details) in [
@@ -173,7 +173,7 @@ fn finds_each_bug_and_shrinks_its_log() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn finds_a_clock_whose_time_is_stored() {
     for bug in [Bug::StoredClock, Bug::StoredSeconds] {
         let failure = leases(Some(bug)).run().unwrap_err();

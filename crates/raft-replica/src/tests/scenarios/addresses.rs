@@ -24,7 +24,7 @@ fn all_servers_return_at_new_or_swapped_urls_far_apart() {
 
 /// A connection takes longer than the first trial of a url.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn distant_servers_find_their_new_urls_whenever_they_return() {
     for_seeds(16, |seed| {
         let mut cluster = Scenario::with_seed(3, seed);
@@ -56,7 +56,7 @@ fn the_status_warns_until_the_log_has_the_new_urls() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_working_link_stays_until_the_server_moves_to_its_url_in_the_log() {
     let mut cluster = Scenario::new(2);
     cluster.try_change(ONE, &at("1b")).unwrap();

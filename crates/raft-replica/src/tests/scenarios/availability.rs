@@ -11,7 +11,7 @@ fn three(seed: u64) -> Scenario {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_killed_leader_is_replaced_within_a_second() {
     for_seeds(12, |seed| {
         let mut cluster = three(seed);
@@ -21,7 +21,7 @@ fn a_killed_leader_is_replaced_within_a_second() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_silent_leader_is_replaced_within_two_seconds() {
     for_seeds(12, |seed| {
         let mut cluster = three(seed);
@@ -41,7 +41,7 @@ fn a_leader_transfers_its_leadership_before_a_shutdown() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_failing_follower_does_not_delay_the_others() {
     for_seeds(9, |seed| {
         let mut cluster = three(seed);
@@ -55,7 +55,7 @@ fn a_failing_follower_does_not_delay_the_others() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_returning_server_does_not_depose_the_leader() {
     for_seeds(6, |seed| {
         let mut cluster = three(seed);
@@ -68,7 +68,7 @@ fn a_returning_server_does_not_depose_the_leader() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_link_that_first_returns_in_one_direction_causes_no_pause() {
     for_seeds(6, |seed| {
         let mut cluster = three(seed);
@@ -81,7 +81,7 @@ fn a_link_that_first_returns_in_one_direction_causes_no_pause() {
 
 /// The successor that the leader names may still lack the last entries.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_leader_that_removes_itself_under_load_is_replaced_quickly() {
     for_seeds(20, |seed| {
         let mut cluster = Scenario::with_seed(5, seed);

@@ -33,7 +33,7 @@ fn assert_restores(backup: &[u8], count: u64) {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_follower_backs_up_every_answered_command_although_its_state_machine_hangs() {
     let mut cluster = Scenario::new(3);
     cluster.server(THREE).apply_delay = FOREVER;
@@ -111,7 +111,7 @@ fn each_changed_missing_or_surplus_byte_is_refused_and_leaves_no_file() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_forged_backup_is_refused_by_verify_and_restore_alike_or_starts_a_cluster() {
     let (_, with_snapshot) = wiped();
     let mut cluster = Scenario::new(3);

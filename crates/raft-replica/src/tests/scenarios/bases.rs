@@ -153,7 +153,7 @@ fn an_installed_snapshot_ends_the_history_of_that_server_only() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_base_must_end_within_the_terms_that_the_server_remembers() {
     let settings = Settings { history_bytes: u64::MAX, ..small_log() };
     let mut cluster = Scenario::with(3, settings, Recorder::default);

@@ -319,7 +319,7 @@ fn a_late_report_of_corruption_makes_the_leader_check_its_database() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_wiped_server_needs_one_transfer_despite_commands_and_a_restart() {
     // The servers keep old segments up to the size of the database.
     let mut cluster = start(3, Settings { history_bytes: 1, ..settings() });
@@ -514,7 +514,7 @@ fn an_old_or_missing_database_is_corruption() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn full_disks_refuse_commands_in_time_and_deleted_rows_make_room() {
     let mut cluster = start(3, Settings { reserve_bytes_per_member: 10_000, ..settings() });
     for pid in ALL {

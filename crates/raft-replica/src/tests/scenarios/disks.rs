@@ -5,7 +5,7 @@ use crate::id::Term;
 use crate::storage::DiskFault;
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_leader_with_a_full_disk_steps_down_and_returns_by_itself() {
     for is_copy_on_write in [false, true] {
         let mut cluster = Scenario::with_small_log(3);
@@ -74,7 +74,7 @@ fn a_leader_whose_sync_fails_stops_and_stays_the_same_member() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn slow_disks_on_all_servers_cause_no_election_and_prevent_none() {
     for (servers, sync) in
         [(3, 50), (3, 400), (3, 700), (3, 900), (3, 1_100), (3, 2_000), (1, 1_100)]

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::id::MachineKind;
-use crate::machine::{EventId, Gone};
+use crate::machine::{CursorGone, EventId};
 use crate::tests::journal::{Command, Journal, Labelled, Record, read_feed};
 
 /// Appends an event for each command, and returns the last id.
@@ -16,7 +16,11 @@ fn append(cluster: &mut Cluster<Journal<1>>, commands: [u64; 2]) -> EventId {
     read_feed(cluster, ONE, EventId::START).unwrap().last
 }
 
-fn events(cluster: &Cluster<Journal<1>>, server: Pid, cursor: EventId) -> Result<Vec<u64>, Gone> {
+fn events(
+    cluster: &Cluster<Journal<1>>,
+    server: Pid,
+    cursor: EventId,
+) -> Result<Vec<u64>, CursorGone> {
     let events = read_feed(cluster, server, cursor).unwrap().events?;
     Ok(events.into_iter().map(|(_, command)| command).collect())
 }
@@ -43,7 +47,7 @@ fn after_a_restore_only_the_cursors_within_the_backup_continue() {
         assert!(last > undone);
         for server in ALL {
             assert_eq!(events(&cluster, server, in_backup), Ok(vec![5, 6]), "{machine:?}");
-            assert_eq!(events(&cluster, server, undone), Err(Gone), "{machine:?}");
+            assert_eq!(events(&cluster, server, undone), Err(CursorGone), "{machine:?}");
             assert_eq!(events(&cluster, server, last), Ok(vec![]), "{machine:?}");
         }
     }

@@ -84,7 +84,7 @@ fn a_leader_that_a_query_blocks_hands_over() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn slow_queries_that_follow_the_leader_cause_no_loop_of_handovers() {
     for (query_seconds, handovers) in [(3, 0), (15, 6)] {
         let mut cluster = Scenario::new(3);

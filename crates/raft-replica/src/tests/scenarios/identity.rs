@@ -188,7 +188,7 @@ fn a_follower_on_an_old_disk_answers_nothing_and_rejoins() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn late_packets_and_power_cuts_do_not_make_a_follower_look_rolled_back() {
     for_seeds(10, |seed| {
         let mut cluster = Scenario::with_seed(3, seed);

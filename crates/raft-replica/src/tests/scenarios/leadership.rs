@@ -13,7 +13,7 @@ fn diverging() -> Recorder {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_stopping_leader_does_not_hand_over_to_a_diverged_server() {
     for_seeds(20, |seed| {
         let mut cluster = Scenario::with_seed(3, seed);
@@ -54,13 +54,13 @@ fn assert_healthy_follower_takes_over(seed: u64, log_bytes: usize) {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_diverged_leader_hands_over_beside_a_follower_with_a_half_full_log() {
     for_seeds(12, |seed| assert_healthy_follower_takes_over(seed, 6_000));
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_diverged_leader_hands_over_beside_a_follower_without_reserve() {
     // With `small_log`, a follower refuses to lead from 13,000 bytes on, and takes entries up to 15,000.
     for_seeds(12, |seed| assert_healthy_follower_takes_over(seed, 13_100));
@@ -93,7 +93,7 @@ fn with_priorities(priorities: [u8; 3]) -> Scenario {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_preferred_leader_takes_over_after_its_restart_once_it_has_been_healthy_for_a_while() {
     let mut cluster = with_priorities([0, 1, 2]);
     cluster.run(seconds(11));
@@ -133,7 +133,7 @@ fn a_preferred_leader_that_diverges_hands_over_for_good() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_preferred_leader_that_keeps_crashing_causes_no_loop_of_handovers() {
     let mut cluster = with_priorities([0, 0, 1]);
     let mut takeovers = Vec::new();

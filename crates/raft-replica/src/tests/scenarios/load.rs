@@ -5,7 +5,7 @@ use crate::id::{Index, Term};
 
 /// The transfer takes longer than the time between two snapshots, and the follower is killed in its middle.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_large_state_is_sent_once_and_does_not_delay_commands() {
     const STATE_BYTES: usize = 400_000;
     let large = || Recorder { ids: vec![0; STATE_BYTES / 8], ..Recorder::default() };
@@ -114,7 +114,7 @@ fn a_backlog_drains_at_the_speed_of_the_links_and_without_copies() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_server_with_100_000_conflicting_entries_recovers_in_a_second() {
     let mut settings = Settings::default();
     settings.raft.max_inflight_bytes = 8 << 20;

@@ -7,7 +7,7 @@ use super::*;
 use crate::id::Index;
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn all_servers_can_be_replaced_while_the_cluster_works() {
     let mut cluster = Scenario::new(3);
     let six = Pid::new(6);
@@ -36,7 +36,7 @@ fn a_leader_gets_the_result_of_its_own_removal() {
 
 /// The leader fails while it adds a server, and the next one may know nothing of that server.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_change_ends_although_leaders_fail() {
     for_seeds(100, |seed| {
         let mut cluster = Scenario::with_seed(3, seed);

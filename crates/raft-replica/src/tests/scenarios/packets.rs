@@ -133,7 +133,7 @@ fn turn(process: &mut Process, now: Duration) -> Option<Vec<(Pid, Packet)>> {
 
 /// `SIMULATION_FORGERIES` sets the number of seeds.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn forged_packets_of_members_cause_no_panic() {
     run_all(0..setting("SIMULATION_FORGERIES").unwrap_or(100), |seed| {
         let mut random = Rng::with_seed(seed);
@@ -152,7 +152,7 @@ fn forged_packets_of_members_cause_no_panic() {
 /// The servers in [`run_tampered`] never send some kinds of packets, so this test takes them from the samples of the format.
 /// Each seed forges only one kind, because an eviction would stop the servers before the others arrive.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn forged_packets_of_each_kind_cause_no_panic() {
     let seeds = setting("SIMULATION_FORGERIES").unwrap_or(contents().len() as u64);
     run_all(0..seeds, |seed| {
@@ -184,7 +184,7 @@ fn samples() -> Vec<Vec<Packet>> {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn noise_and_packets_from_outside_the_cluster_change_nothing() {
     let samples = samples();
     let mut random = Rng::with_seed(0);

@@ -46,7 +46,7 @@ fn combination(servers: u32, bits: u64) -> BTreeSet<(Pid, Pid)> {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn three_servers_survive_each_combination_of_broken_links() {
     for bits in 0..1 << 6 {
         check(bits, 3, &combination(3, bits));
@@ -56,7 +56,7 @@ fn three_servers_survive_each_combination_of_broken_links() {
 /// `SIMULATION_EVERY=1` checks all combinations, apart from the numbering of the followers. The default is
 /// every 251st.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn five_servers_survive_combinations_of_broken_links() {
     let every = setting("SIMULATION_EVERY").unwrap_or(251);
     run_all(0..(1 << 20) / every, |number| {

@@ -14,7 +14,7 @@ use crate::tests::{run_all, setting};
 const CUTS_PER_CLUSTER: u64 = 25;
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn power_cuts_on_all_servers_cause_no_corruption_and_lose_nothing() {
     let cuts = setting("POWER_CUTS").unwrap_or(500);
     run_all(0..cuts.div_ceil(CUTS_PER_CLUSTER), cut_repeatedly);

@@ -45,7 +45,7 @@ fn index_and_time_continue_above_the_backup_despite_a_clock_in_the_past() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn commands_and_reads_wait_once_for_a_majority_of_the_listed_voters() {
     let mut cluster = Scenario::new(1);
     let backup = cluster.write_and_back_up();
@@ -99,7 +99,7 @@ fn empty_servers_wait_for_the_restored_one_and_never_see_the_old_members() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn survivors_that_return_disturb_nothing_and_keep_their_data() {
     let mut cluster = Scenario::new(5);
     let backup = cluster.write_and_back_up();
@@ -124,7 +124,7 @@ fn survivors_that_return_disturb_nothing_and_keep_their_data() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_surviving_leader_with_a_later_term_does_not_capture_the_restored_server() {
     let mut cluster = Scenario::new(3);
     let backup = cluster.write_and_back_up();

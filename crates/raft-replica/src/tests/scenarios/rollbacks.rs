@@ -117,7 +117,7 @@ fn roll_back(seed: u64) -> bool {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn the_rollback_after_wrong_results_keeps_every_answered_result_or_gives_up() {
     let completed = (0..24).filter(|&seed| roll_back(seed)).count();
     assert!((12..24).contains(&completed), "{completed} rollbacks were completed");

@@ -142,7 +142,7 @@ fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
     let mut cluster = Scenario::with_small_log(5);
     for server in [ONE, TWO] {
@@ -171,7 +171,7 @@ fn a_leader_whose_snapshot_hangs_does_not_stop_a_healthy_majority() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_leader_that_cannot_send_its_snapshot_transfers_to_a_follower_that_needs_none() {
     for behind in [TWO, THREE] {
         let mut cluster = Scenario::with_small_log(3);

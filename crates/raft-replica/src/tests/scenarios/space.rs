@@ -286,7 +286,7 @@ fn a_deadline_frees_space() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn one_almost_full_voter_of_three_causes_refusals_only_while_another_one_is_down() {
     for almost_full in [ONE, THREE] {
         let mut cluster = cluster_with_small_disks(3, &[almost_full]);
@@ -379,7 +379,7 @@ fn a_rolling_upgrade_works_even_after_useless_deletions_have_taken_the_reserve()
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_leader_without_reserve_hands_over_to_an_almost_full_voter_that_has_one() {
     // Only the snapshots of the first server fail.
     let mut is_corrected = false;

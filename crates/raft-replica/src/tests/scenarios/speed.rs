@@ -30,7 +30,7 @@ fn with_quick_disks(mut cluster: Scenario) -> Scenario {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn only_a_quorum_gets_packets_for_each_command_and_read() {
     for (servers, packets) in [(3, 2), (5, 4)] {
         let mut cluster = with_quick_disks(Scenario::new(servers));
@@ -44,7 +44,7 @@ fn only_a_quorum_gets_packets_for_each_command_and_read() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn the_quorum_avoids_a_disk_that_has_become_slow() {
     let mut cluster = with_quick_disks(Scenario::new(3));
     for slow in [ONE, TWO, THREE] {
@@ -57,7 +57,7 @@ fn the_quorum_avoids_a_disk_that_has_become_slow() {
 
 /// One disk at a time stalls, so the quickest quorum of each command is always quick.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn disks_that_stall_in_turns_do_not_raise_the_99th_percentile() {
     for period in [15, 50, 200] {
         let mut cluster = with_quick_disks(Scenario::new(3));
@@ -72,7 +72,7 @@ fn disks_that_stall_in_turns_do_not_raise_the_99th_percentile() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_follower_outside_the_quorum_does_not_delay_its_own_clients() {
     let mut cluster = with_quick_disks(Scenario::new(3));
     cluster.server(THREE).disk_delay = 2 * QUICK;
@@ -86,7 +86,7 @@ fn a_follower_outside_the_quorum_does_not_delay_its_own_clients() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_silent_member_of_the_quorum_delays_a_request_only_briefly() {
     for silent in [TWO, THREE] {
         let mut cluster = with_quick_disks(Scenario::new(3));

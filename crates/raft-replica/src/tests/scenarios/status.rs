@@ -93,7 +93,7 @@ fn a_server_that_restarts_alone_knows_its_voters() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn no_server_can_stop_right_after_another_one_has_failed() {
     let faults: [fn(&mut Scenario, Pid); 7] = [
         |cluster, pid| cluster.kill(pid),

@@ -51,7 +51,7 @@ fn an_abandoned_restore_answers_nothing() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_wiped_server_does_not_join_a_stray_restore() {
     for_seeds(20, |seed| {
         let mut cluster = with_stray_restore(seed);
@@ -114,7 +114,7 @@ fn a_stray_restore_waits_for_slow_answers_after_a_restart_and_after_a_partition(
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_stray_restore_does_not_admit_a_known_applicant_during_a_partition() {
     for pause in (0..20).map(|step| millis(250 * step)) {
         let mut cluster = with_stray_restore(1);

@@ -63,7 +63,7 @@ fn the_first_command_after_an_outage_has_the_current_time() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn the_defaults_work_on_long_links() {
     for round_trip in [100, 200, 300, 600].map(millis) {
         for_seeds(3, |seed| {
@@ -90,7 +90,7 @@ fn the_defaults_work_on_long_links() {
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_slow_cluster_changes_its_leader_and_keeps_the_next_one() {
     let changes: [fn(&mut Scenario); 3] = [
         |cluster| cluster.kill(ONE),

@@ -335,7 +335,7 @@ fn a_rollback_right_after_the_rise_stops_all_servers_before_they_apply_it() {
 
 /// Server 3 never ran the new program. It loses its disk while a client keeps trying a new command.
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn an_old_server_that_rejoins_still_blocks_the_rise() {
     let mut cluster = cluster(&[THREE]);
     cluster.wipe(THREE);

@@ -1,7 +1,7 @@
-//! A reader that follows the feed at any server, also across a restore. It gets each event once and in order, or `Gone`.
+//! A reader that follows the feed at any server, also across a restore. It gets each event once and in order, or `CursorGone`.
 
 use super::*;
-use crate::machine::{EventId, Gone};
+use crate::machine::{CursorGone, EventId};
 use crate::tests::journal::{self, FEED_LENGTH, Page};
 
 #[derive(Clone, Default)]
@@ -40,7 +40,7 @@ impl FeedReader {
                 let events: Vec<u64> = events.iter().map(|(_, command)| *command).collect();
                 assert_eq!(Some(&events[..]), unread, "the reader of the feed misses a change");
             }
-            Err(Gone) => {
+            Err(CursorGone) => {
                 let is_in_reach = unread.is_some_and(|unread| unread.len() <= FEED_LENGTH);
                 assert!(!is_in_reach || self.may_be_undone, "a valid cursor is gone");
             }

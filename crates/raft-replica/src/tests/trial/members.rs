@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::*;
 use crate::consensus::{Body, Message, Raft};
 use crate::engine::packet::{Content, Eviction, Packet};
-use crate::engine::{CallError, Stop, Until};
+use crate::engine::{CallError, ReconfigureUntil, Stop};
 use crate::id::{ClusterId, Index, LogId, MemberId, Term};
 use crate::membership::{Member, Membership, Servers, listed_voters};
 use crate::testing::cluster::CallTicket;
@@ -35,7 +35,7 @@ struct Change {
     servers: Servers,
     /// The only target that the call may replace, if it names one.
     base: Option<Servers>,
-    until: Until,
+    until: ReconfigureUntil,
     /// The last entry that was committed before the call.
     index: Index,
     /// How many memberships were committed before the call.
@@ -118,7 +118,7 @@ impl Members {
         call: CallTicket,
         base: Option<Servers>,
         servers: Servers,
-        until: Until,
+        until: ReconfigureUntil,
     ) {
         let Self { index, checked: begun, .. } = *self;
         self.changes.push(Change {
@@ -300,7 +300,9 @@ impl Change {
         let caller = cluster.raft(self.call.ticket.server).unwrap().id();
         let mut during = committed[self.begun.saturating_sub(1)..].iter();
         let is_true = match result {
-            Ok(()) if self.until == Until::Listed => during.any(|step| step.target == self.servers),
+            Ok(()) if self.until == ReconfigureUntil::Listed => {
+                during.any(|step| step.target == self.servers)
+            }
             Ok(()) => during.any(|step| self.is_completed_by(step, caller)),
             Err(CallError::Superseded) => during.skip(1).any(|step| step.target != self.servers),
             Err(CallError::ListChanged) => {

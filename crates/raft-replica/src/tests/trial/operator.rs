@@ -11,7 +11,7 @@ use super::durability::recover;
 use super::snapshots::rot_transfer;
 use super::*;
 use crate::data_directory;
-use crate::engine::Until;
+use crate::engine::ReconfigureUntil;
 use crate::engine::packet::{Content, Eviction, Fitness, Packet, PeerIdentity};
 use crate::id::{Index, MemberId};
 use crate::membership::{Address, Key, Membership, Servers, Suffrage};
@@ -150,7 +150,11 @@ impl Operator {
             Action::RollBack => self.roll_back(site, pid),
             Action::PromoteOrDemote => self.reconfigure(site, with_other_role(target, pid)),
             Action::PromoteOrDemoteFromOldList => {
-                let until = if self.random.bool() { Until::Listed } else { Until::Complete };
+                let until = if self.random.bool() {
+                    ReconfigureUntil::Listed
+                } else {
+                    ReconfigureUntil::Complete
+                };
                 site.reconfigure_from(pid, old_file.clone(), with_other_role(old_file, pid), until);
             }
             // Each further backup costs time, and only few are restored.

@@ -18,7 +18,7 @@ use super::protocol::Protocol;
 use super::steps::Steps;
 use super::*;
 use crate::engine::packet::{Content, Packet, PeerIdentity};
-use crate::engine::{Call, Until};
+use crate::engine::{Call, ReconfigureUntil};
 use crate::entry::Payload;
 use crate::id::{LogId, MemberId};
 use crate::membership::{Address, Membership, Servers};
@@ -310,7 +310,12 @@ impl Site {
     ) -> CallTicket {
         trace(&self.cluster, format_args!("operator: asks {server} for {file:?}"));
         let ticket = self.cluster.call(server, Call::Reconfigure(file.clone()), timeout);
-        self.checks.borrow_mut().members.handle_call(ticket, None, file, Until::Complete);
+        self.checks.borrow_mut().members.handle_call(
+            ticket,
+            None,
+            file,
+            ReconfigureUntil::Complete,
+        );
         ticket
     }
 
@@ -320,7 +325,7 @@ impl Site {
         server: Pid,
         base: Servers,
         file: Servers,
-        until: Until,
+        until: ReconfigureUntil,
     ) {
         trace(&self.cluster, format_args!("operator: asks {server} for {file:?} from {base:?}"));
         let call = Call::ReconfigureFrom { base: base.clone(), servers: file.clone(), until };

@@ -112,7 +112,7 @@ fn a_server_that_starts_on_a_full_disk_returns_its_free_pages_before_it_replays_
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn deleted_rows_return_their_space_without_an_operator_if_the_server_warns_about_space() {
     // The first disk is low on space. The second one only lacks the space for a transfer.
     for (free_bytes, wait) in [(270_000, seconds(15)), (1_000_000, seconds(1_250))] {
@@ -129,7 +129,7 @@ fn deleted_rows_return_their_space_without_an_operator_if_the_server_warns_about
 }
 
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_mistake_on_a_quiet_server_with_ample_space_stays_in_its_backups_until_a_checkpoint_is_due() {
     let mut cluster = crowded(1, 5_000_000);
     // The second trim finds nothing new, so it stays due.

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use raft_service::raft_replica::{EventId, Feed, Gone};
+use raft_service::raft_replica::{CursorGone, EventId, Feed};
 use raft_service::{Caller, Entry, Service, StateMachine};
 use serde::{Deserialize, Serialize};
 
@@ -73,7 +73,7 @@ impl Service for Shop {
     fn query(&self, Query::Orders { after }: &Query) -> Answer {
         match self.orders.after(after.unwrap_or(EventId::START), 500) {
             Ok(page) => Answer::Orders(page),
-            Err(Gone) => Answer::Gone { sold: self.sold, cursor: self.orders.last() },
+            Err(CursorGone) => Answer::Gone { sold: self.sold, cursor: self.orders.last() },
         }
     }
 
