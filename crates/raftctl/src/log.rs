@@ -81,14 +81,18 @@ fn to_json(messagepack: &[u8]) -> Option<String> {
     String::from_utf8(to.into_inner()).ok()
 }
 
-/// Writes binary data as a string if it is UTF-8, as the keys and values of a store usually are.
+/// Writes binary data as a string if it is text, as the keys and values of a store usually are.
+///
+/// Valid UTF-8 alone does not make it text: the 16 bytes of a `u128` are often valid too, but full of zeros.
 struct BytesAsText;
 
 impl Formatter for BytesAsText {
     fn write_byte_array<W: ?Sized + Write>(&mut self, to: &mut W, bytes: &[u8]) -> io::Result<()> {
+        let is_binary =
+            |character: char| character.is_control() && !character.is_ascii_whitespace();
         match str::from_utf8(bytes) {
-            Ok(text) => Ok(serde_json::to_writer(to, text)?),
-            Err(_) => CompactFormatter.write_byte_array(to, bytes),
+            Ok(text) if !text.contains(is_binary) => Ok(serde_json::to_writer(to, text)?),
+            _ => CompactFormatter.write_byte_array(to, bytes),
         }
     }
 }
@@ -111,7 +115,8 @@ mod tests {
         let text = "é\u{1b}[2J\u{7f}\u{9b}2J\u{202e}\u{2066}\u{2028}\n\u{e0041}";
         let escaped = r#""é\u001b[2J\u007f\u009b2J\u202e\u2066\u2028\n\udb40\udc41""#;
         assert_eq!(serde_json::from_str::<String>(escaped).unwrap(), text);
-        assert_eq!(content_of(&Bytes::from(text)), format!(r#""command":{escaped}"#));
+        assert_eq!(content_of(&text), format!(r#""command":{escaped}"#));
+        assert_eq!(content_of(&Bytes::from("é\u{202e}\n")), r#""command":"é\u202e\n""#);
         let map = BTreeMap::from([(text, text)]);
         assert_eq!(content_of(&map), format!(r#""command":{{{escaped}:{escaped}}}"#));
     }
@@ -120,6 +125,7 @@ mod tests {
     fn numbers_and_binary_data_are_exact() {
         let command = (BTreeMap::from([(7, u64::MAX)]), Bytes::from_static(b"\xff\x00"));
         assert_eq!(content_of(&command), r#""command":[{"7":18446744073709551615},[255,0]]"#);
+        assert_eq!(content_of(&(1_u128 << 64)), r#""command":[0,0,0,0,0,0,0,1,0,0,0,0,0,0,0,0]"#);
     }
 
     #[test]
