@@ -3,19 +3,16 @@
 //! Both use serde's human-readable form, so a UUID or an address is text.
 
 mod finite;
+mod screening;
 
 use std::fmt::Display;
-use std::io::Cursor;
 
 use bytes::Bytes;
 use raft_replica::strict::{self, UnknownFields};
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::failure::{Code, Failure};
-
-/// How deeply the arrays and maps of a request may nest. A client would repeat a stack overflow on every server.
-const MAX_DEPTH: usize = 64;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Format {
@@ -59,7 +56,8 @@ impl Format {
 }
 
 impl Payload {
-    /// Decodes one value that fills the whole body. It must not contain unknown fields or non-finite numbers.
+    /// Decodes one value that fills the whole body. It must pass the [screening], and contain neither unknown fields
+    /// nor non-finite numbers.
     pub(crate) fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
         let value = self.decode_any_numbers()?;
         if !finite::has_only_finite_numbers(&value) {
@@ -71,14 +69,14 @@ impl Payload {
     fn decode_any_numbers<T: DeserializeOwned>(&self) -> Result<T, Failure> {
         match self.format {
             Format::Json => {
-                check_json_depth(&self.bytes)?;
+                screening::check_json(&self.bytes)?;
                 let mut from = serde_json::Deserializer::from_slice(&self.bytes);
                 let value = decode_known_fields(&mut from)?;
                 from.end().map_err(malformed)?;
                 Ok(value)
             }
             Format::MessagePack => {
-                check_message_pack(&self.bytes)?;
+                screening::check_message_pack(&self.bytes)?;
                 let from = rmp_serde::Deserializer::from_read_ref(&self.bytes);
                 decode_known_fields(&mut from.with_human_readable())
             }
@@ -92,50 +90,6 @@ fn decode_known_fields<'de, T: Deserialize<'de>>(
     strict::deserialize(from, UnknownFields::Refuse).map_err(malformed)
 }
 
-/// Counts the brackets outside of strings. The decoder finds all other mistakes.
-fn check_json_depth(json: &[u8]) -> Result<(), Failure> {
-    // Each level takes a byte.
-    if json.len() <= MAX_DEPTH {
-        return Ok(());
-    }
-    let mut depth = 0_usize;
-    let mut is_in_string = false;
-    let mut bytes = json.iter();
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'"' => is_in_string = !is_in_string,
-            b'\\' => {
-                bytes.next();
-            }
-            b'[' | b'{' if !is_in_string => depth += 1,
-            b']' | b'}' if !is_in_string => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-        if depth > MAX_DEPTH {
-            return Err(too_deep());
-        }
-    }
-    Ok(())
-}
-
-/// Walks the value without its type, since the decoder does not count the depth of the enums that it knows.
-/// This also proves that each array is as long as it claims, before a collection reserves space for it.
-fn check_message_pack(bytes: &[u8]) -> Result<(), Failure> {
-    let mut from = rmp_serde::Deserializer::new(Cursor::new(bytes));
-    // This limit is exclusive.
-    from.set_max_depth(MAX_DEPTH + 1);
-    match IgnoredAny::deserialize(&mut from) {
-        Err(rmp_serde::decode::Error::DepthLimitExceeded) => Err(too_deep()),
-        Err(error) => Err(malformed(error)),
-        Ok(_) if from.position() < bytes.len() as u64 => Err(malformed("bytes follow the value")),
-        Ok(_) => Ok(()),
-    }
-}
-
-fn too_deep() -> Failure {
-    malformed(format_args!("it nests deeper than {MAX_DEPTH} levels"))
-}
-
 fn malformed(cause: impl Display) -> Failure {
     Failure::new(Code::Malformed, format_args!("cannot decode the body: {cause}"))
 }
@@ -146,6 +100,9 @@ pub(crate) fn unencodable(cause: impl Display) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
+    use super::screening::MAX_DEPTH;
     use super::*;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -178,13 +135,33 @@ mod tests {
     #[test]
     fn unknown_fields_and_surplus_bytes_are_refused() {
         for format in Format::ALL {
-            let unknown = serde_json::json!({"Leaf": {"name": "", "colour": 1}});
+            let unknown = json!({"Leaf": {"name": "", "colour": 1}});
             let error = decode(format, format.encode(&unknown).unwrap()).unwrap_err();
             assert!(error.contains("colour"), "{error}");
 
             let mut surplus = format.encode(&tree(2, "")).unwrap();
             surplus.push(b'1');
             assert!(decode(format, surplus).is_err());
+        }
+    }
+
+    #[test]
+    fn a_private_key_of_serde_json_is_refused_however_it_is_spelled() {
+        let decode = |format, bytes: &[u8]| {
+            Payload { format, bytes: Bytes::copy_from_slice(bytes) }.decode::<Value>()
+        };
+        let key = "$serde_json::private::RawValue";
+        for format in Format::ALL {
+            let as_key = format.encode(&json!([{"a": {key: "[1]"}}])).unwrap();
+            assert!(decode(format, &as_key).unwrap_err().detail.contains("reserves"));
+            let as_value = json!({"$a": key, "\"b": [key, key]});
+            assert_eq!(decode(format, &format.encode(&as_value).unwrap()).unwrap(), as_value);
+        }
+        for json in [
+            r#"{"\u0024serde_json::private::RawValue":"1"}"#,
+            r#"{"$serde_json::priv\u0061te::Number" : "1"}"#,
+        ] {
+            assert!(decode(Format::Json, json.as_bytes()).unwrap_err().detail.contains("reserves"));
         }
     }
 

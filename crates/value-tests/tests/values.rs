@@ -5,6 +5,9 @@
 //! ```sh
 //! cargo test --workspace --features value-tests/types --test values
 //! ```
+//!
+//! Any crate in a program can enable features of serde_json that change how a `Value` is decoded. `raw_value` is always on
+//! here. To test the other one, add `--features serde_json/arbitrary_precision`.
 
 #[path = "../src/sample.rs"]
 mod sample;
@@ -16,6 +19,7 @@ use harness::Site;
 use harness::http::{get, post};
 use raft_service_client::ProposeError;
 use serde::Deserialize;
+use serde_json::json;
 use serde_json::value::RawValue;
 
 use crate::sample::{Sample, Seen};
@@ -188,6 +192,27 @@ fn an_attribute_that_would_change_a_command_keeps_it_out_of_the_log() {
         assert!(matches!(result, Err(ProposeError::NotApplied(_))), "{row}: {result:?}");
     }
     assert_eq!(raftctl(&site, &["log"]), "");
+}
+
+#[test]
+fn a_private_key_of_serde_json_is_refused_in_both_formats() {
+    let site = Site::with_clients(1);
+    let [server] = site.start_service(SERVICE, [1], &[]);
+    let client = Client::new([&server.url]).unwrap();
+    for key in ["$serde_json::private::RawValue", "$serde_json::private::Number"] {
+        for text in [json!("1"), json!("[1]"), json!(1)] {
+            let sample = Sample::Json(json!({"list": [{key: text}]}));
+            let response =
+                post("/v1/command", serde_json::to_vec(&sample).unwrap()).send(&server.url);
+            assert_eq!(response.problem(), "400 malformed", "{sample:?}");
+            let result = client.propose(&sample);
+            assert!(matches!(result, Err(ProposeError::NotApplied(_))), "{sample:?}: {result:?}");
+        }
+    }
+    assert_eq!(raftctl(&site, &["log"]), "");
+
+    let as_values = Sample::Json(json!(["$serde_json::private::RawValue", {"$": 1.5}]));
+    assert_unchanged(&client.propose(&as_values).unwrap(), &as_values);
 }
 
 #[test]

@@ -16,7 +16,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use self::fingerprint::Fingerprint;
 pub(crate) use self::guard::ChangedValue;
 use self::guard::MAX_STATE_DEPTH;
-use self::strict::UnknownFields;
+use self::strict::{PRIVATE_KEY_PREFIX, UnknownFields};
 
 /// The encoding of `()` and `None`.
 const NIL: u8 = 0xc0;
@@ -38,17 +38,29 @@ pub(crate) enum CodecError {
          act in one direction only"
     )]
     Changed,
+    #[error(
+        "it has a key that begins with `{PRIVATE_KEY_PREFIX}`, which serde_json reserves for itself"
+    )]
+    PrivateKey,
 }
 
 /// Appends a command to a buffer, and returns it as `apply` will get it.
 ///
 /// A command that cannot be decoded would stop all servers, so it is refused here, like one that decodes as another
 /// value. Only a change that `Serialize` hides goes unnoticed, such as the loss of a field with `skip_serializing`.
+///
+/// A [private key of serde_json](PRIVATE_KEY_PREFIX) is refused even where it decodes correctly, as in a `Map`, because
+/// `apply` may move it into a `Value`. [`decode_command`] must accept it, or such a command in a log would stop all servers.
 pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
     command: &T,
     to: &mut Vec<u8>,
 ) -> Result<T, CodecError> {
-    let bytes = append(command, to)?;
+    let start = to.len();
+    let findings = guard::serialize(command, &mut serializer(&mut *to))?;
+    if findings.has_private_key.get() {
+        return Err(CodecError::PrivateKey);
+    }
+    let bytes = &to[start..];
     // The decoder counts the depth of nested enums only if it does not know their type. Each level takes a byte.
     if bytes.len() >= MAX_DEPTH {
         decode_response::<IgnoredAny>(bytes)?;
@@ -97,12 +109,12 @@ pub(super) fn write_state(
     // The many tiny writes are faster without dynamic dispatch.
     let mut file = BufWriter::new(file);
     let mut to = serializer(&mut file);
-    let changed = guard::serialize(state, &mut to).map_err(|error| match error {
+    let findings = guard::serialize(state, &mut to).map_err(|error| match error {
         rmp_serde::encode::Error::InvalidValueWrite(error) => error.into(),
         error => io::Error::other(format!("the state cannot be encoded: {error}")),
     })?;
     file.flush()?;
-    Ok(changed)
+    Ok(findings.changed.get())
 }
 
 /// Reads a state. The limit of depth admits all that [`write_state`] writes.
@@ -163,6 +175,21 @@ mod tests {
         let map: HashMap<u8, Option<u128>> = (0..50).map(|key| (key, None)).collect();
         assert!(encode_command(&map).is_ok() && encode_response(&map, &mut Vec::new()).is_ok());
         assert!(encode_command(&(0..50).collect::<HashSet<u8>>()).is_ok());
+    }
+
+    #[test]
+    fn a_private_key_of_serde_json_is_refused_in_a_new_command_but_not_in_the_log() {
+        for key in ["$serde_json::private::RawValue", "$serde_json::private::Number"] {
+            let patch = serde_json::Map::from_iter([(key.to_owned(), json!(1))]);
+            assert!(matches!(encode_command(&patch), Err(CodecError::PrivateKey)));
+            let nested = json!([{"a": 1, "b": {"": 2, key: 3}}]);
+            assert!(matches!(encode_command(&nested), Err(CodecError::PrivateKey)));
+            encode_command(&json!({"as a value": key})).unwrap();
+
+            let mut logged = Vec::new();
+            append(&patch, &mut logged).unwrap();
+            assert_eq!(decode_command::<serde_json::Map<_, _>>(&logged).unwrap(), patch);
+        }
     }
 
     #[derive(Debug, PartialEq, Deserialize)]

@@ -9,6 +9,8 @@ use serde::ser::{
 };
 use serde::{Serialize, Serializer};
 
+use super::strict::PRIVATE_KEY_PREFIX;
+
 /// How deeply a state may nest. Each struct, enum, tuple, collection and `Some` is a level.
 pub(super) const MAX_STATE_DEPTH: usize = 1_024;
 
@@ -19,16 +21,24 @@ pub(crate) struct ChangedValue {
     pub within: &'static str,
 }
 
-/// Serializes a value. Returns a part of it that the encoding changes, if there is one.
+/// The parts of a value that may not survive the encoding.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    pub changed: Cell<Option<ChangedValue>>,
+    /// A map has a key that begins with [`PRIVATE_KEY_PREFIX`].
+    pub has_private_key: Cell<bool>,
+}
+
+/// Serializes a value, and reports its suspect parts.
 pub(super) fn serialize<T: Serialize, S: Serializer>(
     value: &T,
     serializer: S,
-) -> Result<Option<ChangedValue>, S::Error> {
-    let changed = Cell::new(None);
+) -> Result<Findings, S::Error> {
+    let findings = Findings::default();
     let within = std::any::type_name::<T>();
-    let root = Place { depth: 0, within, is_in_some: false, changed: &changed };
+    let root = Place { depth: 0, within, is_in_some: false, is_key: false, findings: &findings };
     root.guard(value).serialize(serializer)?;
-    Ok(changed.get())
+    Ok(findings)
 }
 
 /// The place of a value in the state.
@@ -38,7 +48,9 @@ struct Place<'a> {
     within: &'static str,
     /// The value shares its encoding with a `Some` around it.
     is_in_some: bool,
-    changed: &'a Cell<Option<ChangedValue>>,
+    /// The value is the key of a map, or a part of one.
+    is_key: bool,
+    findings: &'a Findings,
 }
 
 impl<'a> Place<'a> {
@@ -60,7 +72,7 @@ impl<'a> Place<'a> {
     /// Notes a value that is encoded like `None`.
     fn handle_nil(self) {
         if self.is_in_some {
-            self.changed.set(Some(ChangedValue { within: self.within }));
+            self.findings.changed.set(Some(ChangedValue { within: self.within }));
         }
     }
 }
@@ -118,7 +130,6 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
         serialize_f32(value: f32);
         serialize_f64(value: f64);
         serialize_char(value: char);
-        serialize_str(value: &str);
         serialize_bytes(value: &[u8]);
         serialize_unit_struct(name: Name);
         serialize_unit_variant(name: Name, index: u32, variant: Name);
@@ -132,6 +143,13 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
         serialize_map(len: Option<usize>) -> SerializeMap;
         serialize_struct(name: Name, len: usize) -> SerializeStruct;
         serialize_struct_variant(name: Name, index: u32, variant: Name, len: usize) -> SerializeStructVariant;
+    }
+
+    fn serialize_str(self, text: &str) -> Result<S::Ok, S::Error> {
+        if self.place.is_key && text.starts_with(PRIVATE_KEY_PREFIX) {
+            self.place.findings.has_private_key.set(true);
+        }
+        self.inner.serialize_str(text)
     }
 
     fn serialize_i128(self, value: i128) -> Result<S::Ok, S::Error> {
@@ -192,14 +210,14 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
 
 /// Implements the traits for compound values with unnamed parts.
 macro_rules! unnamed_parts {
-    ($($compound:ident: $($method:ident),*;)*) => {$(
+    ($($compound:ident: $method:ident;)*) => {$(
         impl<C: $compound> $compound for Guard<'_, C> {
             type Ok = C::Ok;
             type Error = C::Error;
 
-            $(fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
+            fn $method<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
                 self.inner.$method(&self.place.guard(value))
-            })*
+            }
 
             fn end(self) -> Result<C::Ok, C::Error> {
                 self.inner.end()
@@ -213,7 +231,24 @@ unnamed_parts! {
     SerializeTuple: serialize_element;
     SerializeTupleStruct: serialize_field;
     SerializeTupleVariant: serialize_field;
-    SerializeMap: serialize_key, serialize_value;
+}
+
+impl<C: SerializeMap> SerializeMap for Guard<'_, C> {
+    type Ok = C::Ok;
+    type Error = C::Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), C::Error> {
+        let place = Place { is_key: true, ..self.place };
+        self.inner.serialize_key(&place.guard(key))
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), C::Error> {
+        self.inner.serialize_value(&self.place.guard(value))
+    }
+
+    fn end(self) -> Result<C::Ok, C::Error> {
+        self.inner.end()
+    }
 }
 
 /// Implements the traits for compound values with named fields.

@@ -12,6 +12,13 @@ use serde::de::{
     VariantAccess, Visitor,
 };
 
+/// The beginning of the keys that serde_json uses for its own purposes.
+///
+/// With the feature `raw_value` or `arbitrary_precision`, a `serde_json::Value` treats such a key as an instruction to
+/// parse the text behind it. An object with that key therefore decodes as another value, or not at all. Any crate in a
+/// program can enable these features, so commands must never bring such a key into the state.
+pub const PRIVATE_KEY_PREFIX: &str = "$serde_json::private::";
+
 /// What happens to a field that the type lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownFields {
