@@ -112,7 +112,7 @@ struct Info {
 }
 
 impl ServerOptions {
-    /// Reads the configuration and the secret key.
+    /// Reads the configuration and the secret key, and logs the warnings about the configuration.
     ///
     /// # Errors
     ///
@@ -121,6 +121,9 @@ impl ServerOptions {
     pub fn load(&self) -> Result<ServerSettings, SettingsError> {
         let pid = self.pid;
         let config = Config::load(&self.config)?;
+        for warning in config.warnings() {
+            tracing::warn!("{}: {warning}", self.config.display());
+        }
         let info = config.info(pid).ok_or(SettingsError::NoInfo(pid))?;
         let info =
             Info::deserialize(info).map_err(|error| SettingsError::InvalidInfo(pid, error))?;

@@ -36,6 +36,8 @@ pub(crate) struct Frontend {
     monitoring: Option<Listener>,
     terminate: Signal,
     interrupt: Signal,
+    /// Only a server of `--local` stops at SIGHUP.
+    hangup: Option<Signal>,
     runtime: Runtime,
 }
 
@@ -65,7 +67,14 @@ impl Frontend {
         let terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
         let interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
         drop(context);
-        Ok(Self { clients, monitoring, terminate, interrupt, runtime })
+        Ok(Self { clients, monitoring, terminate, interrupt, hangup: None, runtime })
+    }
+
+    /// Treats SIGHUP like SIGINT, so that the server ends with its terminal.
+    pub(crate) fn stop_at_hangup(&mut self) -> Result<(), Error> {
+        let _context = self.runtime.enter();
+        self.hangup = Some(signal(SignalKind::hangup()).context("cannot handle SIGHUP")?);
+        Ok(())
     }
 
     pub(crate) fn url(&self) -> String {
@@ -94,8 +103,10 @@ impl Frontend {
                     _ = self.terminate.recv() => {}
                 }
             };
+            let hangup = async { self.hangup.as_mut()?.recv().await };
             tokio::select! {
                 () = drained => {}
+                Some(()) = hangup => {}
                 _ = self.interrupt.recv() => {}
                 () = api.replica_stopped() => {}
                 () = workers.stop.requested() => {}

@@ -66,7 +66,10 @@ pub(crate) fn run<S: AnyService>(
     }
     let mut servers = Vec::new();
     for settings in plan {
-        servers.push(Server::with_settings(settings, &extensions, new_state())?);
+        let mut server = Server::with_settings(settings, &extensions, new_state())?;
+        // There are no files to reload, and a cluster that outlived its terminal would keep its ports.
+        server.stop_at_hangup()?;
+        servers.push(server);
     }
 
     let urls: Vec<_> = servers.iter().map(Server::url).collect();

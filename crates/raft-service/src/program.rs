@@ -29,7 +29,7 @@ use crate::worker::{Worker, WorkerSpec};
     after_help = "The log goes to stdout. RUST_LOG filters it, and defaults to info, or to error with --local. \
                   RUST_LOG=info,raft_service::requests=debug adds a line for each request.\n\n\
                   An optional `public_url` in the `info` of a server says where clients find it.\n\n\
-                  SIGHUP reloads the certificate and the tokens.\n\n\
+                  SIGHUP reloads the certificate and the tokens. With --local, it stops the servers.\n\n\
                   Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
 )]
 // clap names a group after its struct, and the user's struct may be called `Args` too.

@@ -103,6 +103,10 @@ impl<S: AnyService> Server<S> {
         Ok(Self { replica, http })
     }
 
+    pub(crate) fn stop_at_hangup(&mut self) -> Result<(), Error> {
+        self.http.frontend.stop_at_hangup()
+    }
+
     /// Returns the replica. Its [`shutdown`](Replica::shutdown) also ends [`run`](Self::run).
     pub fn replica(&self) -> &Arc<Replica<S>> {
         &self.replica

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use harness::http::{Connection, await_watchers, command, get, query, watch};
-use harness::{Process, Signal, Site, example};
+use harness::{Process, Signal, Site, example, free_address, loopback_host};
 use raft_replica::{RequestId, backup};
 use serde_json::{Value, json};
 
@@ -33,6 +33,18 @@ fn the_commands_that_local_prints_work_as_they_stand() {
     process.signal(Signal::TERM);
     assert_eq!(process.finish().code, Some(0));
     assert_eq!(fs::read_dir(site.directory()).unwrap().count(), 1, "only config.json stays");
+}
+
+#[test]
+fn a_local_cluster_ends_with_its_terminal_and_deletes_its_data() {
+    let site = Site::empty();
+    let mut bookings = site.command(example("bookings"));
+    let mut process =
+        Process::spawn(bookings.args(["--local", "2"]).env("TMPDIR", site.directory()));
+    process.stdout.until("Ctrl-C");
+    process.signal(Signal::HUP);
+    assert_eq!(process.finish().code, Some(0));
+    assert_eq!(fs::read_dir(site.directory()).unwrap().count(), 0);
 }
 
 #[test]
@@ -139,6 +151,15 @@ fn a_misspelt_setting_gets_a_warning() {
     site.set_info("metric", |_| json!("127.0.0.1:0"));
     let process = Process::spawn(&mut site.server_command(example("bookings"), 1, &[]));
     process.stdout.until("ignores the field `metric`");
+}
+
+#[test]
+fn a_port_above_65535_gets_a_warning() {
+    let site = Site::with_clients(1);
+    let port = u32::from(free_address().port()) + 65_536;
+    site.edit_entries(|_, entry| entry["url"] = json!(format!("{}:{port}", loopback_host())));
+    let process = Process::spawn(&mut site.server_command(example("bookings"), 1, &[]));
+    process.stdout.until(&format!("port {port} in `url` is above 65535"));
 }
 
 #[test]
