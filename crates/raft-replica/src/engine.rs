@@ -72,10 +72,10 @@ pub(crate) use self::output::{CallError, CallId, InquiryResult};
 pub(crate) use self::packet::InquiryId;
 use self::packet::{
     Baseline, Chunk, ChunkResult, Content, Eviction, Fitness, Goal, Packet, PeerIdentity, Proposal,
-    Retransmit, SetTarget, StatusRequest, StatusResponse, Versions,
+    SetTarget, StatusRequest, StatusResponse, Versions,
 };
 use self::problems::Problems;
-use self::proposals::{ProposalFilter, Proposer};
+use self::proposals::{FlowControl, HeldCommands, ProposalFilter, Proposer};
 pub(crate) use self::refusal::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
 pub(crate) use self::settings::{Settings, Setup};
@@ -114,6 +114,7 @@ pub(crate) struct Engine {
     leadership: Leadership,
     proposer: Proposer,
     admission: ProposalFilter,
+    flow_control: FlowControl,
     calls: Calls,
     deadlines: Deadlines,
     divergence: Divergence,
@@ -145,7 +146,7 @@ impl Engine {
         let mut random = Rng::with_seed(setup.seed);
 
         let mut log = Log::default();
-        let mut applying = ApplyQueue::default();
+        let mut applying = ApplyQueue::new(settings.confirmed_reads);
         let mut output = Output::default();
         if let Some(snapshot) = snapshot {
             log = snapshot.empty_log().with_compacted(snapshot.header.terms.clone());
@@ -174,16 +175,17 @@ impl Engine {
         };
         Self {
             lifecycle: Lifecycle::start(&setup, raft.log(), applying.sessions().clone()),
-            clock: Clock::new(settings.peer_timeout()),
+            clock: Clock::new(member, settings.peer_timeout()),
             members: Members::new(&setup, &raft, random),
             snapshots: SnapshotCoordinator::new(recovered.snapshot, settings.clone()),
             space: Space::new(settings.clone()),
             leadership: Leadership::new(setup.leader_priority, settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
             admission: ProposalFilter::default(),
+            flow_control: FlowControl::new(settings.clone()),
             calls: Calls::new(settings.heartbeat_interval()),
             deadlines: Deadlines::new(settings.heartbeat_interval()),
-            divergence: Divergence::new(session),
+            divergence: Divergence::new(session, settings.kept_checksums),
             conditions: Conditions::new(),
             problems: Problems::new(settings.clone()),
             faults: Faults::new(&settings, setup.machine),
@@ -257,10 +259,9 @@ impl Engine {
 
 /// The start of a turn, and the requests of the application.
 impl Engine {
-    /// Begins a turn. The wall clock may jump.
+    /// Begins a turn. Both the wall clock and `elapsed` may be wrong.
     pub(crate) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
-        self.clock.tick(elapsed, self.raft.log().last_time());
-        self.clock.observe(self.raft.id(), wall_clock);
+        let reading = self.clock.tick(elapsed, wall_clock, self.raft.log());
         self.calls.tick(elapsed);
         self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);
@@ -269,7 +270,7 @@ impl Engine {
         let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
         self.raft.tick(elapsed);
         self.conditions.tick(elapsed);
-        self.router.tick(elapsed, wall_clock);
+        self.router.tick(elapsed, reading);
         // The first leader may have lost the only copy of the first entry. Between two turns, the consensus produces no
         // output that could reach the next cluster. Its term and vote stay, in case the old one continues.
         if self.raft.leader().is_none() {
@@ -281,9 +282,10 @@ impl Engine {
         self.space.tick(elapsed);
         self.leadership.tick(elapsed);
         self.proposer.tick(elapsed);
+        self.flow_control.tick(elapsed, self.applying.progress());
         self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
-        self.problems.forget_unreachable(&self.router);
+        self.problems.keep_pace_setters(&self.raft, &self.router);
         self.problems.tick(
             elapsed,
             &self.raft,
@@ -394,9 +396,11 @@ impl Engine {
     }
 
     fn dispatch(&mut self, via: Pid, packet: Packet) {
-        let Packet { cluster, from, clock, applied, fitness, unlinked, content, .. } = packet;
+        let Packet { cluster, from, clock, applied, progress, fitness, unlinked, content, .. } =
+            packet;
         if cluster == self.router.cluster() {
             self.clock.observe(from.member, clock);
+            self.flow_control.handle_progress(from.member, progress, &self.raft);
             // An unhealthy member, such as one that is about to stop, neither gains a vote nor sets the pace.
             let applied = if fitness.is_unhealthy() { Index::ZERO } else { applied };
             self.members.handle_applied(from.member, applied, &self.raft);
@@ -407,11 +411,7 @@ impl Engine {
         match content {
             Content::Raft(message) => self.handle_message(from.member, message),
             Content::Deadline(deadline) => self.handle_reminder(deadline),
-            Content::Proposal(proposal) => {
-                if let Some(response) = self.handle_proposal(proposal) {
-                    self.router.respond(from, Content::Retransmit(response));
-                }
-            }
+            Content::Proposal(proposal) => self.handle_proposal(Some(from), proposal),
             Content::Retransmit(request) => self.proposer.handle_retransmit(request),
             Content::InstallSnapshot(chunk, data) => self.handle_chunk(from.member, chunk, data.0),
             Content::InstallSnapshotResponse(chunk, result) => {
@@ -464,22 +464,37 @@ impl Engine {
         if !self.has_space_for(Work::Commands) {
             return;
         }
-        let decision = self.deadlines.handle_reminder(deadline, &self.raft, &mut self.clock);
+        let decision = self.deadlines.handle_reminder(deadline, &self.raft, &self.clock);
         self.follow_deadline(decision);
     }
 
-    /// Appends the new part of a proposal, if this server leads. Returns a response if commands are missing.
-    fn handle_proposal(&mut self, proposal: Proposal) -> Option<Retransmit> {
+    /// Handles a proposal of another server, or of this one if `from` is `None`. Only a leader accepts it.
+    fn handle_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
         let is_accepted = match proposal {
             Proposal::OpenSession(_) => self.accepts_proposals(),
             Proposal::Commands(_) | Proposal::Acknowledge { .. } => self.accepts_commands(),
         };
         if !is_accepted {
-            return None;
+            return;
         }
+        match proposal {
+            Proposal::Commands(commands) if self.flow_control.is_holding() => {
+                let membership = self.raft.log().membership();
+                self.flow_control.push(HeldCommands { from, commands }, membership);
+            }
+            proposal => self.append_proposal(from, proposal),
+        }
+    }
+
+    /// Appends the new part of a proposal, and tells its proposer if earlier commands are missing.
+    fn append_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
         let admitted = self.admission.admit(proposal, &self.raft, &self.applying);
         self.append(admitted.entries);
-        admitted.gap
+        match (admitted.gap, from) {
+            (Some(request), Some(from)) => self.router.respond(from, Content::Retransmit(request)),
+            (Some(request), None) => self.proposer.handle_retransmit(request),
+            (None, _) => {}
+        }
     }
 
     fn handle_chunk(&mut self, from: MemberId, chunk: Chunk, data: Bytes) {
@@ -558,6 +573,7 @@ impl Engine {
     /// Records the last command that the state machine completed, even if its job continues.
     pub(crate) fn handle_progress(&mut self, index: Index) {
         self.applying.handle_progress(index);
+        self.router.handle_progress(index);
     }
 
     fn handle_applied(&mut self, applied: &Applied) {
@@ -667,7 +683,7 @@ impl Engine {
             return longest;
         }
         let timeout = longest.min(self.raft.poll_timeout());
-        match self.deadlines.poll_timeout(&self.raft, self.clock.now()) {
+        match self.deadlines.poll_timeout(&self.raft, &self.clock) {
             Some(deadline) if self.has_space_for(Work::Commands) => timeout.min(deadline),
             _ => timeout,
         }
@@ -693,9 +709,10 @@ impl Engine {
         self.poll_retention();
         self.output.gate = self.proposer.poll_gate(self.refusal());
         self.send_proposals();
+        self.poll_flow_control();
         self.poll_inquiries();
         if self.has_space_for(Work::Commands) {
-            let decision = self.deadlines.poll(&self.raft, &mut self.clock);
+            let decision = self.deadlines.poll(&self.raft, &self.clock);
             self.follow_deadline(decision);
         }
         self.poll_leadership();
@@ -785,7 +802,14 @@ impl Engine {
 
     fn poll_leadership(&mut self) {
         let fitness = self.fitness();
-        self.router.handle_fitness(fitness);
+        let has_space = !self.space.is_low_on_space();
+        // The others must not count on a server that drains its clients. As a leader it stays until its shutdown,
+        // however, because its workers are still running, and those of a successor would repeat their work.
+        let is_draining = self.conditions.remembered().any(|it| it.kind == ConditionKind::Stopping);
+        let announced =
+            if is_draining { fitness.min(Fitness::Unhealthy { has_space }) } else { fitness };
+        self.router.handle_fitness(announced);
+
         let free_space = self.space.own_free_space();
         if let Some(successor) = self.leadership.poll(fitness, free_space, &self.raft) {
             self.raft.transfer_leadership(successor);
@@ -794,26 +818,20 @@ impl Engine {
 
     /// Returns how well this server could lead.
     fn fitness(&self) -> Fitness {
+        let Self { raft, applying, snapshots, space, .. } = self;
         if self.lifecycle != Lifecycle::Running {
             Fitness::Stopping
         } else if !self.has_space_for(Work::Leadership) {
             Fitness::LogFull
-        } else if self.applying.sessions().has_diverged(self.session()) {
+        } else if applying.sessions().has_diverged(self.session()) {
             Fitness::Diverged
-        } else if self.has_own_problem() {
-            Fitness::Unhealthy { has_space: !self.space.is_low_on_space() }
-        } else if self.space.is_low_on_space() {
+        } else if self.problems.own_problem(raft, applying, snapshots, space).is_some() {
+            Fitness::Unhealthy { has_space: !space.is_low_on_space() }
+        } else if space.is_low_on_space() {
             Fitness::LowOnSpace
         } else {
-            Fitness::Fit { priority: self.leadership.priority(&self.raft) }
+            Fitness::Fit { priority: self.leadership.priority(raft) }
         }
-    }
-
-    /// Returns whether the status names a problem that lies with this server, and not with its cluster.
-    fn has_own_problem(&self) -> bool {
-        let Self { raft, applying, snapshots, space, .. } = self;
-        self.problems.own_problem(raft, applying, snapshots, space).is_some()
-            || self.conditions.remembered().any(|it| it.kind == ConditionKind::Stopping)
     }
 
     /// Tells the log how many old segments to keep. They are the first thing to delete when space is scarce.
@@ -843,11 +861,27 @@ impl Engine {
         let Some(leader) = self.raft.leader() else { return };
         while !self.raft.is_leader() || self.accepts_own_proposal() {
             let Some(proposal) = self.proposer.poll_proposal(self.raft.term()) else { return };
-            if !self.raft.is_leader() {
+            if self.raft.is_leader() {
+                self.handle_proposal(None, proposal);
+            } else {
                 self.router.send(leader, Content::Proposal(proposal));
-            } else if let Some(request) = self.handle_proposal(proposal) {
-                self.proposer.handle_retransmit(request);
             }
+        }
+    }
+
+    /// Appends the held commands that the progress of the majority allows.
+    fn poll_flow_control(&mut self) {
+        self.flow_control.update(&self.raft, &self.router);
+        while self.flow_control.is_holding() && self.accepts_commands() {
+            let Some(HeldCommands { from, commands }) = self.flow_control.poll_commands() else {
+                if self.flow_control.poll_empty_entry() {
+                    self.append([Payload::Noop]);
+                }
+                return;
+            };
+            let before = self.raft.log().last().index;
+            self.append_proposal(from, Proposal::Commands(commands));
+            self.flow_control.handle_appended(self.raft.log().last().index.0 - before.0);
         }
     }
 

@@ -7,11 +7,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::batch::{CommandBatch, INDEX_OVERHEAD, OpenBatch};
+pub(crate) use self::batch::{CommandBatch, ENTRY_OVERHEAD, INDEX_OVERHEAD, OpenBatch};
 pub(crate) use self::terms::Terms;
 use crate::id::{Index, LogId, MemberId, SessionId, Term};
 use crate::membership::{Key, Membership, Origin};
 use crate::timestamp::Timestamp;
+
+/// The bytes that an entry without commands counts for. It needs no allocation, but the log may have twice the slots that
+/// it uses. Deadlines can fill a log with such entries.
+pub(crate) const EMPTY_ENTRY_BYTES: usize = 208;
+const _: () = assert!(2 * size_of::<LogEntry>() <= EMPTY_ENTRY_BYTES);
 
 /// The state that a member keeps on its disk, together with its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -123,10 +128,18 @@ impl LogEntry {
         !matches!(&self.payload, Payload::Command(command) if command.session.member != member)
     }
 
-    /// Returns about how many bytes the entry takes in memory, in a message and on the disk.
+    /// Returns about how many bytes the entry takes in memory. The limits of logs, windows and packets count these.
     pub(crate) fn size(&self) -> usize {
         match &self.payload {
             Payload::Command(command) => command.body.size(),
+            _ => self.size_on_disk() - INDEX_OVERHEAD + EMPTY_ENTRY_BYTES,
+        }
+    }
+
+    /// Returns about how many bytes the entry takes on the disk.
+    pub(crate) fn size_on_disk(&self) -> usize {
+        match &self.payload {
+            Payload::Command(command) => command.body.size() - ENTRY_OVERHEAD,
             Payload::Membership(membership) => INDEX_OVERHEAD + membership.members.len() * 16,
             _ => INDEX_OVERHEAD,
         }

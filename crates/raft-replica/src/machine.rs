@@ -85,6 +85,10 @@ use crate::request_id::RequestId;
 ///
 /// A command is also refused if an attribute of serde makes it decode as another value. Only `Simulation` finds the
 /// changes that `Serialize` hides, such as a skipped or redacted field, and `untagged` variants that look alike.
+///
+/// A command must not have a map with a key that begins with `$serde_json::private::`, because serde_json can decode such a
+/// map as another value, or fail to. The server refuses these commands, but if `apply` turns strings from clients into
+/// the keys of a `serde_json::Value`, you must refuse such strings yourself.
 pub trait StateMachine: State + Send + Sync + 'static {
     /// A change of the state, usually an enum. Its encoding may take up to 8 MiB.
     type Command: Serialize + DeserializeOwned;
@@ -272,9 +276,9 @@ pub struct Entry {
     pub index: u64,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///
-    /// It advances with the leader's monotonic clock, and jumps forward only to a time that the clocks of a majority
-    /// have reached. A wrong clock on a minority of the servers therefore does not affect it. If the clocks of a
-    /// majority were ahead, it stays ahead after they are corrected, and the status
+    /// It follows the clocks of a majority of the voters. A wrong clock on a minority cannot move it ahead by more than two
+    /// [election timeouts](crate::Builder::election_timeout), even if that clock belongs to the leader. If the clocks of
+    /// a majority were ahead and are corrected, it runs a tenth slower until they have caught up, and the status
     /// [warns](crate::ConditionKind::TimeAhead).
     ///
     /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it when a

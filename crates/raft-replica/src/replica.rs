@@ -243,7 +243,7 @@ impl<M: Machine> Replica<M> {
     /// command or a [`barrier`](Self::barrier), because a server that is cut off or just started may be far behind.
     ///
     /// The estimate is at least the time of the last entry. Between entries it advances, but not beyond this server's
-    /// wall clock, so it is a lower bound for the time of the next entry.
+    /// wall clock or the clocks of the other servers, so it is a lower bound for the time of the next entry.
     pub fn cluster_time_local(&self) -> SystemTime {
         Timestamp(self.running().shared.cluster_time.load(Ordering::Relaxed)).to_system_time()
     }
@@ -467,7 +467,7 @@ impl<M: Machine> Replica<M> {
 
     /// Makes another server the leader, for example before maintenance. Works on every server.
     ///
-    /// The new leader hands over again if another voter is healthieror has a higher
+    /// The new leader hands over again if another voter is healthier or has a higher
     /// [priority](Builder::leader_priority).
     ///
     /// # Errors
@@ -567,7 +567,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// The call waits until the server has applied everything that was committed before. Slow commands delay all servers
     /// alike, so after four election timeouts it is enough that the server stores these entries, and caught up once since
-    /// its start. Lagging far behind another server is a problem.
+    /// its start. Lagging far behind a voter is a problem.
     ///
     /// # Errors
     ///
@@ -619,7 +619,8 @@ impl<M: Machine> Replica<M> {
     /// Tells the cluster that this server will soon [shut down](Self::shutdown). Call it before you drain your clients.
     ///
     /// The server keeps working, but is no longer [ready](Self::ready), and [`can_stop`](Self::can_stop) on the other
-    /// servers no longer counts on it. This cannot be undone.
+    /// servers no longer counts on it. A leader keeps leading until the shutdown, so that it can finish work which only
+    /// the leader does. This cannot be undone.
     pub fn announce_shutdown(&self) {
         self.running().shared.announce_shutdown();
     }

@@ -55,7 +55,8 @@ pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
 pub use snapshots::Compacted;
 pub(crate) use snapshots::files::SnapshotFiles;
 pub(crate) use snapshots::{
-    Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified, piece,
+    Incoming, Outgoing, PendingTrim, Pieces, RequestRows, SharedStore, SnapshotContent, Verified,
+    piece,
 };
 
 /// Returns the last cluster that the files of a member name.

@@ -28,6 +28,11 @@ impl Timestamp {
         Duration::from_micros(self.0)
     }
 
+    /// Returns the time that is this much later.
+    pub(crate) fn after(self, duration: Duration) -> Self {
+        Self::after_epoch(self.since_epoch().saturating_add(duration))
+    }
+
     /// Returns how much later this is than another time, or zero.
     pub(crate) fn ahead_of(self, other: Self) -> Duration {
         Duration::from_micros(self.0.saturating_sub(other.0))

@@ -75,7 +75,8 @@ use crate::stop::Stop;
 /// # Stopping
 ///
 /// A stopping server tells its workers after the [drain](crate::Options::drain), and keeps its replica running for up
-/// to 20 s until they return. A worker can therefore finish and acknowledge its current delivery. The methods of this
+/// to 20 s until they return. A worker can therefore finish and acknowledge its current delivery, and only then does
+/// the server hand over its leadership. No other change of the leader waits for workers. The methods of this
 /// type stop waiting at that moment, but those of the replica do not.
 pub struct Worker<S: AnyService> {
     pid: Pid,

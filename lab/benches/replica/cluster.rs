@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use harness::try_poll;
+use harness::{status_field, try_poll};
 use lab::disk::durable_directory;
 use lab::network::Machine;
 use lab::servers::Servers;
@@ -123,8 +123,14 @@ impl Cluster {
         Ok(started.elapsed())
     }
 
+    /// Returns the peak of each server's resident memory.
+    pub fn peak_mebibytes(&self) -> Result<Vec<usize>> {
+        let peak = |worker: &Worker| Ok(status_field(worker.process_id(), "VmHWM")? / 1_024);
+        self.workers.iter().map(peak).collect()
+    }
+
     /// Waits until a server leads and answers a write. Returns its index.
-    fn await_leader(&mut self) -> Result<usize> {
+    pub fn await_leader(&mut self) -> Result<usize> {
         let find = || {
             for (at, worker) in self.workers.iter_mut().enumerate() {
                 if worker.call(&Request::WriteIfLeader)? {

@@ -3,6 +3,7 @@
 mod cluster;
 mod followers;
 mod load;
+mod memory;
 #[cfg(feature = "openraft")]
 mod openraft;
 mod server;
@@ -61,13 +62,15 @@ enum Part {
     Followers,
     /// The same over a round trip of 2 ms. Needs root
     Zones,
+    /// The memory of the servers. This takes several minutes, and ignores --rounds and --seconds
+    Memory,
 }
 
 impl Part {
     fn default_rounds(self) -> usize {
         match self {
             Self::Small => 25,
-            Self::Large | Self::Failover | Self::Wan => 5,
+            Self::Large | Self::Failover | Self::Wan | Self::Memory => 5,
             Self::Followers | Self::Zones => 15,
         }
     }
@@ -76,7 +79,7 @@ impl Part {
         match self {
             Self::Small | Self::Failover | Self::Followers | Self::Zones => 0.2,
             // Long enough for several snapshots.
-            Self::Large => 1.0,
+            Self::Large | Self::Memory => 1.0,
             Self::Wan => 10.0,
         }
     }
@@ -110,6 +113,7 @@ fn main() -> Result<()> {
             Part::Followers => {
                 println!("{}", followers::measure_on_loopback(rounds, options, duration)?);
             }
+            Part::Memory => println!("{}", memory::measure(options)?),
             Part::Zones => {
                 println!("{}", followers::measure_across_zones(rounds, options, duration)?);
             }

@@ -24,7 +24,7 @@ pub enum Library {
 /// The options of `raft-replica`. They do not change openraft.
 #[derive(Args, Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Options {
-    /// Give the servers keys, so that they use TLS. Only for wan, followers and zones
+    /// Give the servers keys, so that they use TLS. Only for wan, followers, zones and memory
     #[arg(long)]
     pub keys: bool,
 }

@@ -10,6 +10,8 @@ pub(crate) struct Config {
     pub max_append_bytes: usize,
     /// The limit for the unacknowledged entries in flight to one follower. A larger entry travels alone.
     pub max_inflight_bytes: usize,
+    /// How many `ReadIndex` requests wait at the leader. It drops further ones, and their senders retry.
+    pub max_pending_reads: usize,
 }
 
 impl Default for Config {
@@ -18,6 +20,7 @@ impl Default for Config {
             election_timeout: Duration::from_millis(500),
             max_append_bytes: 256 << 10,
             max_inflight_bytes: 4 << 20,
+            max_pending_reads: 4_096,
         }
     }
 }

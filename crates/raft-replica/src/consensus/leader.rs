@@ -20,9 +20,6 @@ use super::thrift::Thrift;
 use crate::entry::LogEntry;
 use crate::id::{Index, MemberId};
 
-/// The leader drops further `ReadIndex` requests. Their senders retry.
-pub(super) const MAX_PENDING_READS: usize = 4096;
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Leader {
     followers: BTreeMap<MemberId, Progress>,
@@ -239,7 +236,7 @@ impl Leader {
             Some(index) if self.completes_quorum(node, from) => {
                 node.send(from, Body::ReadIndexResponse { id, index });
             }
-            _ if self.reads.len() >= MAX_PENDING_READS => return,
+            _ if self.reads.len() >= node.config.max_pending_reads => return,
             _ => self.reads.push_back(PendingRead { from, id, index, round: self.round.next() }),
         }
         if let Some(progress) = self.followers.get_mut(&from) {

@@ -35,7 +35,7 @@ use crate::storage::salvage::Salvage;
 use crate::storage::snapshots::files::SnapshotWriter;
 use crate::storage::snapshots::{Depth, FoundSnapshot, SnapshotStore};
 use crate::storage::{
-    Compacted, Incoming, Outgoing, RequestRows, SharedStore, SnapshotContent, Verified,
+    Compacted, Incoming, Outgoing, PendingTrim, RequestRows, SharedStore, SnapshotContent, Verified,
 };
 
 /// The minimum number of bytes that a step of the scrub verifies.
@@ -183,23 +183,26 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
     ///
     /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
     /// the trim must give up its own view for lack of space.
-    fn trim(&self) -> io::Result<()> {
-        let Some(database) = self.in_use() else { return Ok(()) };
-        let result = self.side_file().and_then(|side| database.trim(side));
-        result.map_err(|error| {
+    fn begin_trim(&self) -> io::Result<PendingTrim> {
+        fn explain(error: io::Error) -> io::Error {
             let text = format!("the database cannot give its free pages back: {error}");
             match error_code(&error) {
                 Some(Errno::NOTSUP) => io::Error::new(ErrorKind::Unsupported, text),
                 _ => io::Error::new(error.kind(), text),
             }
-        })
+        }
+
+        let Some(database) = self.in_use() else { return Ok(Box::new(|| Ok(()))) };
+        let finish =
+            self.side_file().and_then(|side| database.begin_trim(side)).map_err(explain)?;
+        Ok(Box::new(|| finish().map_err(explain)))
     }
 
     /// No checkpoint can happen meanwhile, so the view needs no side file, and thus no free space.
     fn force_trim(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
         database.volume().end_outdated_views("the server needs its disk space");
-        database.trim(None)
+        database.begin_trim(None)?()
     }
 
     fn compact(&self) -> io::Result<Option<Compacted>> {

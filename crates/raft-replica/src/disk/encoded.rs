@@ -14,7 +14,8 @@ use crate::machine::codec;
 ///
 /// A [`DiskFeed`](crate::DiskFeed) stores its events in the same way. A later release can rename `T` or add an optional
 /// field, because the table records only that it is encoded. All servers must write the same bytes, so `T` must not
-/// contain a `HashMap`.
+/// contain a `HashMap`. The [limits of the encoding](crate::StateMachine#encoding) apply, but nothing checks them here: for
+/// example, `Some(None)` silently becomes `None`.
 ///
 /// ```
 /// use raft_replica::Encoded;

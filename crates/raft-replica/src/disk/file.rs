@@ -11,7 +11,7 @@ use super::tree::{PageMap, Position};
 use super::volume::{View, Volume};
 use crate::id::{LogId, SnapshotId};
 use crate::storage::files::File;
-use crate::storage::record;
+use crate::storage::{PendingTrim, record};
 
 /// The library's part of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,11 +136,12 @@ impl DatabaseFile {
         }
     }
 
-    /// Turns the free blocks into holes. Fails with `ResourceBusy` if it is worth another attempt later.
+    /// Returns a step that turns the blocks which are free now into holes. Both steps fail with `ResourceBusy` if
+    /// another attempt may succeed later.
     ///
     /// The present state, each later one, and all open reads and views use only pages of the checkpoint, and pages that
     /// are written after its commit begins. All other blocks are therefore free.
-    pub(super) fn trim(&self, side: Option<Box<dyn File>>) -> io::Result<()> {
+    pub(super) fn begin_trim(&self, side: Option<Box<dyn File>>) -> io::Result<PendingTrim> {
         let no_commit = self.checkpoint.lock();
         let has_earlier_read = self.earlier_reads.lock().iter().any(|read| read.strong_count() > 0);
         if has_earlier_read || self.volume.has_outdated_view() {
@@ -151,13 +152,18 @@ impl DatabaseFile {
         let mut needed = self.volume.written();
         drop(no_commit);
 
-        let result = self.volume.confirm(|| PageMap::new(&view)).and_then(|pages| {
-            needed.extend(pages.blocks());
-            view.discard_all_but(&needed)
-        });
-        match result {
-            Err(error) if view.has_ended() => Err(io::Error::new(ErrorKind::ResourceBusy, error)),
-            result => result,
-        }
+        let volume = Arc::clone(&self.volume);
+        Ok(Box::new(move || {
+            let result = volume.confirm(|| PageMap::new(&view)).and_then(|pages| {
+                needed.extend(pages.blocks());
+                view.discard_all_but(&needed)
+            });
+            match result {
+                Err(error) if view.has_ended() => {
+                    Err(io::Error::new(ErrorKind::ResourceBusy, error))
+                }
+                result => result,
+            }
+        }))
     }
 }

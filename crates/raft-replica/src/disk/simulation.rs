@@ -18,7 +18,7 @@ use crate::testing::simulation::effect::Effect;
 use crate::testing::simulation::extremes::Extremes;
 use crate::testing::simulation::failure::{Check, Failure, Finding, catch};
 use crate::testing::simulation::generator::Generator;
-use crate::testing::simulation::log::Step;
+use crate::testing::simulation::log::{NO_ENTRIES, Step, final_version};
 use crate::testing::simulation::proposer::Proposer;
 use crate::testing::simulation::shrinking::FailedLog;
 
@@ -123,7 +123,8 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
     /// first command that [requires](DiskMachine::required_version) a later version.
     ///
     /// Until then, both versions must respond alike, open each other's database, and write the same rows. Commands are
-    /// checked as by [`Simulation::upgrade_from`](crate::testing::Simulation::upgrade_from).
+    /// checked as by [`Simulation::upgrade_from`](crate::testing::Simulation::upgrade_from), and your generator must
+    /// likewise make one that requires the new `VERSION`.
     pub fn upgrade_from<Old: DiskMachine<Response: Debug>>(mut self, machine: OnDisk<Old>) -> Self {
         self.old = Some(Box::new(machine));
         self.proposer.upgrade_from::<OnDisk<Old>>();
@@ -152,13 +153,16 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
             admit: &|command| self.proposer.admit(command),
             replay: &|log| self.replay_alone(log),
         };
+        let mut version = 0;
         for seed in self.seeds.clone() {
-            match self.explore(seed) {
-                Ok(log) => extremes.search(seed, &log)?,
-                Err(failed) => return Err(failed.shrink(seed, |log| self.replay(seed, log).err())),
-            }
+            let shrink =
+                |failed: FailedLog| failed.shrink(seed, |log| self.replay(seed, log).err());
+            let log = self.explore(seed).map_err(shrink)?;
+            extremes.search(seed, &log)?;
+            version = version.max(final_version(&log));
         }
-        Ok(())
+        let result = self.proposer.check_version_rose(version);
+        result.map_err(|finding| Failure::new(self.seeds.start, NO_ENTRIES, finding))
     }
 
     /// Generates a log, and checks it.

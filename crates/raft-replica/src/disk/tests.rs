@@ -577,3 +577,15 @@ fn a_program_without_redb_refuses_a_database_and_changes_nothing() {
     }
     assert_eq!(disk.changes(), changes);
 }
+
+#[test]
+fn a_trim_spares_the_blocks_that_are_written_meanwhile() {
+    let disk = new_disk();
+    let mut process = Process::filled(&disk);
+    let finish_trim = process.checkpoints.begin_trim().unwrap();
+    process.apply(KEYS).unwrap();
+    process.checkpoint().unwrap();
+    finish_trim().unwrap();
+    drop(process);
+    Process::start(&disk).unwrap().audit().unwrap();
+}

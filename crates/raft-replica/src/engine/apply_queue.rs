@@ -11,9 +11,6 @@ use crate::entry::LogEntry;
 use crate::id::Index;
 use crate::machine::{Sessions, StoredSnapshot};
 
-/// Beyond this many confirmed reads, a read waits together with the next one.
-const MAX_READS: usize = 1_024;
-
 #[derive(Debug, Default)]
 pub(super) struct ApplyQueue {
     /// The last entry that was passed to the state machine.
@@ -27,10 +24,16 @@ pub(super) struct ApplyQueue {
     snapshot: Index,
     /// The confirmed reads that wait for the state machine.
     reads: VecDeque<ConfirmedRead>,
+    /// Beyond this many of them, a read waits together with the next one.
+    max_reads: usize,
     ready_reads: ReadNumber,
 }
 
 impl ApplyQueue {
+    pub(super) fn new(max_reads: usize) -> Self {
+        Self { max_reads, ..Self::default() }
+    }
+
     pub(super) fn dispatched(&self) -> Index {
         self.dispatched
     }
@@ -90,7 +93,7 @@ impl ApplyQueue {
     pub(super) fn poll_reads(&mut self, confirmed: ConfirmedRead) -> ReadNumber {
         let known = self.reads.back().map_or(self.ready_reads, |read| read.number);
         if confirmed.number > known {
-            self.reads.truncate(MAX_READS);
+            self.reads.truncate(self.max_reads);
             self.reads.push_back(confirmed);
         }
         if let Some(last) = self.reads.iter().rposition(|read| read.index <= self.applied) {
@@ -104,7 +107,7 @@ impl ApplyQueue {
 #[cfg(test)]
 impl ApplyQueue {
     pub(super) fn check_invariants(&self, raft: &Raft) {
-        assert!(self.reads.len() <= MAX_READS + 1, "the confirmed reads are unbounded");
+        assert!(self.reads.len() <= self.max_reads + 1, "the confirmed reads are unbounded");
         if let Some(oldest) = self.reads.front() {
             assert!(oldest.number > self.ready_reads, "a read that ran still waits");
         }
@@ -125,7 +128,7 @@ mod tests {
 
     #[test]
     fn a_read_waits_for_its_own_index_and_not_for_later_ones() {
-        let mut queue = ApplyQueue { dispatched: Index(9), ..ApplyQueue::default() };
+        let mut queue = ApplyQueue { dispatched: Index(9), ..ApplyQueue::new(2) };
         queue.handle_applied(Index(6));
         let read = |number, index| ConfirmedRead { number: ReadNumber(number), index };
         assert_eq!(queue.poll_reads(read(1, Index(7))), ReadNumber(0));
@@ -134,5 +137,18 @@ mod tests {
         assert_eq!(queue.poll_reads(read(2, Index(9))), ReadNumber(1));
         queue.handle_applied(Index(9));
         assert_eq!(queue.poll_reads(read(3, Index(9))), ReadNumber(3));
+    }
+
+    #[test]
+    fn no_read_of_a_full_queue_runs_before_its_index() {
+        let mut queue = ApplyQueue { dispatched: Index(5), ..ApplyQueue::new(2) };
+        let read = |number| ConfirmedRead { number: ReadNumber(number), index: Index(number) };
+        for number in 1..=5 {
+            queue.poll_reads(read(number));
+        }
+        for (applied, ready) in [(1, 1), (2, 2), (3, 2), (4, 2), (5, 5)] {
+            queue.handle_applied(Index(applied));
+            assert_eq!(queue.poll_reads(read(5)), ReadNumber(ready));
+        }
     }
 }

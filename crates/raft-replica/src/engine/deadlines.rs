@@ -7,7 +7,6 @@ use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::id::MemberId;
 use crate::machine::Deadline;
-use crate::timestamp::Timestamp;
 
 /// How many entries the deadlines may cause in one heartbeat interval.
 const ENTRIES_PER_INTERVAL: u32 = 5;
@@ -49,7 +48,7 @@ impl Deadlines {
         &mut self,
         deadline: Deadline,
         raft: &Raft,
-        clock: &mut Clock,
+        clock: &Clock,
     ) -> Decision {
         if !needs_entry(deadline, raft) {
             return Decision::Wait;
@@ -62,7 +61,7 @@ impl Deadlines {
     }
 
     /// Decides about the deadline of this server's state machine.
-    pub(super) fn poll(&mut self, raft: &Raft, clock: &mut Clock) -> Decision {
+    pub(super) fn poll(&mut self, raft: &Raft, clock: &Clock) -> Decision {
         let Some(deadline) = self.own else { return Decision::Wait };
         let Some(leader) = raft.leader() else { return Decision::Wait };
         if raft.is_leader() {
@@ -77,11 +76,12 @@ impl Deadlines {
     }
 
     /// Returns when this leader must append an entry.
-    pub(super) fn poll_timeout(&self, raft: &Raft, now: Timestamp) -> Option<Duration> {
+    pub(super) fn poll_timeout(&self, raft: &Raft, clock: &Clock) -> Option<Duration> {
         let deadline = self.own?;
         if !needs_entry(deadline, raft) {
             return None;
         }
+        let now = clock.entry_time(raft.log().membership());
         let left = deadline.time.ahead_of(now);
         Some(left.max(self.pause.remaining()))
     }
@@ -97,10 +97,12 @@ fn needs_entry(deadline: Deadline, raft: &Raft) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::consensus::Log;
     use crate::engine::tests::{follower_of, leader};
     use crate::entry::Payload;
     use crate::id::Index;
     use crate::membership::tests::voters;
+    use crate::timestamp::Timestamp;
 
     const INTERVAL: Duration = Duration::from_millis(50);
     const DUE: Duration = Duration::from_secs(1);
@@ -117,8 +119,8 @@ mod tests {
     }
 
     fn clock_at(time: Duration) -> Clock {
-        let mut clock = Clock::new(Duration::MAX);
-        clock.tick(time, Timestamp(0));
+        let mut clock = Clock::new(MemberId(1), Duration::MAX);
+        clock.tick(time, Timestamp::after_epoch(time), &Log::default());
         clock
     }
 
@@ -126,40 +128,40 @@ mod tests {
     fn a_leader_appends_when_the_deadline_is_due_and_then_pauses() {
         let raft = leader(voters(&[1]));
         let mut deadlines = deadlines();
-        let mut early = clock_at(DUE - MICROSECOND);
-        assert_eq!(deadlines.poll(&raft, &mut early), Decision::Wait);
-        assert_eq!(deadlines.poll_timeout(&raft, early.now()), Some(MICROSECOND));
+        let early = clock_at(DUE - MICROSECOND);
+        assert_eq!(deadlines.poll(&raft, &early), Decision::Wait);
+        assert_eq!(deadlines.poll_timeout(&raft, &early), Some(MICROSECOND));
 
-        let mut due = clock_at(DUE);
-        assert_eq!(deadlines.poll(&raft, &mut due), Decision::Append);
-        assert_eq!(deadlines.poll(&raft, &mut due), Decision::Wait);
-        assert_eq!(deadlines.poll_timeout(&raft, due.now()), Some(INTERVAL / 5));
+        let due = clock_at(DUE);
+        assert_eq!(deadlines.poll(&raft, &due), Decision::Append);
+        assert_eq!(deadlines.poll(&raft, &due), Decision::Wait);
+        assert_eq!(deadlines.poll_timeout(&raft, &due), Some(INTERVAL / 5));
     }
 
     #[test]
     fn an_entry_that_is_under_way_serves_the_deadline() {
         let mut raft = leader(voters(&[1]));
-        let mut clock = clock_at(DUE);
+        let clock = clock_at(DUE);
         raft.propose(Payload::Noop, clock.now());
-        assert_eq!(deadlines().poll(&raft, &mut clock), Decision::Wait);
-        assert_eq!(deadlines().poll_timeout(&raft, clock.now()), None);
+        assert_eq!(deadlines().poll(&raft, &clock), Decision::Wait);
+        assert_eq!(deadlines().poll_timeout(&raft, &clock), None);
     }
 
     #[test]
     fn a_follower_reminds_its_leader_only_of_an_overdue_deadline() {
         let raft = follower_of(MemberId(2), voters(&[1, 2, 3]));
         let mut deadlines = deadlines();
-        assert_eq!(deadlines.poll(&raft, &mut clock_at(DUE + INTERVAL)), Decision::Wait);
+        assert_eq!(deadlines.poll(&raft, &clock_at(DUE + INTERVAL)), Decision::Wait);
 
-        let mut late = clock_at(DUE + INTERVAL + MICROSECOND);
-        assert_eq!(deadlines.poll(&raft, &mut late), Decision::Remind(MemberId(2), deadline()));
-        assert_eq!(deadlines.poll(&raft, &mut late), Decision::Wait);
+        let late = clock_at(DUE + INTERVAL + MICROSECOND);
+        assert_eq!(deadlines.poll(&raft, &late), Decision::Remind(MemberId(2), deadline()));
+        assert_eq!(deadlines.poll(&raft, &late), Decision::Wait);
     }
 
     #[test]
     fn a_follower_appends_nothing_for_a_reminder() {
         let raft = follower_of(MemberId(2), voters(&[1, 2, 3]));
-        let decision = deadlines().handle_reminder(deadline(), &raft, &mut clock_at(DUE));
+        let decision = deadlines().handle_reminder(deadline(), &raft, &clock_at(DUE));
         assert_eq!(decision, Decision::Wait);
     }
 }

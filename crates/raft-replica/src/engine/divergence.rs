@@ -16,14 +16,13 @@ use crate::status::{Condition, ConditionKind};
 /// How often a server sends its latest checksums. Each window of the log lasts longer.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many checksums of each process a server keeps, for others that are behind.
-const KEPT: usize = 64;
-
 #[derive(Debug)]
 pub(super) struct Divergence {
     session: SessionId,
     /// The checksums of this process, which are always present, and of the current session of each other member.
     histories: BTreeMap<SessionId, ChecksumHistory>,
+    /// How many checksums each history keeps.
+    kept: usize,
     next_report: Timer,
 }
 
@@ -36,10 +35,11 @@ struct ChecksumHistory {
 }
 
 impl Divergence {
-    pub(super) fn new(session: SessionId) -> Self {
+    pub(super) fn new(session: SessionId, kept: usize) -> Self {
         Self {
             session,
             histories: BTreeMap::from([(session, ChecksumHistory::default())]),
+            kept,
             next_report: Timer::default(),
         }
     }
@@ -49,7 +49,7 @@ impl Divergence {
     }
 
     pub(super) fn handle_applied(&mut self, Checksums { complete, current }: Checksums) {
-        self.histories.entry(self.session).or_default().add(&[complete, current]);
+        self.histories.entry(self.session).or_default().add(&[complete, current], self.kept);
     }
 
     /// Records the checksums of another process.
@@ -67,7 +67,7 @@ impl Divergence {
         let different = checksums.iter().copied().find(|checksum| own.contradicts(checksum));
 
         let history = self.histories.entry(from).or_default();
-        history.add(checksums);
+        history.add(checksums, self.kept);
         history.difference = history.difference.or(different);
     }
 
@@ -154,11 +154,11 @@ fn location(checksum: Option<Checksum>, membership: &Membership) -> String {
 }
 
 impl ChecksumHistory {
-    fn add(&mut self, checksums: &[Checksum]) {
+    fn add(&mut self, checksums: &[Checksum], kept: usize) {
         for checksum in checksums {
             self.checksums.insert(checksum.first, *checksum);
         }
-        while self.checksums.len() > KEPT {
+        while self.checksums.len() > kept {
             self.checksums.pop_first();
         }
     }
@@ -181,6 +181,8 @@ mod tests {
     use crate::membership::tests::voters;
     use crate::timestamp::Timestamp;
 
+    const KEPT: usize = 64;
+
     fn session(member: u64) -> SessionId {
         SessionId { member: MemberId(member), nonce: 0 }
     }
@@ -198,7 +200,7 @@ mod tests {
 
     /// Applies the entries from `first` to `last` on member 1, one per second. The response to entry 5 is `fifth`.
     fn applied(first: u64, last: u64, fifth: &str) -> Divergence {
-        let mut divergence = Divergence::new(session(1));
+        let mut divergence = Divergence::new(session(1), KEPT);
         let mut checksums = Checksums::after(Index(first - 1));
         for index in first..=last {
             checksums.add_entry(

@@ -58,10 +58,11 @@ pub(crate) struct Packet {
     pub to: Pid,
     /// The member that the packet is for. Only a join request is for any member.
     pub to_member: Option<MemberId>,
-    /// The wall clock of the sender.
-    pub clock: Timestamp,
+    pub clock: ClockReading,
     /// The last entry that the sender applied.
     pub applied: Index,
+    /// The last command that the sender's state machine completed. Unlike `applied`, it advances within a long batch.
+    pub progress: Index,
     /// How well the sender could lead.
     pub fitness: Fitness,
     /// The members that the sender is not directly connected to.
@@ -77,6 +78,21 @@ pub(crate) struct Packet {
 pub(crate) struct PeerIdentity {
     pub pid: Pid,
     pub member: MemberId,
+}
+
+/// What the clocks of a server showed when it sent a packet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ClockReading {
+    pub wall: Timestamp,
+    /// The time of the log, counted from the server's last entry with its monotonic clock.
+    pub log: Timestamp,
+}
+
+impl ClockReading {
+    /// Returns the time that the server has reached by either of its clocks.
+    pub(super) fn latest(self) -> Timestamp {
+        self.wall.max(self.log)
+    }
 }
 
 /// How well a server could lead, from worst to best. A server reports the worst level that applies to it.

@@ -4,7 +4,7 @@
 //! all follow from that, whatever its role is.
 //!
 //! All servers apply the same commands, so slow commands hold them all back. The state machine is therefore compared
-//! with those of the healthy members in reach, and the one that is furthest ahead stays healthy as long as it advances.
+//! with those of the healthy voters in reach, and the voter that is furthest ahead stays healthy as long as it advances.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,7 +23,7 @@ use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind, list};
 
-/// How far the state machine may lag behind that of another member, in election timeouts.
+/// How far the state machine may lag behind that of a voter, in election timeouts.
 const MAX_LAG: u32 = 10;
 
 /// How long one command may take if no other member completes it either, in election timeouts.
@@ -64,7 +64,7 @@ impl Stall {
     }
 }
 
-/// Measures how much later than the fastest member this server applies an entry.
+/// Measures how much later than the fastest voter this server applies an entry.
 #[derive(Debug, Default)]
 struct Lag {
     /// The last entry that each other member is known to have applied.
@@ -127,9 +127,13 @@ impl Problems {
         self.lag.applied.insert(member, index);
     }
 
-    /// Forgets the progress of members that are out of reach. It would otherwise take all survivors out.
-    pub(super) fn forget_unreachable(&mut self, router: &Router) {
-        self.lag.applied.retain(|&id, _| router.reaches_member(id));
+    /// Forgets the progress of all members except the voters in reach.
+    ///
+    /// A member that has failed would otherwise make all survivors look slow. So would a learner that serves no clients,
+    /// while long queries keep all voters busy.
+    pub(super) fn keep_pace_setters(&mut self, raft: &Raft, router: &Router) {
+        let membership = raft.log().membership();
+        self.lag.applied.retain(|&id, _| membership.is_voter(id) && router.reaches_member(id));
     }
 
     pub(super) fn handle_entries_dropped(&mut self) {

@@ -8,12 +8,11 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use self::routes::Routes;
-use super::packet::{Content, Eviction, Fitness, JoinResponse, Packet, PeerIdentity};
+use super::packet::{ClockReading, Content, Eviction, Fitness, JoinResponse, Packet, PeerIdentity};
 use super::settings::Settings;
 use crate::consensus::{Body, Message, Raft};
 use crate::id::{ClusterId, Index, MemberId};
 use crate::membership::{Key, Membership};
-use crate::timestamp::Timestamp;
 
 /// The only way in and out for packets. The other parts see no packet for another member. From outside the cluster,
 /// they see only join requests and their responses.
@@ -25,8 +24,9 @@ pub(super) struct Router {
     /// This member stores entries of the cluster, or may be receiving its snapshot. From then on `cluster` never
     /// changes, so one data directory cannot mix two clusters.
     has_data: bool,
-    wall_clock: Timestamp,
+    clock: ClockReading,
     applied: Index,
+    progress: Index,
     fitness: Fitness,
     /// The pid of each member that the log names, or that sent a packet.
     pids: BTreeMap<MemberId, Pid>,
@@ -51,8 +51,9 @@ impl Router {
             me,
             cluster: None,
             has_data: false,
-            wall_clock: Timestamp::default(),
+            clock: ClockReading::default(),
             applied: Index::ZERO,
+            progress: Index::ZERO,
             // The first turn finds out whether the server works.
             fitness: Fitness::Unhealthy { has_space: true },
             pids: BTreeMap::from([(me.member, me.pid)]),
@@ -113,13 +114,17 @@ impl Router {
         links
     }
 
-    pub(super) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
-        self.wall_clock = wall_clock;
+    pub(super) fn tick(&mut self, elapsed: Duration, clock: ClockReading) {
+        self.clock = clock;
         self.routes.tick(elapsed);
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
         self.applied = index;
+    }
+
+    pub(super) fn handle_progress(&mut self, index: Index) {
+        self.progress = index;
     }
 
     pub(super) fn handle_fitness(&mut self, fitness: Fitness) {
@@ -264,8 +269,9 @@ impl Router {
             from: self.me,
             to,
             to_member,
-            clock: self.wall_clock,
+            clock: self.clock,
             applied: self.applied,
+            progress: self.progress.max(self.applied),
             fitness: self.fitness,
             unlinked: self.unlinked.clone(),
             relays: Vec::new(),
@@ -322,6 +328,7 @@ mod tests {
     use crate::id::MachineKind;
     use crate::id::{LogId, SessionId, SnapshotId, Term};
     use crate::membership::tests::voters;
+    use crate::timestamp::Timestamp;
 
     const CLUSTER: Option<ClusterId> = Some(ClusterId(0));
     const JOIN: Content = Content::JoinRequest(JoinRequest {

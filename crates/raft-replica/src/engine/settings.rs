@@ -58,6 +58,20 @@ pub(crate) struct Settings {
     pub history_bytes: u64,
     /// How many bytes of a snapshot travel in one packet.
     pub chunk_bytes: u64,
+    /// How many chunks are in flight to a follower.
+    pub chunks_in_flight: u64,
+    /// How many chunks may wait for the disk of a follower.
+    pub queued_chunks: usize,
+    /// How many confirmed reads wait for their own index. A further one waits together with the next read.
+    pub confirmed_reads: usize,
+    /// How many checksums of each process a server keeps, for others that are behind.
+    pub kept_checksums: usize,
+    /// About how many commands share a transaction at most. If its pages do not fit into the cache, redb must read and
+    /// write each of them again at the commit.
+    pub transaction_commands: u64,
+    /// How many election timeouts pass between two trims while free space is ample. A database reuses its free pages, so
+    /// there is no hurry.
+    pub trim_timeouts: u32,
     /// How many entries the engine copies for a backup in one turn. A whole log could delay its heartbeats.
     pub excerpt_entries: usize,
     /// How many bytes of responses a server keeps for each session.
@@ -103,6 +117,12 @@ impl Default for Settings {
             trailing_bytes: 16 << 20,
             history_bytes: 256 << 20,
             chunk_bytes: 256 << 10,
+            chunks_in_flight: 4,
+            queued_chunks: 16,
+            confirmed_reads: 1_024,
+            kept_checksums: 64,
+            transaction_commands: 1_024,
+            trim_timeouts: 1_200,
             excerpt_entries: 16_384,
             response_bytes: 16 << 20,
             requests: RequestLimits::default(),

@@ -45,6 +45,8 @@ pub(super) struct SnapshotCoordinator {
     compaction: Compaction,
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
+    /// The disk space of the committed entries after the latest snapshot.
+    replaceable_bytes: usize,
     scrub: Scrub,
     history: HistoryReader,
     /// The last snapshot that this process wrote.
@@ -59,7 +61,8 @@ impl SnapshotCoordinator {
         Self {
             compaction: Compaction::new(latest, settings.clone()),
             sender: SnapshotSender::new(settings.clone()),
-            receiver: SnapshotReceiver::default(),
+            receiver: SnapshotReceiver::new(settings.queued_chunks),
+            replaceable_bytes: 0,
             scrub: Scrub::new(&settings),
             history: HistoryReader::default(),
             written: None,
@@ -154,6 +157,12 @@ impl SnapshotCoordinator {
 
     pub(super) fn handle_committed(&mut self, entries: &[LogEntry]) {
         self.compaction.handle_committed(entries.iter().map(LogEntry::size).sum());
+        self.replaceable_bytes += entries.iter().map(LogEntry::size_on_disk).sum::<usize>();
+    }
+
+    /// Returns how much disk space the next snapshot frees by replacing entries.
+    pub(super) fn replaceable_bytes(&self) -> usize {
+        self.replaceable_bytes
     }
 
     /// Passes a chunk of the leader to the disk, unless too many wait there.
@@ -200,6 +209,7 @@ impl SnapshotCoordinator {
     /// Records that a received snapshot replaced the log.
     pub(super) fn handle_installed(&mut self) {
         self.compaction.handle_installed();
+        self.replaceable_bytes = 0;
     }
 
     pub(super) fn handle_response(
@@ -337,8 +347,9 @@ impl SnapshotCoordinator {
         // The log thread deletes the segments up to this entry.
         assert!(last.index <= dispatched, "a snapshot claims entries that were never applied");
         let later = raft.log().entries_from(last.index.next());
-        let committed = later.take_while(|entry| entry.id.index <= dispatched);
-        self.compaction.handle_written(written.id, committed.map(LogEntry::size).sum());
+        let committed: Vec<_> = later.take_while(|entry| entry.id.index <= dispatched).collect();
+        self.compaction.handle_written(written.id, committed.iter().map(|it| it.size()).sum());
+        self.replaceable_bytes = committed.iter().map(|it| it.size_on_disk()).sum();
         if written.is_read_back {
             self.restart_scrub(written.id);
         }

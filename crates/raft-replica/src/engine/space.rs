@@ -137,7 +137,7 @@ impl Space {
 
     /// Returns how urgently this server trims its database, if it has one.
     pub(super) fn trim_schedule(&self) -> Option<TrimSchedule> {
-        let timeouts = self.disk.trim_interval_timeouts()?;
+        let timeouts = self.disk.trim_interval_timeouts(self.settings.trim_timeouts)?;
         Some(TrimSchedule {
             interval: self.settings.election_timeouts(timeouts),
             needs_space: !self.is_disk_ample() || self.disk.lacks_space_for_transfer(),
@@ -207,7 +207,7 @@ impl Space {
     pub(super) fn handle_log_jobs(&mut self, jobs: &[LogJob]) {
         for job in jobs {
             if let LogJob::Write(write) = job {
-                let bytes: usize = write.entries.iter().map(LogEntry::size).sum();
+                let bytes: usize = write.entries.iter().map(LogEntry::size_on_disk).sum();
                 self.disk.handle_logged(bytes as u64);
             }
         }
@@ -228,7 +228,7 @@ impl Space {
     /// Decides whether this server is low on space.
     pub(super) fn update(&mut self, snapshots: &SnapshotCoordinator, raft: &Raft) {
         self.check_log(snapshots, raft);
-        self.check_disk(snapshots.compaction(), raft);
+        self.check_disk(snapshots, raft);
     }
 
     fn check_log(&mut self, snapshots: &SnapshotCoordinator, raft: &Raft) {
@@ -250,14 +250,15 @@ impl Space {
         }
     }
 
-    fn check_disk(&mut self, compaction: &Compaction, raft: &Raft) {
+    fn check_disk(&mut self, snapshots: &SnapshotCoordinator, raft: &Raft) {
+        let compaction = snapshots.compaction();
         if compaction.is_writing() {
             self.compacting = Timer::after(self.settings.peer_timeout());
         }
         self.disk.update(Needs {
             reserve: self.settings.reserve_bytes(raft.log().membership()) as u64,
             snapshot: compaction.snapshot_bytes() as u64,
-            entries: compaction.committed_bytes() as u64,
+            entries: snapshots.replaceable_bytes() as u64,
             growth: self.settings.database_reserve_bytes,
             is_compacting: !self.compacting.has_expired(),
         });

@@ -24,6 +24,11 @@ impl Engine {
     pub(crate) fn awaits_snapshot(&self) -> bool {
         self.space.awaits_snapshot()
     }
+
+    /// Returns whether the server could lead well. Its packets do not show that while it drains its clients.
+    pub(crate) fn is_fit(&self) -> bool {
+        self.fitness().is_fit()
+    }
 }
 
 pub(super) fn election_timeouts(count: u32) -> Duration {

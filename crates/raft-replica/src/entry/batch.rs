@@ -11,6 +11,11 @@ use crate::encoding;
 /// bound the number of commands.
 pub(crate) const INDEX_OVERHEAD: usize = 64;
 
+/// The further bytes that each entry of commands counts for, so that limits in bytes bound the memory even if commands
+/// come one at a time. They cover its slot in the log, which may have twice the capacity that it needs, its allocations,
+/// and on a follower the rest of the packet that it is a slice of.
+pub(crate) const ENTRY_OVERHEAD: usize = 320;
+
 /// The size of the length before each command, in bytes.
 const PREFIX: usize = size_of::<u32>();
 
@@ -30,9 +35,9 @@ impl CommandBatch {
         self.count.get()
     }
 
-    /// Returns how many bytes the batch counts for.
+    /// Returns how many bytes the batch counts for as an entry of the log.
     pub(crate) fn size(&self) -> usize {
-        size(self.count, &self.bytes)
+        ENTRY_OVERHEAD + size(self.count, &self.bytes)
     }
 
     /// Returns whether the batch contains as many commands as it declares.
@@ -92,7 +97,7 @@ impl OpenBatch {
         Ok(Self { version, count: NonZeroU16::MIN, bytes })
     }
 
-    /// Returns how many bytes the batch counts for.
+    /// Returns how many bytes the commands count for, without the [`ENTRY_OVERHEAD`].
     pub(crate) fn size(&self) -> usize {
         size(self.count, &self.bytes)
     }

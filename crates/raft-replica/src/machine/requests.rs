@@ -487,4 +487,15 @@ mod tests {
         assert!(clone.records.ptr_eq(&requests.records));
         assert!(clone.responses.ptr_eq(&requests.responses));
     }
+
+    #[test]
+    fn forgetting_an_old_id_does_not_lower_the_floor_of_a_restore() {
+        let mut requests = Requests::default();
+        for id in [10, 20, 30] {
+            propose(&mut requests, id, 50, "a").unwrap();
+        }
+        requests.raise_floor(Some(request(40).id));
+        propose(&mut requests, 50, 50, "a").unwrap();
+        assert_eq!(propose(&mut requests, 40, 50, "dropped"), Err(NoResponse::Expired));
+    }
 }

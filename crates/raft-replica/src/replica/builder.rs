@@ -105,7 +105,7 @@ impl<M: Machine> Builder<M> {
     }
 
     /// Sets how many bytes of new entries trigger a snapshot. The default is 64 MiB, or 32 MiB for a machine
-    /// on disk.
+    /// on disk. An entry counts with the memory that it takes, which is its commands plus 320 bytes, and 64 for each command.
     ///
     /// A smaller value needs less memory and shortens a restart, but writes the state more often. For a machine in memory,
     /// the threshold is never below a quarter of the size of the last snapshot.

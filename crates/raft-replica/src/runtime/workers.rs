@@ -30,10 +30,6 @@ use crate::storage::{
 /// The time between two runs of the log maintenance.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// About how many commands share a transaction at most. If its pages do not fit into the cache, redb must read and
-/// write each of them again at the commit.
-const MAX_TRANSACTION_COMMANDS: u64 = 1_024;
-
 /// Returns the default settings for a kind of machine. The engine sees only these numbers, and not the kind.
 pub(crate) fn default_settings(machine: MachineKind) -> Settings {
     match machine {
@@ -75,12 +71,14 @@ impl<F: Files> ProcessParts<F> {
         }
         let database_reserve_bytes = setup.settings.database_reserve_bytes;
         let response_bytes = setup.settings.response_bytes;
+        let transaction_commands = setup.settings.transaction_commands;
         let request_limits = setup.settings.requests;
         let engine = Engine::new(setup, recovered, snapshot);
         let applier = Applier::new(machine, engine.session(), response_bytes, request_limits);
         let apply = ApplyWorker {
             applier,
             database_reserve_bytes,
+            transaction_commands,
             needs_snapshot: false,
             store: is_on_disk.then(|| Arc::clone(&snapshots)),
         };
@@ -229,6 +227,7 @@ pub(crate) struct ApplyWorker<F: Files> {
     /// Keeps the directory locked for as long as the machine can write to its database.
     store: Option<SharedStore<F>>,
     database_reserve_bytes: u64,
+    transaction_commands: u64,
     /// Many bytes have changed since the last checkpoint that the engine knows.
     needs_snapshot: bool,
 }
@@ -278,7 +277,8 @@ impl<F: Files> ApplyWorker<F> {
         let mut outcomes = Vec::new();
         while let Some(first) = entries.first() {
             let distance = |entry: &LogEntry| entry.id.index.0 - first.id.index.0;
-            let count = entries.partition_point(|entry| distance(entry) < MAX_TRANSACTION_COMMANDS);
+            let count =
+                entries.partition_point(|entry| distance(entry) < self.transaction_commands);
             let limit = self.max_changed_bytes();
             let transaction = self.applier.transact(&entries[..count], limit)?;
             outcomes.extend(transaction.outcomes);

@@ -22,6 +22,9 @@ use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
 use crate::id::{LogId, MachineKind, SnapshotId};
 
+/// The second step of a [trim](SnapshotStore::begin_trim).
+pub(crate) type PendingTrim = Box<dyn FnOnce() -> io::Result<()>>;
+
 /// A handle to the snapshots of a member. It keeps the directory locked.
 pub(crate) type SharedStore<F> = Arc<dyn SnapshotStore<F>>;
 
@@ -79,12 +82,18 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         Ok(())
     }
 
-    /// Frees the space that the latest snapshot no longer needs.
+    /// Begins to free the space that the latest snapshot no longer needs. Returns the slow part of that work, during which
+    /// the state machine may write and take checkpoints.
     ///
     /// Fails with `ResourceBusy` if it must wait for a read, and with `Unsupported` if the file system does not support
     /// holes.
+    fn begin_trim(&self) -> io::Result<PendingTrim> {
+        Ok(Box::new(|| Ok(())))
+    }
+
+    /// Runs both steps of a trim.
     fn trim(&self) -> io::Result<()> {
-        Ok(())
+        self.begin_trim()?()
     }
 
     /// Trims although a backup, a transfer or another trim still reads an earlier snapshot. These fail, which is better

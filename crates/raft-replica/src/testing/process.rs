@@ -13,7 +13,9 @@ use fastrand::Rng;
 use raft_cluster::Pid;
 
 use crate::data_directory;
-use crate::engine::output::{ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob};
+use crate::engine::output::{
+    ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob, SnapshotReport,
+};
 use crate::engine::packet::Packet;
 #[cfg(test)]
 use crate::engine::tests::audit::Audit;
@@ -28,7 +30,7 @@ use crate::runtime::memory::Memory;
 use crate::runtime::reads::ReadQueue;
 use crate::runtime::signal::Signal;
 use crate::runtime::workers::{CheckPolicy, ProcessParts, run_maintenance};
-use crate::storage::{OpenError, Owner, SharedStore, SimulatedFiles};
+use crate::storage::{OpenError, Owner, PendingTrim, SharedStore, SimulatedFiles};
 use crate::timestamp::Timestamp;
 
 #[cfg(test)]
@@ -36,6 +38,9 @@ thread_local! {
     /// The process that ran its state machine last. A machine on disk has no fields that could tell it.
     pub(crate) static APPLYING: std::cell::Cell<Option<crate::id::SessionId>> = const { std::cell::Cell::new(None) };
 }
+
+/// How long a trim takes to find the free blocks of a database, while the state machine keeps writing.
+const TRIM_TIME: Duration = Duration::from_millis(50);
 
 /// The threads of a process, beside that of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,10 +111,22 @@ pub(crate) struct Process {
     log_jobs: Vec<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
     snapshot_jobs: VecDeque<SnapshotJob>,
+    /// A trim takes two steps, so that the state machine can write between them.
+    trim: Option<PendingTrim>,
     read_jobs: VecDeque<ReadJob>,
     is_busy: [bool; Worker::ALL.len()],
     #[cfg(test)]
     pub audit: Audit,
+}
+
+/// What the clocks of a server show to its engine at the beginning of a turn.
+#[derive(Clone, Copy)]
+pub(crate) struct Clocks {
+    pub wall: Timestamp,
+    /// The time since the last turn, according to the monotonic clock.
+    pub elapsed: Duration,
+    /// The speed of that clock, which is 100 if it is right.
+    pub percent: u32,
 }
 
 /// The result of a job.
@@ -196,6 +213,7 @@ impl Process {
             log_jobs: Vec::new(),
             apply_jobs: VecDeque::new(),
             snapshot_jobs: VecDeque::new(),
+            trim: None,
             read_jobs: VecDeque::new(),
             is_busy: [false; Worker::ALL.len()],
         })
@@ -208,10 +226,10 @@ impl Process {
     }
 
     /// Gives the engine a turn, and queues its jobs. Returns the rest of its output.
-    pub(crate) fn turn(&mut self, now: Duration, wall_clock: Timestamp) -> Output {
+    pub(crate) fn turn(&mut self, now: Duration, clocks: Clocks) -> Output {
         let engine = &mut self.parts.engine;
         engine.handle_progress(Index(self.current_command.0.saturating_sub(1)));
-        engine.tick(now - self.last_turn, wall_clock);
+        engine.tick(clocks.elapsed, clocks.wall);
         for batch in self.commands.poll(self.epoch + now) {
             engine.propose(batch);
         }
@@ -246,7 +264,8 @@ impl Process {
         let commands_timeout =
             self.commands.poll_timeout(self.epoch + now).unwrap_or(Duration::MAX);
         let reads_timeout = self.reads.poll_timeout().unwrap_or(Duration::MAX);
-        let timeout = engine.poll_timeout().min(commands_timeout).min(reads_timeout);
+        let engine_timeout = engine.poll_timeout() * 100 / clocks.percent;
+        let timeout = engine_timeout.min(commands_timeout).min(reads_timeout);
         self.next_turn = now + timeout.max(Duration::from_micros(1));
         self.answers.extend(output.answers.drain(..));
         self.log_jobs.append(&mut output.log);
@@ -269,7 +288,7 @@ impl Process {
                 !self.parts.log.is_idle()
             }
             Worker::Apply => !self.apply_jobs.is_empty(),
-            Worker::Snapshots => !self.snapshot_jobs.is_empty(),
+            Worker::Snapshots => !self.snapshot_jobs.is_empty() || self.trim.is_some(),
             Worker::Reader => !self.read_jobs.is_empty(),
             Worker::LogMaintenance => true,
         };
@@ -352,9 +371,11 @@ impl Process {
                 work.outcomes = applied.outcomes;
             }
             Worker::Snapshots => {
-                let Some(job) = self.snapshot_jobs.pop_front() else { return Ok(None) };
-                let has_stopped = AtomicBool::new(false);
-                report = self.parts.snapshots.run(job, &has_stopped);
+                let report = self.run_snapshot_job();
+                if self.trim.is_some() {
+                    work.pause = TRIM_TIME;
+                }
+                return Ok(report);
             }
             Worker::Reader => {
                 let Some(mut job) = self.read_jobs.pop_front() else { return Ok(None) };
@@ -375,6 +396,23 @@ impl Process {
             }
         }
         Ok(Some(report))
+    }
+
+    fn run_snapshot_job(&mut self) -> Option<JobResult> {
+        let trimmed = |result| JobResult::Snapshot(SnapshotReport::Trimmed(result));
+        if let Some(finish) = self.trim.take() {
+            return Some(trimmed(finish()));
+        }
+        match self.snapshot_jobs.pop_front()? {
+            SnapshotJob::Trim => match self.parts.snapshots.store().begin_trim() {
+                Ok(finish) => {
+                    self.trim = Some(finish);
+                    None
+                }
+                Err(error) => Some(trimmed(Err(error))),
+            },
+            job => Some(self.parts.snapshots.run(job, &AtomicBool::new(false))),
+        }
     }
 
     /// Completes the writes after the engine stops.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
-use super::process::{Exit, Process, Program, Worker};
+use super::process::{Clocks, Exit, Process, Program, Worker};
 use crate::event::Event;
 use crate::membership::{Address, Key, Servers};
 use crate::storage::SimulatedDisk;
@@ -32,6 +32,12 @@ pub(crate) struct Server {
     pub program: Option<Program>,
     /// The wall clock at the beginning of the simulation.
     pub clock_offset: Duration,
+    /// The speed of both clocks while a process runs. At 100, they keep their offset.
+    pub clock_percent: u32,
+    /// The monotonic clock jumps this far before the next turn.
+    pub clock_jump: Duration,
+    /// How much the monotonic clock has gained by drifts and jumps, not counting what it has lost.
+    pub clock_gain: Duration,
     /// How long a write to the disk takes.
     pub disk_delay: Duration,
     /// How long the state machine takes for a job.
@@ -67,6 +73,9 @@ impl Server {
             leader_priority: 0,
             program: None,
             clock_offset: EPOCH,
+            clock_percent: 100,
+            clock_jump: Duration::ZERO,
+            clock_gain: Duration::ZERO,
             disk_delay: DISK_DELAY,
             apply_delay: APPLY_DELAY,
             command_delay: Duration::ZERO,
@@ -96,6 +105,17 @@ impl Server {
         }
         let is_slow = !self.command_delay.is_zero();
         (is_slow && self.process.as_mut()?.begin_command()).then_some(self.command_delay)
+    }
+
+    /// Lets the clocks drift and jump for the true time since the last turn, and reads them.
+    pub(crate) fn read_clocks(&mut self, now: Duration, last_turn: Duration) -> Clocks {
+        let percent = self.clock_percent;
+        let true_time = now - last_turn;
+        let measured = true_time * percent / 100;
+        self.clock_offset = (self.clock_offset + measured).saturating_sub(true_time);
+        let elapsed = measured + std::mem::take(&mut self.clock_jump);
+        self.clock_gain += elapsed.saturating_sub(true_time);
+        Clocks { wall: self.wall_clock(now), elapsed, percent }
     }
 
     pub(crate) fn wall_clock(&self, now: Duration) -> Timestamp {

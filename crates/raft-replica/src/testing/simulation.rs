@@ -28,7 +28,7 @@ use self::extremes::Extremes;
 pub use self::failure::Failure;
 use self::failure::{Finding, catch};
 use self::generator::Generator;
-use self::log::{NO_ENTRIES, Step};
+use self::log::{NO_ENTRIES, Step, final_version};
 use self::proposer::Proposer;
 use self::shrinking::{FailedLog, reproduce};
 use crate::machine::StateMachine;
@@ -59,12 +59,19 @@ use crate::machine::StateMachine;
 /// - all copies agree on their states, responses and deadlines;
 /// - a snapshot restores the whole state, into a new machine and into a used one;
 /// - `on_deadline` handles everything that is due;
-/// - the wall clock has no effect;
+/// - a log has the same effect a second later, which finds [some uses of the wall clock](Self#the-wall-clock);
 /// - commands and responses survive encoding, and each command then looks the same in `Debug`;
 /// - nothing panics.
 ///
 /// It compares states with `PartialEq`, so the order of a `HashMap` matters only if your code depends on it. Between
 /// two entries, up to an hour passes, or the time until the next deadline. A [`Failure`] is shrunk to a few commands.
+///
+/// # The wall clock
+///
+/// A library cannot set the clock, so the simulation only waits for a second. It finds a time from the clock in the state
+/// or in a response, even in whole seconds. It finds a comparison such as `lease_end <= SystemTime::now()` only if a lease
+/// happens to end within that second, which is unlikely for long leases. Forbid the clocks with clippy's
+/// `disallowed-methods` instead.
 ///
 /// # Extreme variants
 ///
@@ -149,6 +156,9 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
     /// command that requires no later version must mean the same to both, including its
     /// [extreme variants](Self#extreme-variants). That enforces the rules for a new field: it is an `Option`, it raises
     /// `VERSION`, and `Some` requires that version.
+    ///
+    /// If the new `VERSION` is higher, your generator must make a command that requires it. Otherwise the simulation
+    /// fails, because it would never run the code that waits for [`Entry::version`](crate::Entry::version).
     pub fn upgrade_from<Old>(mut self, machine: impl Fn() -> Old + 'static) -> Self
     where
         Old: StateMachine<Response: Debug> + PartialEq + Debug,
@@ -182,6 +192,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         };
         let mut samples = Vec::new();
         let mut unrepeatable = None;
+        let mut version = 0;
         for seed in self.seeds.clone() {
             let Exploration { log, finding } = self.explore(seed)?;
             if let Some(finding) = finding {
@@ -193,6 +204,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
             } else {
                 extremes.search(seed, &log)?;
             }
+            version = version.max(final_version(&log));
             if samples.len() < clock::MAX_SAMPLES {
                 if let Some(sample) = clock::Sample::new(seed, log) {
                     samples.push(sample);
@@ -200,7 +212,11 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
             }
         }
         clock::check(&self.subject.machine, samples)?;
-        unrepeatable.map_or(Ok(()), Err)
+        if let Some(failure) = unrepeatable {
+            return Err(failure);
+        }
+        let result = self.proposer.check_version_rose(version);
+        result.map_err(|finding| Failure::new(self.seeds.start, NO_ENTRIES, finding))
     }
 
     /// Generates a log, up to the first failed check. Fails if a generated command is invalid.

@@ -15,6 +15,7 @@ mod divergence;
 mod failed_snapshots;
 mod feeds;
 mod fixture;
+mod flow_control;
 mod health;
 mod identity;
 mod keys;

@@ -8,8 +8,8 @@
 //! | what happens | `clients`, `retries`, `faults`, `connections`, `storm`, `depositions`, `operator`, `releases`, `backups`, `bases`, `bootstrap` |
 //! | what must hold after each turn | the fields of [`Checks`] |
 //! | what must happen while the faults last | `promises`, `stops` |
-//! | what must happen after them | `recovery`, `health`, `space`, `overload` |
-//! | further trials in some seeds | `restores`, `application`, `mistakes`, `catch_up`, `large`, `directories` |
+//! | what must happen after them | `recovery`, `health`, `clocks`, `space`, `overload` |
+//! | further trials in some seeds | `restores`, `application`, `mistakes`, `catch_up`, `large`, `directories`, `speeds` |
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -24,6 +24,7 @@ mod bases;
 mod bootstrap;
 mod catch_up;
 mod clients;
+mod clocks;
 mod connections;
 mod corruption;
 mod depositions;
@@ -57,6 +58,7 @@ mod safety;
 mod site;
 mod snapshots;
 mod space;
+mod speeds;
 mod steps;
 mod stops;
 mod storm;
@@ -151,6 +153,7 @@ fn run_further_trial(seed: u64, limits: Limits, random: &mut Rng) {
         4 => restores::move_to_the_other_kind(limits, random),
         5 => catch_up::run(limits, random),
         6 if is_in_memory && seed % 128 == 6 => large::run(random),
+        7 if seed % 32 == 7 => speeds::run(limits, random),
         _ => {}
     }
 }
@@ -201,7 +204,7 @@ fn exercise(
         8 => overload::block_leader(site, random),
         9 => overload::wipe_during_snapshots(site, random),
         10..14 => overload::rejoin_inside_batch(site, random),
-        _ => {}
+        _ => await_recovery(site, clocks::check_pace),
     }
     check_reports(site);
 }
@@ -253,13 +256,20 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
         head_start_bytes: 0,
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
-            max_append_bytes: tiny_limit(6..14, random),
-            max_inflight_bytes: tiny_limit(7..16, random),
+            max_append_bytes: tiny_limit(6..15, random),
+            max_inflight_bytes: tiny_limit(7..17, random),
+            max_pending_reads: tiny_limit(0..5, random),
         },
-        snapshot_after_bytes: random.usize(300..6_000),
-        trailing_bytes: random.usize(..1_000) >> random.u8(..4),
+        snapshot_after_bytes: random.usize(300..12_000),
+        trailing_bytes: random.usize(..4_000) >> random.u8(..4),
         history_bytes: tiny_limit(8..18, random) as _,
         chunk_bytes: random.u64(100..1_000),
+        chunks_in_flight: tiny_limit(0..4, random) as _,
+        queued_chunks: tiny_limit(0..5, random),
+        confirmed_reads: tiny_limit(0..4, random),
+        kept_checksums: tiny_limit(1..7, random),
+        transaction_commands: tiny_limit(0..11, random) as _,
+        trim_timeouts: 1_200,
         excerpt_entries: tiny_limit(1..8, random),
         response_bytes: tiny_limit(6..14, random),
         requests,
@@ -269,6 +279,7 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
     if machine == MachineKind::OnDisk {
         // Even an empty database takes over 100 kB.
         settings.chunk_bytes *= 16;
+        settings.trim_timeouts = tiny_limit(1..8, random) as u32;
         settings.database_reserve_bytes = tiny_limit(16..20, random) as u64;
     }
     settings

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
+use harness::{Process, Site};
+
 /// The reader's source files, by their names in `src/`.
 #[derive(Default)]
 struct Sources(BTreeMap<&'static str, String>);
@@ -15,6 +17,25 @@ fn the_code_blocks_of_each_page_add_up_to_its_tested_program() {
     assert_adds_up(include_str!("../docs/on-disk.md"), "recipes/invoices");
 }
 
+#[test]
+#[ignore = "needs clippy"]
+fn the_clippy_toml_of_the_tutorial_forbids_each_way_to_read_a_clock() {
+    let (_, rest) =
+        include_str!("../docs/tutorial.md").split_once("```toml\n# clippy.toml").unwrap();
+    let (settings, _) = rest.split_once("```").unwrap();
+    let site = Site::empty();
+    site.write("clippy.toml", settings);
+    let source = "use std::time::*; pub fn apply(a: SystemTime, b: Instant) -> impl Sized {
+        (SystemTime::now(), Instant::now(), a.elapsed(), b.elapsed(), a.duration_since(UNIX_EPOCH))
+    }";
+    site.write("lib.rs", source);
+
+    let mut clippy = site.command("clippy-driver");
+    clippy.args(["--crate-type=lib", "--emit=metadata", "lib.rs"]);
+    let report = Process::spawn(clippy.env("CLIPPY_CONF_DIR", site.directory())).finish().text();
+    assert_eq!(report.matches("use of a disallowed method").count(), 4, "{report}");
+}
+
 fn assert_adds_up(page: &'static str, program: &str) {
     let mut sources = Sources::default();
     for block in page.split("```").skip(1).step_by(2) {
@@ -24,6 +45,8 @@ fn assert_adds_up(page: &'static str, program: &str) {
             ("sh", script) => sources.copy(script),
             // `recipes.rs` runs this straight from the page.
             ("python", _) => {}
+            // The tutorial's `clippy.toml` has a test of its own.
+            ("toml", _) => {}
             (language, _) => panic!("{program}: a block is in the unknown language {language:?}"),
         }
     }

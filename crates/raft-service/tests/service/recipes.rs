@@ -49,6 +49,7 @@ fn the_worker_on_disk_sends_each_reminder_under_one_key() {
 }
 
 /// `command` returns a command that causes one mail.
+/// The guarantees say that commands fail "with `NoSpace` before the disks are full".
 fn deliver_through_faults(mut cluster: Cluster, command: impl Fn(&str) -> Value) {
     cluster.stop_receiver();
     for name in ["first", "second", "mistake"] {

@@ -2,7 +2,6 @@
 
 use super::SECOND;
 use super::cluster::{Cluster, id, voters};
-use crate::consensus::leader::MAX_PENDING_READS;
 use crate::consensus::message::Body;
 use crate::consensus::{ConfirmedRead, ReadNumber};
 use crate::id::Index;
@@ -108,12 +107,13 @@ fn the_answer_to_an_earlier_process_does_not_count() {
 fn a_leader_keeps_a_limited_number_of_reads() {
     let mut cluster = Cluster::new(3);
     cluster.isolate(&[1]);
-    for _ in 0..=MAX_PENDING_READS {
+    let limit = crate::consensus::Config::default().max_pending_reads;
+    for _ in 0..=limit {
         cluster.read(1);
     }
     cluster.heal();
     cluster.pass(SECOND / 5);
-    let last_kept = ReadNumber(MAX_PENDING_READS as u64);
+    let last_kept = ReadNumber(limit as u64);
     assert_eq!(
         cluster.at(1).confirmed_read(),
         ConfirmedRead { number: last_kept, index: Index(1) }

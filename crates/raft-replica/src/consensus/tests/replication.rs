@@ -98,7 +98,7 @@ fn lost_messages_are_repeated() {
 #[test]
 fn a_follower_whose_disk_hangs_gets_a_limited_amount() {
     let mut cluster = Cluster::new(3);
-    let small = Config { max_inflight_bytes: 1_000, max_append_bytes: 100, ..Config::default() };
+    let small = Config { max_inflight_bytes: 5_000, max_append_bytes: 500, ..Config::default() };
     cluster.act(1, |server| server.node.config = small);
     cluster.server(3).hangs = true;
     for _ in 0..100 {
@@ -314,7 +314,7 @@ fn a_sent_snapshot_is_no_acknowledgement() {
 #[test]
 fn lost_entries_do_not_shrink_the_window() {
     let mut cluster = Cluster::new(3);
-    let small = Config { max_inflight_bytes: 1_000, max_append_bytes: 100, ..Config::default() };
+    let small = Config { max_inflight_bytes: 5_000, max_append_bytes: 500, ..Config::default() };
     cluster.act(1, |server| server.node.config = small);
     let propose_many = |cluster: &mut Cluster| {
         for _ in 0..30 {

@@ -252,7 +252,7 @@ impl Proposer {
 mod tests {
     use super::*;
     use crate::engine::tests::election_timeouts;
-    use crate::entry::{INDEX_OVERHEAD, Payload};
+    use crate::entry::{ENTRY_OVERHEAD, INDEX_OVERHEAD, Payload};
     use crate::id::MemberId;
     use crate::membership::tests::voters;
 
@@ -273,8 +273,8 @@ mod tests {
     /// Returns an open session with commands. Two of them fit into a packet, and three into the window.
     fn proposer(commands: usize) -> Proposer {
         let mut settings = Settings::default();
-        settings.raft.max_append_bytes = 2 * (INDEX_OVERHEAD + 50);
-        settings.raft.max_inflight_bytes = 3 * (INDEX_OVERHEAD + 50);
+        settings.raft.max_append_bytes = 2 * (ENTRY_OVERHEAD + INDEX_OVERHEAD + 50);
+        settings.raft.max_inflight_bytes = 3 * (ENTRY_OVERHEAD + INDEX_OVERHEAD + 50);
         let mut proposer = Proposer::new(OpenSession::of(OWN, None), settings);
         for _ in 0..commands {
             proposer.push(vec![0; 50].into());
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn the_window_slides_with_each_commit_and_a_large_command_travels_alone() {
         let mut proposer = proposer(5);
-        proposer.push(vec![0; 1_000].into());
+        proposer.push(vec![0; 2_000].into());
         assert_eq!(packets(&mut proposer, 1), [(0, 2), (2, 1)]);
         for (count, previous, pending) in [(1, 3, 5), (4, 4, 2), (5, 5, 1)] {
             proposer.handle_committed(&committed(OWN, count));

@@ -132,10 +132,9 @@ impl Routes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::packet::{Content, Fitness, JoinResponse};
+    use crate::engine::packet::{ClockReading, Content, Fitness, JoinResponse};
     use crate::engine::tests::{peer, pids};
     use crate::id::Index;
-    use crate::timestamp::Timestamp;
 
     const LIFETIME: Duration = Duration::from_secs(1);
     const OVERLAP: Duration = Duration::from_secs(3);
@@ -154,8 +153,9 @@ mod tests {
             from: peer(from, 1),
             to: Pid::new(to),
             to_member: None,
-            clock: Timestamp(0),
+            clock: ClockReading::default(),
             applied: Index(0),
+            progress: Index(0),
             fitness: Fitness::Fit { priority: 0 },
             unlinked: Vec::new(),
             relays: pids(relays),

@@ -4,23 +4,26 @@ use std::time::Duration;
 
 use crate::engine::timer::Timer;
 
-const MAX_QUEUED_CHUNKS: usize = 16;
-
 /// The leader notices a dropped chunk, and sends it again.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SnapshotReceiver {
     queued: usize,
+    max_queued: usize,
     pause: Timer,
 }
 
 impl SnapshotReceiver {
+    pub(super) fn new(max_queued: usize) -> Self {
+        Self { queued: 0, max_queued, pause: Timer::default() }
+    }
+
     pub(super) fn tick(&mut self, elapsed: Duration) {
         self.pause.tick(elapsed);
     }
 
     /// Returns whether another chunk may be written. If so, [`handle_written`](Self::handle_written) must follow.
     pub(super) fn admit(&mut self) -> bool {
-        let has_capacity = self.queued < MAX_QUEUED_CHUNKS && !self.is_paused();
+        let has_capacity = self.queued < self.max_queued && !self.is_paused();
         if has_capacity {
             self.queued += 1;
         }
@@ -45,6 +48,6 @@ impl SnapshotReceiver {
 impl SnapshotReceiver {
     pub(super) fn check_invariants(&self, jobs: usize) {
         assert_eq!(self.queued, jobs, "the queued chunks are miscounted");
-        assert!(jobs <= MAX_QUEUED_CHUNKS, "the queued chunks are unbounded");
+        assert!(jobs <= self.max_queued, "the queued chunks are unbounded");
     }
 }

@@ -13,9 +13,6 @@ use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::id::{MemberId, SnapshotId};
 
-/// How many chunks are in flight to a follower.
-const WINDOW: u64 = 4;
-
 /// The transfer of a replaced snapshot may stall for one election timeout per this many bytes, within the limits below. A
 /// large snapshot costs more to send again, and the follower is silent for longer while it checks the file.
 const BYTES_PER_STALLED_TIMEOUT: u64 = 1 << 20;
@@ -146,9 +143,10 @@ impl SnapshotSender {
     /// Returns the chunks to read and send, and the snapshots to close.
     pub(super) fn poll_reads(&mut self) -> Vec<ReadJob> {
         let chunk_bytes = self.settings.chunk_bytes;
+        let window_bytes = self.settings.chunks_in_flight * chunk_bytes;
         let mut jobs = Vec::new();
         for (&to, SnapshotTransfer { next, received, probe, .. }) in &mut self.transfers {
-            let window_end = received.map_or(0, |received| received + WINDOW * chunk_bytes);
+            let window_end = received.map_or(0, |received| received + window_bytes);
             while next.offset < window_end.min(next.snapshot.size) {
                 let length = chunk_bytes.min(next.snapshot.size - next.offset);
                 jobs.push(ReadJob::Chunk { to, chunk: *next, length });

@@ -2,9 +2,7 @@
 
 use crate::storage::{DiskSpace, DiskUsage};
 
-/// The number of election timeouts between two trims while free space is ample, or one for each
-/// [`TRIMMED_BYTES_PER_TIMEOUT`] of a larger database. The database reuses its free pages, so there is no hurry.
-const MIN_TRIM_INTERVAL: u32 = 1_200;
+/// A large database is trimmed at most once per election timeout for each of these many bytes.
 const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
 
 /// A server at `Level::Low` trims this many times as often.
@@ -68,16 +66,17 @@ impl Disk {
         self.reserved_bytes
     }
 
-    /// Returns how many election timeouts pass between two trims, or `None` without a database.
-    pub(super) fn trim_interval_timeouts(&self) -> Option<u32> {
+    /// Returns how many election timeouts pass between two trims, or `None` without a database. `usual` applies to a
+    /// small database while free space is ample.
+    pub(super) fn trim_interval_timeouts(&self, usual: u32) -> Option<u32> {
         if self.usage.database_bytes == 0 {
             return None;
         }
         let by_size = self.usage.database_bytes / TRIMMED_BYTES_PER_TIMEOUT;
-        let ample = u32::try_from(by_size).unwrap_or(u32::MAX).max(MIN_TRIM_INTERVAL);
+        let ample = u32::try_from(by_size).unwrap_or(u32::MAX).max(usual);
         Some(match self.level {
             Level::Ample => ample,
-            Level::Low => ample / LOW_TRIM_FACTOR,
+            Level::Low => (ample / LOW_TRIM_FACTOR).max(ALMOST_FULL_TRIM_INTERVAL),
             Level::AlmostFull => ALMOST_FULL_TRIM_INTERVAL,
         })
     }

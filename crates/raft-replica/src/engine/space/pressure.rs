@@ -83,7 +83,7 @@ impl Pressure {
 mod tests {
     use super::Pressure::*;
     use super::*;
-    use crate::entry::{INDEX_OVERHEAD, LogEntry, Payload};
+    use crate::entry::{EMPTY_ENTRY_BYTES, LogEntry, Payload};
     use crate::id::{LogId, Term};
     use crate::membership::tests::voters;
     use crate::timestamp::Timestamp;
@@ -98,9 +98,9 @@ mod tests {
     impl Server {
         fn of(members: &[u32]) -> Self {
             let settings = Settings {
-                snapshot_after_bytes: 10 * INDEX_OVERHEAD,
+                snapshot_after_bytes: 10 * EMPTY_ENTRY_BYTES,
                 trailing_bytes: 0,
-                reserve_bytes_per_member: 2 * INDEX_OVERHEAD,
+                reserve_bytes_per_member: 2 * EMPTY_ENTRY_BYTES,
                 ..Settings::default()
             };
             let log = Log::after(LogId::default(), Timestamp(0), voters(members).into());
@@ -122,7 +122,7 @@ mod tests {
         for _ in 0..entries {
             server.append(Payload::Noop);
         }
-        server.compaction.handle_committed(committed * INDEX_OVERHEAD);
+        server.compaction.handle_committed(committed * EMPTY_ENTRY_BYTES);
         server.pressure(free_space)
     }
 
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn the_removal_of_a_member_does_not_lower_the_limit_for_replication() {
         let mut server = Server::of(&[1, 2, 3, 4, 5, 6, 7]);
-        server.compaction.handle_committed(44 * INDEX_OVERHEAD);
+        server.compaction.handle_committed(44 * EMPTY_ENTRY_BYTES);
         server.append(Payload::Membership(voters(&[1, 2, 3, 4, 5, 6]).into()));
         assert!(server.pressure(FreeSpace::Exhausted).admits(Work::Replication));
     }

@@ -236,6 +236,7 @@ impl Audit {
         applying.check_invariants(raft);
         engine.proposer.check_invariants();
         engine.admission.check_invariants(raft, applying);
+        engine.flow_control.check_invariants(raft);
         engine.snapshots.check_invariants(&self.jobs, raft);
         engine.space.check_invariants();
         engine.members.check_invariants(raft);

@@ -89,9 +89,10 @@ impl<M: Machine> Cluster<M> {
     fn turn(&mut self, pid: Pid) {
         let now = self.now();
         let Some(server) = self.servers.get_mut(&pid) else { return };
-        let wall_clock = server.wall_clock(now);
+        let Some(last_turn) = server.process.as_ref().map(|it| it.last_turn) else { return };
+        let clocks = server.read_clocks(now, last_turn);
         let Some(process) = &mut server.process else { return };
-        let output = process.turn(now, wall_clock);
+        let output = process.turn(now, clocks);
         let stop = process.parts.engine.stopped();
         server.events.extend(output.events);
         for (id, result) in output.replies {

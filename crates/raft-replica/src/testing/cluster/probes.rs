@@ -9,6 +9,7 @@ use super::acts::Act;
 use super::requests::TIMEOUT;
 use super::{CallTicket, Cluster, Ticket};
 use crate::consensus::Raft;
+use crate::engine::output::JobResult;
 use crate::engine::{Call, CallError, InquiryId, InquiryResult, Question};
 use crate::event::Event;
 use crate::id::Index;
@@ -65,6 +66,15 @@ impl<M: Machine> Cluster<M> {
     pub(crate) fn request_snapshot(&mut self, pid: Pid) -> Option<Index> {
         self.wake(pid);
         self.server(pid).process.as_mut()?.parts.engine.snapshot()
+    }
+
+    /// Does what [`Replica::announce_shutdown`](crate::Replica::announce_shutdown) does, if the server runs.
+    pub(crate) fn announce_shutdown(&mut self, pid: Pid) {
+        self.wake(pid);
+        let Some(process) = &mut self.server(pid).process else { return };
+        let problem = Condition::problem(ConditionKind::Stopping, "the server is about to stop");
+        let report = JobResult::Conditions(ConditionKind::Stopping, vec![problem]);
+        process.parts.engine.handle_report(report);
     }
 
     /// Delivers any bytes, if the receiver accepts the pid and the key of the sender.

@@ -98,6 +98,11 @@ pub(crate) enum Check {
          `required_version` must return it for each new variant or value, such as `Some`"
     )]
     OldCommand,
+    #[error(
+        "the version of the cluster never rises, so the new behaviour is untested; let your generator make a command \
+         for which `required_version` returns the new `VERSION`, and add an empty one if the release has none"
+    )]
+    VersionStays,
     #[error("a value does not survive encoding")]
     Encoding,
     #[error("the invariant \"{0}\" does not hold")]

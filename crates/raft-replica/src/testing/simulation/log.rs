@@ -13,7 +13,7 @@ use crate::testing::server::EPOCH;
 use crate::timestamp::Timestamp;
 
 /// The log of a failure that no entry caused.
-pub(super) const NO_ENTRIES: &[Step] = &[];
+pub(crate) const NO_ENTRIES: &[Step] = &[];
 
 /// An entry of the log. It stays the same when others are removed.
 #[derive(Clone, Debug)]
@@ -62,6 +62,11 @@ impl fmt::Display for Step {
 /// Returns the time at which each log begins.
 pub(crate) fn start() -> SystemTime {
     SystemTime::UNIX_EPOCH + EPOCH
+}
+
+/// Returns the version of the cluster at the end of a log.
+pub(crate) fn final_version(log: &[Step]) -> u32 {
+    log.last().map_or(0, |step| step.version)
 }
 
 /// Returns the log without each of its halves, then without each quarter, down to single entries.

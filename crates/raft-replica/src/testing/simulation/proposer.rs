@@ -18,17 +18,40 @@ pub(crate) struct Proposer<M: Machine> {
     pub may_repeat: fn(&M::Command) -> bool,
     /// Fails if the old version would misread a command.
     check_upgrade: fn(&Request) -> Result<(), Finding>,
+    /// The `VERSION` of the old program, if there is one.
+    old_version: Option<u32>,
 }
 
 type CheckCommand<C> = dyn Fn(&C) -> Result<(), String>;
 
 impl<M: Machine<Command: Debug>> Proposer<M> {
     pub(crate) fn new() -> Self {
-        Self { check: Box::new(|_| Ok(())), may_repeat: |_| false, check_upgrade: |_| Ok(()) }
+        Self {
+            check: Box::new(|_| Ok(())),
+            may_repeat: |_| false,
+            check_upgrade: |_| Ok(()),
+            old_version: None,
+        }
     }
 
     pub(crate) fn upgrade_from<Old: Machine>(&mut self) {
         self.check_upgrade = upgrade::check_command::<M, Old>;
+        self.old_version = Some(Old::Host::VERSION);
+    }
+
+    /// Fails if the new program has a higher version than the old one, but no log has reached it. The code behind
+    /// `Entry::version` would then pass without ever running.
+    pub(crate) fn check_version_rose(&self, reached: u32) -> Result<(), Finding> {
+        let new = M::Host::VERSION;
+        match self.old_version {
+            Some(old) if old < new && reached < new => {
+                Err(Check::VersionStays.failed(format_args!(
+                    "`VERSION` rises from {old} to {new}, but no log has gone beyond version {}",
+                    reached.max(old)
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Encodes a command of the user's generator. `id` is its position in the log.

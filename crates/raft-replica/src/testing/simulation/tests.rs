@@ -188,6 +188,14 @@ fn finds_a_new_version_that_changes_an_old_command_or_uses_a_new_field_early() {
 }
 
 #[test]
+fn an_upgrade_fails_if_no_generated_command_raises_the_version() {
+    let only_old_commands = |_: &Leases<1>, _: &mut Rng| Command::Evict;
+    let simulation = Simulation::new(Leases::with(None), only_old_commands).seeds(0..3);
+    let result = simulation.upgrade_from(Leases::<0>::with(None)).run();
+    assert_finds(result, Check::VersionStays, 0, "rises from 0 to 1");
+}
+
+#[test]
 fn finds_a_command_that_requires_more_than_its_own_program() {
     let simulation = Simulation::new(Leases::<0>::default, |_, _| Command::Clear);
     assert_finds(simulation.run(), Check::RequiredVersion, 0, "Clear requires version 1");

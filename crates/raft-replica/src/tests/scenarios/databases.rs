@@ -121,7 +121,7 @@ fn each_command_takes_effect_once_however_the_servers_end() {
 #[test]
 fn the_servers_take_turns_with_their_checkpoints() {
     let settings =
-        Settings { snapshot_after_bytes: 8_000, database_reserve_bytes: 1 << 30, ..settings() };
+        Settings { snapshot_after_bytes: 40_000, database_reserve_bytes: 1 << 30, ..settings() };
     let mut cluster = start(3, settings);
     append(&mut cluster, ONE, 0..300);
     let mut checkpoints = Vec::new();

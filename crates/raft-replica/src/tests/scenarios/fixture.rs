@@ -41,7 +41,7 @@ impl Scenario {
         Self::starting(servers, seed).bootstrapped()
     }
 
-    /// Returns servers that take a snapshot after about 55 small commands.
+    /// Returns servers that take a snapshot after about 50 small commands in a batch, or 10 single ones.
     pub(super) fn with_small_log(servers: u32) -> Self {
         Self::with(servers, small_log(), Recorder::default)
     }

@@ -1,15 +1,9 @@
 //! One cause never takes all servers out, and a server with a cause of its own makes way for the others.
 
+use super::fixture::roles;
 use super::*;
-use crate::engine::output::JobResult;
 use crate::id::Term;
-use crate::status::{CheckError, Condition, Role};
-
-fn announce_shutdown(cluster: &mut Scenario, pid: Pid) {
-    let engine = &mut cluster.server(pid).process.as_mut().unwrap().parts.engine;
-    let problem = Condition::problem(Kind::Stopping, "the program drains its clients");
-    engine.handle_report(JobResult::Conditions(Kind::Stopping, vec![problem]));
-}
+use crate::status::{CheckError, Role};
 
 #[test]
 fn slow_commands_leave_all_servers_ready() {
@@ -33,7 +27,7 @@ fn slow_commands_leave_all_servers_ready() {
 #[test]
 fn slow_servers_become_ready_when_the_fast_one_crashes_or_drains() {
     let crash: fn(&mut Scenario) = |cluster| cluster.kill_all(&[ONE]);
-    for take_out in [crash, |cluster| announce_shutdown(cluster, ONE)] {
+    for take_out in [crash, |cluster| cluster.announce_shutdown(ONE)] {
         let mut cluster = Scenario::new(3);
         for pid in [TWO, THREE] {
             cluster.server(pid).command_delay = millis(300);
@@ -46,6 +40,43 @@ fn slow_servers_become_ready_when_the_fast_one_crashes_or_drains() {
         cluster.run(seconds(4));
         assert_eq!([TWO, THREE].map(|pid| cluster.ready(pid)), [Ok(()), Ok(())], "{cluster:#?}");
     }
+}
+
+#[test]
+fn an_idle_learner_does_not_make_busy_voters_unready() {
+    let mut cluster = Scenario::with_file(&roles(&ALL, &[FOUR]));
+    cluster.write(FOUR, [0]);
+    cluster.run(seconds(2));
+    for pid in ALL {
+        cluster.server(pid).blocked_until = cluster.now() + seconds(14);
+    }
+    cluster.write(FOUR, [1]);
+    for pid in [ONE, TWO, THREE, ONE, TWO, THREE] {
+        assert_eq!(cluster.ready(pid), Ok(()), "{cluster:#?}");
+    }
+    assert_eq!(ALL.map(|pid| cluster.count(pid)), [1; 3], "the queries still run");
+}
+
+#[test]
+fn a_draining_leader_keeps_its_leadership_until_it_shuts_down() {
+    let mut cluster = Scenario::new(3);
+    cluster.announce_shutdown(ONE);
+    cluster.assert_available(&[ONE], seconds(25), millis(100));
+    assert_eq!(cluster.term(TWO), Term(1));
+    assert_eq!(cluster.unready(ONE).kind, Kind::Stopping);
+
+    cluster.shutdown(ONE);
+    cluster.assert_available(&[TWO], seconds(1), millis(100));
+    assert_ne!(cluster.leader(), Some(ONE));
+}
+
+#[test]
+fn a_draining_leader_still_hands_over_for_another_reason() {
+    let mut cluster = Scenario::new(3);
+    cluster.announce_shutdown(ONE);
+    cluster.server(ONE).blocked_until = FOREVER;
+    cluster.write(TWO, [0]);
+    cluster.until(|it| it.leader().is_some_and(|leader| leader != ONE));
 }
 
 #[test]
@@ -152,7 +183,7 @@ fn the_leader_cannot_stop_if_the_others_exchange_only_small_packets() {
 #[test]
 fn no_server_can_stop_while_another_one_is_about_to() {
     let mut cluster = Scenario::new(3);
-    announce_shutdown(&mut cluster, THREE);
+    cluster.announce_shutdown(THREE);
     assert_eq!(cluster.can_stop(TWO), Err(CheckError::Unhealthy(vec![THREE])));
 
     cluster.shutdown(ONE);
@@ -205,7 +236,7 @@ fn a_learner_that_is_about_to_stop_is_not_promoted() {
     let mut cluster = Scenario::new(1);
     cluster.reconfigure(ONE, [ONE, TWO]);
     cluster.add(&[TWO], &[ONE, TWO]);
-    announce_shutdown(&mut cluster, TWO);
+    cluster.announce_shutdown(TWO);
     cluster.run(seconds(5));
     assert_eq!(cluster.status(TWO).unwrap().role, Role::Learner);
 

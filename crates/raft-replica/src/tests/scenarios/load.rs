@@ -12,12 +12,12 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
     let load =
         |cluster: &mut Scenario, time| cluster.assert_available(&[ONE], seconds(time), millis(100));
     for absence in [40, 43, 46] {
-        let mut settings = Settings { history_bytes: 800_000, ..small_log() };
+        let mut settings =
+            Settings { snapshot_after_bytes: 500_000, history_bytes: 800_000, ..small_log() };
         // As with the defaults, the window is smaller than the log in memory.
-        settings.raft.max_inflight_bytes = 50_000;
+        settings.raft.max_inflight_bytes = 250_000;
         let mut cluster = Scenario::with(3, settings, large);
         cluster.write(THREE, 1..100);
-        // The first snapshot must be quick, because the limit of the log grows only with its size.
         cluster.run(millis(100));
         cluster.kill(THREE);
         cluster.network.rate = Some(100_000);

@@ -13,7 +13,7 @@ use crate::engine::{Call, Question};
 use crate::id::{ClusterId, Index, LogId, MemberId, Term};
 use crate::machine::{SpaceUse, encode_command};
 use crate::status::ConditionKind;
-use crate::testing::process::{Input, Process, Worker};
+use crate::testing::process::{Clocks, Input, Process, Worker};
 use crate::testing::server::EPOCH;
 use crate::tests::formats::packets::contents;
 use crate::tests::{run_all, setting};
@@ -119,7 +119,9 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
 
 /// Runs a turn and all its jobs. Returns the packets, or `None` if the process stops in an orderly way.
 fn turn(process: &mut Process, now: Duration) -> Option<Vec<(Pid, Packet)>> {
-    let mut packets = process.turn(now, Timestamp::after_epoch(EPOCH + now)).packets;
+    let wall = Timestamp::after_epoch(EPOCH + now);
+    let clocks = Clocks { wall, elapsed: now - process.last_turn, percent: 100 };
+    let mut packets = process.turn(now, clocks).packets;
     for worker in [Worker::Log, Worker::Apply, Worker::Snapshots, Worker::Reader] {
         process.begin_work(worker);
         packets.extend(process.end_work(worker).ok()?.packets);

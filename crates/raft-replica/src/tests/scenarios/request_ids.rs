@@ -227,6 +227,7 @@ fn a_cluster_that_starts_from_a_backup_knows_exactly_the_ids_in_it() {
     cluster.assert_reads(THREE, 0..102);
 }
 
+/// The guarantees say: "`--reset-time` also drops the ids that are then in the future."
 #[test]
 fn only_a_reset_of_the_time_lowers_a_floor_that_is_in_the_future() {
     for (time, expected) in

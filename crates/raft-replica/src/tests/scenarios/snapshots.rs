@@ -122,7 +122,12 @@ fn snapshots_do_not_let_writes_pile_up_behind_a_hanging_one() {
 #[test]
 fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
     // As in production, the reserve covers the commands in flight.
-    let mut settings = small_log();
+    let mut settings = Settings {
+        snapshot_after_bytes: 20_000,
+        trailing_bytes: 5_000,
+        reserve_bytes_per_member: 5_000,
+        ..small_log()
+    };
     settings.raft.max_append_bytes = settings.reserve_bytes_per_member;
     settings.raft.max_inflight_bytes = settings.reserve_bytes_per_member;
     let mut cluster = Scenario::with(3, settings, Recorder::default);
@@ -137,7 +142,7 @@ fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
     assert_eq!(cluster.problem(ONE), None);
     // One transfer may be under way at the moment when the servers become short.
     assert!(cluster.term(ONE) <= Term(2));
-    assert!(cluster.running().all(|server| cluster.log_size(server) < 20_000));
+    assert!(cluster.running().all(|server| cluster.log_size(server) < 100_000));
 }
 
 #[test]

@@ -8,14 +8,41 @@ use crate::testing::server::EPOCH;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 
-/// Checks how far the time of a new entry is ahead of the true time.
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// Returns how far the time of a new entry is ahead of the true time, in seconds.
 #[track_caller]
-fn assert_ahead(cluster: &mut Scenario, expected: Duration) {
+fn lead(cluster: &mut Scenario) -> f64 {
     cluster.write(TWO, [0]);
     let time = cluster.read_local(TWO, |recorder| recorder.entries.last().unwrap().time).unwrap();
     let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap();
-    let error = since_epoch.abs_diff(EPOCH + cluster.now() + expected);
-    assert!(error < millis(200), "the time is off by {error:?}");
+    since_epoch.as_secs_f64() - (EPOCH + cluster.now()).as_secs_f64()
+}
+
+#[track_caller]
+fn assert_ahead(cluster: &mut Scenario, expected: Duration) {
+    let error = lead(cluster) - expected.as_secs_f64();
+    assert!(error.abs() < 0.2, "the time is off by {error} s");
+}
+
+/// A leader's own clock may be ahead of the others by two election timeouts.
+#[track_caller]
+fn assert_within_tolerance(cluster: &mut Scenario) {
+    let lead = lead(cluster);
+    assert!((-0.2..=1.0).contains(&lead), "the time is {lead} s ahead");
+}
+
+/// Returns a cluster whose clocks are right again, after all of them have carried the log this far ahead.
+fn with_lead(lead: Duration) -> Scenario {
+    let mut cluster = Scenario::new(3);
+    for offset in [EPOCH + lead, EPOCH] {
+        for server in cluster.servers.values_mut() {
+            server.clock_offset = offset;
+        }
+        cluster.run(millis(200));
+        cluster.write(ONE, [0]);
+    }
+    cluster
 }
 
 #[test]
@@ -38,19 +65,103 @@ fn a_wrong_clock_of_the_leader_has_no_effect() {
     }
 }
 
-/// Otherwise no lease would end before the clocks catch up.
 #[test]
-fn the_time_jumps_with_a_majority_and_keeps_advancing_after_their_correction() {
-    let mut cluster = Scenario::new(3);
-    for offset in [EPOCH + YEAR, EPOCH] {
-        cluster.server(TWO).clock_offset = offset;
-        cluster.server(THREE).clock_offset = offset;
-        cluster.run(seconds(1));
-        assert_ahead(&mut cluster, YEAR);
+fn a_jump_of_the_leaders_monotonic_clock_moves_the_time_by_a_second_at_most_and_only_briefly() {
+    for jump_of_date in [Duration::ZERO, DAY] {
+        let mut cluster = Scenario::new(3);
+        cluster.server(ONE).clock_jump = DAY;
+        cluster.server(ONE).clock_offset += jump_of_date;
+        assert_within_tolerance(&mut cluster);
+        assert_eq!(cluster.leader(), Some(ONE));
+
+        cluster.server(ONE).clock_offset = EPOCH;
+        cluster.run(seconds(10));
+        assert_ahead(&mut cluster, Duration::ZERO);
     }
-    cluster.kill(ONE);
-    cluster.run(seconds(10));
+}
+
+/// The guarantees say: "Clocks never affect which entries are committed", and "a wrong clock on a minority of the voters
+/// cannot move that time ahead by more than a second".
+#[test]
+fn a_leader_whose_clocks_drift_does_not_carry_the_time_away() {
+    for percent in [50, 101, 200] {
+        let mut cluster = Scenario::new(3);
+        cluster.server(ONE).clock_percent = percent;
+        for _ in 0..10 {
+            cluster.load(&[ONE], millis(500));
+            cluster.run(seconds(15));
+            assert_within_tolerance(&mut cluster);
+        }
+        assert_eq!(cluster.leader(), Some(ONE));
+    }
+}
+
+#[test]
+fn an_idle_follower_whose_clocks_ran_away_does_not_move_the_time_when_it_leads() {
+    let mut cluster = Scenario::new(3);
+    cluster.server(THREE).clock_jump = DAY;
+    cluster.server(THREE).clock_offset += DAY;
+    cluster.run(seconds(5));
+    assert_eq!(ALL.map(|pid| cluster.warnings(pid)), [[], [], []]);
+    assert!(
+        cluster.time(THREE).since_epoch() <= EPOCH + cluster.now(),
+        "its request ids would fail"
+    );
+    cluster.elect(THREE);
+    assert_within_tolerance(&mut cluster);
+}
+
+#[test]
+fn jumps_of_one_server_after_the_other_do_not_add_up_to_a_majority() {
+    let mut cluster = Scenario::new(3);
+    for pid in [TWO, THREE, ONE] {
+        cluster.server(pid).clock_jump = DAY;
+        cluster.run(seconds(1));
+        assert_within_tolerance(&mut cluster);
+        cluster.run(seconds(1));
+    }
+}
+
+#[test]
+fn the_time_jumps_with_a_majority() {
+    let mut cluster = Scenario::new(3);
+    cluster.server(TWO).clock_offset += YEAR;
+    cluster.server(THREE).clock_offset += YEAR;
+    cluster.run(seconds(1));
     assert_ahead(&mut cluster, YEAR);
+}
+
+/// If the time stood still instead, no lease would end before the clocks have caught up.
+#[test]
+fn a_lead_shrinks_by_a_tenth_of_the_time_that_passes() {
+    let ten_seconds: [fn(&mut Scenario); 4] = [
+        |cluster| cluster.run(seconds(10)),
+        |cluster| _ = cluster.load(&[ONE, TWO], seconds(10)),
+        |cluster| {
+            cluster.run(seconds(5));
+            cluster.kill(ONE);
+            cluster.run(seconds(5));
+        },
+        |cluster| {
+            cluster.server(ONE).clock_percent = 200;
+            cluster.server(ONE).clock_jump = DAY;
+            cluster.load(&[ONE], seconds(10));
+        },
+    ];
+    for pass in ten_seconds {
+        let mut cluster = with_lead(YEAR);
+        pass(&mut cluster);
+        assert_ahead(&mut cluster, YEAR - seconds(1));
+    }
+}
+
+#[test]
+fn a_lead_ends_by_itself_and_its_warning_with_it() {
+    let mut cluster = with_lead(seconds(8));
+    assert_eq!(cluster.warnings(ONE), [(Kind::TimeAhead, vec![])]);
+    cluster.run(seconds(100));
+    assert_ahead(&mut cluster, Duration::ZERO);
+    assert_eq!(cluster.warnings(ONE), []);
 }
 
 #[test]

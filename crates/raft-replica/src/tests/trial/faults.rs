@@ -17,6 +17,8 @@ enum Fault {
     Kill,
     PowerCut,
     Shutdown,
+    /// The server announces its shutdown, and drains its clients until the cure.
+    Drain,
     /// The power fails again while the server starts.
     InterruptedStart,
     /// The power fails between a write and its sync, several times in a row.
@@ -32,6 +34,10 @@ enum Fault {
     SlowDisk,
     SlowStateMachine,
     WrongClocks,
+    /// Both clocks run too fast or too slowly.
+    DriftingClocks,
+    /// The monotonic clock jumps forward, and perhaps the wall clock with it.
+    JumpingClocks,
     LeadershipTransfer,
     /// A server restarts with another priority as a leader.
     NewPriority,
@@ -67,10 +73,11 @@ enum Fault {
 }
 
 /// Each seed enables some of these faults. They provoke elections and retransmissions.
-const DISRUPTIONS: [Fault; 18] = [
+const DISRUPTIONS: [Fault; 21] = [
     Fault::Kill,
     Fault::PowerCut,
     Fault::Shutdown,
+    Fault::Drain,
     Fault::InterruptedStart,
     Fault::TornWrites,
     Fault::Blackout,
@@ -82,6 +89,8 @@ const DISRUPTIONS: [Fault; 18] = [
     Fault::SlowDisk,
     Fault::SlowStateMachine,
     Fault::WrongClocks,
+    Fault::DriftingClocks,
+    Fault::JumpingClocks,
     Fault::LeadershipTransfer,
     Fault::NewPriority,
     Fault::Hang,
@@ -219,6 +228,20 @@ impl Faults {
                     cluster.server(pid).clock_offset = offset;
                 }
             }
+            Fault::DriftingClocks => {
+                let percent = self.random.choice([50, 90, 99, 101, 110, 200]).unwrap();
+                for pid in self.victims_of_clock_fault(site, victim, victims) {
+                    site.cluster.server(pid).clock_percent = percent;
+                }
+            }
+            Fault::JumpingClocks => {
+                let jump = Duration::from_millis(1 << self.random.u8(6..32));
+                let jump_of_date = if self.random.bool() { jump } else { Duration::ZERO };
+                for pid in self.victims_of_clock_fault(site, victim, victims) {
+                    site.cluster.server(pid).clock_jump += jump;
+                    site.cluster.server(pid).clock_offset += jump_of_date;
+                }
+            }
             Fault::LeadershipTransfer => {
                 site.transfer_leadership(victim, pids[self.random.usize(..pids.len())]);
             }
@@ -232,7 +255,7 @@ impl Faults {
                     self.fail_writeback(site, pid);
                 }
             }
-            Fault::DiskError => self.afflict(site, victim, fault),
+            Fault::DiskError | Fault::Drain => self.afflict(site, victim, fault),
             Fault::Hang => {
                 self.afflict(site, victim, fault);
                 if self.random.u8(..3) == 0 {
@@ -268,6 +291,15 @@ impl Faults {
         }
     }
 
+    /// Mostly returns the same server each time. Once a quorum has had such a fault, the time of the log may be anything.
+    fn victims_of_clock_fault(&mut self, site: &Site, victim: Pid, several: Vec<Pid>) -> Vec<Pid> {
+        let unreliable = &mut site.checks.borrow_mut().safety.unreliable_clocks;
+        let usual = unreliable.first().copied().unwrap_or(victim);
+        let victims = if self.random.u8(..8) == 0 { several } else { vec![usual] };
+        unreliable.extend(&victims);
+        victims
+    }
+
     /// Leaves a server only its reserve, until the faults end.
     pub(super) fn crowd_disk(&mut self, site: &mut Site, pid: Pid) {
         self.afflict(site, pid, Fault::CrowdedDisk);
@@ -279,6 +311,7 @@ impl Faults {
         let takes_no_space = matches!(
             fault,
             Fault::Hang
+                | Fault::Drain
                 | Fault::SlowSnapshots
                 | Fault::SlowCommands
                 | Fault::BlockedQuery
@@ -295,6 +328,10 @@ impl Faults {
         match fault {
             Fault::Hang if random.bool() => cluster.server(pid).disk_delay = FOREVER,
             Fault::Hang => cluster.server(pid).apply_delay = FOREVER,
+            Fault::Drain => {
+                site.checks.borrow_mut().handovers.handle_drain(cluster, pid);
+                cluster.announce_shutdown(pid);
+            }
             Fault::FullDisk => disk.limit_space(Some(disk.used_space())),
             Fault::SmallDisk => {
                 let used = disk.used_space();
@@ -443,11 +480,15 @@ impl Faults {
         }
     }
 
-    /// Ends the lasting faults of a server. A process needs a restart if it hangs, diverged or lost writes.
+    /// Ends the lasting faults of a server. A process needs a restart if it hangs, diverged or lost writes, and a
+    /// draining one shuts down.
     fn cure(&mut self, site: &mut Site, pid: Pid) {
         let needs_restart = self.hangs(pid)
             || self.lasting.contains(&(pid, Fault::Divergence))
             || self.lasting.contains(&(pid, Fault::FailedWriteback));
+        if self.lasting.contains(&(pid, Fault::Drain)) {
+            site.cluster.shutdown(pid);
+        }
         self.lasting.retain(|(victim, _)| *victim != pid);
         // Only the next checkpoint ends the warning about an old read transaction.
         if self.long_queries.remove(&pid).is_some() {
@@ -457,6 +498,7 @@ impl Faults {
         if self.random.bool() {
             cluster.server(pid).clock_offset = site.epoch;
         }
+        cluster.server(pid).clock_percent = 100;
         cluster.server(pid).snapshot_delay = Duration::ZERO;
         cluster.server(pid).command_delay = Duration::ZERO;
         cluster.server(pid).blocked_until = Duration::ZERO;

@@ -84,7 +84,11 @@ fn check_time(site: &mut Site, leader: Pid, membership: &Membership) -> Verdict 
     }
     let is_close = lead.abs_diff(TOLERATED_LEAD) < CLOCK_ERROR;
     let warns = site.cluster.status(leader).unwrap().has(ConditionKind::TimeAhead);
-    require(is_close || warns == (lead > TOLERATED_LEAD), "the warning about the time is wrong")?;
+    if !is_close && warns != (lead > TOLERATED_LEAD) {
+        // The lead may have shrunk since the last entry.
+        site.append(leader, 0);
+        return Err("the warning about the time is wrong".to_owned());
+    }
 
     let log_time = log_offset + site.cluster.now();
     for &pid in membership.target.keys() {
@@ -145,7 +149,7 @@ fn outlasts_faults(condition: &Condition, site: &Site, pid: Pid) -> bool {
             let had_disk_fault = site.checks.borrow().outcomes.may_lack_space.contains(&pid);
             site.cluster.machine_kind() == MachineKind::OnDisk && had_disk_fault
         }
-        // Only a restore corrects the time, and only a restart the configuration.
+        // A lead of the time can last for years, and only a restart corrects the configuration.
         ConditionKind::TimeAhead | ConditionKind::ConfigMismatch => true,
         _ => false,
     }

@@ -28,7 +28,7 @@ struct Inquiry {
     question: Question,
     /// The last entry that was committed anywhere before the question.
     committed: Index,
-    /// When the server stops waiting for evidence.
+    /// When the server stops waiting for evidence, plus what its clock had gained before the question.
     deadline: Duration,
 }
 
@@ -39,7 +39,7 @@ pub(super) fn begin(site: &mut Site, server: Pid, question: Question) -> Inquiry
     let machine = site.cluster.server(server);
     let process = machine.process.as_mut().unwrap();
     let id = process.parts.engine.inquire(question, timeout);
-    let deadline = process.last_turn + timeout;
+    let deadline = process.last_turn + machine.clock_gain + timeout;
     let Checks { inquiries, model, .. } = &mut *site.checks.borrow_mut();
     let committed = model.index;
     inquiries.open.push(Inquiry {
@@ -102,7 +102,7 @@ impl Inquiry {
         let raft = engine.raft();
         let is_removed = model.membership.removed.contains(&raft.id());
         // A backlog is tolerated only after the full wait, and only in the state machine.
-        let has_backlog = cluster.now() >= self.deadline
+        let has_backlog = cluster.now() + cluster.servers[&self.server].clock_gain >= self.deadline
             && raft.durable() >= self.committed
             && engine.status().problem().is_none();
         let is_ready = (process.applied >= self.committed || has_backlog)

@@ -36,6 +36,8 @@ struct Career {
     has_led: bool,
     has_led_while_unfit: bool,
     is_transferring: bool,
+    /// It announced its shutdown, which makes it unhealthy for the others, but is no reason for a handover.
+    is_draining: bool,
     attempts: u32,
     /// How many samples in a row found it leading while blocked, beside a fit voter.
     blocked_samples: u32,
@@ -45,6 +47,12 @@ impl Handovers {
     pub(super) fn check(&mut self, cluster: &Journals, pid: Pid, packets: &[(Pid, Packet)]) {
         self.check_reasons(cluster, pid, packets);
         self.take_sample(cluster);
+    }
+
+    pub(super) fn handle_drain(&mut self, cluster: &Journals, pid: Pid) {
+        let Some(process) = cluster.process(pid) else { return };
+        let new = Career { started: cluster.now(), ..Career::default() };
+        self.careers.entry(process.parts.engine.session()).or_insert(new).is_draining = true;
     }
 
     fn check_reasons(&mut self, cluster: &Journals, pid: Pid, packets: &[(Pid, Packet)]) {
@@ -60,14 +68,15 @@ impl Handovers {
             career.blocked_samples = 0;
         }
         // The checks see a process only from its first turn on.
-        let is_new =
-            cluster.now() < career.started + cluster.settings.election_timeouts(PROBATION - 1);
+        let probation = cluster.settings.election_timeouts(PROBATION - 1);
+        let is_new = cluster.now() + cluster.servers[&pid].clock_gain < career.started + probation;
         for (_, packet) in packets.iter().filter(|(_, packet)| packet.from.pid == pid) {
             match packet.fitness {
                 Fitness::Fit { priority: 0 } => {}
                 Fitness::Fit { .. } => {
                     assert!(career.has_led || !is_new, "{pid} skips its probation");
                 }
+                Fitness::Unhealthy { .. } if career.is_draining && engine.is_fit() => {}
                 _ => career.has_led_while_unfit |= raft.is_leader(),
             }
             // The consensus names a successor by itself when a leader steps down or loses its vote.

@@ -12,12 +12,11 @@ use super::snapshots::rot_transfer;
 use super::*;
 use crate::data_directory;
 use crate::engine::Until;
-use crate::engine::packet::{Content, Eviction, Fitness, Packet, PeerIdentity};
+use crate::engine::packet::{ClockReading, Content, Eviction, Fitness, Packet, PeerIdentity};
 use crate::id::{Index, MemberId};
 use crate::membership::{Address, Key, Membership, Servers, Suffrage};
 use crate::storage::SimulatedDisk;
 use crate::testing::cluster::CallTicket;
-use crate::timestamp::Timestamp;
 
 /// There are few pids, so they are often reused.
 const MAX_PID: u32 = 6;
@@ -422,8 +421,9 @@ fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membersh
             from: PeerIdentity { pid, member: current.member_at(pid).unwrap_or(MemberId(0)) },
             to,
             to_member,
-            clock: Timestamp(0),
+            clock: ClockReading::default(),
             applied: Index(0),
+            progress: Index(0),
             fitness: Fitness::Fit { priority: 0 },
             unlinked: Vec::new(),
             relays: Vec::new(),

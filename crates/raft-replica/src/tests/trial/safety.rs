@@ -1,16 +1,15 @@
 //! Checks Raft's five safety properties (Ongaro's thesis, figure 3.2), the times of entries, and the size of logs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::clients::MAX_PADDING;
 use super::*;
 use crate::consensus::{Log, Raft};
 use crate::engine::Settings;
-use crate::entry::{LogEntry, Payload};
+use crate::entry::{ENTRY_OVERHEAD, LogEntry, Payload};
 use crate::id::{Index, LogId, Term};
 use crate::membership::Membership;
-use crate::timestamp::Timestamp;
 
 #[derive(Default)]
 pub(super) struct Safety {
@@ -27,6 +26,8 @@ pub(super) struct Safety {
     /// The greatest offset that each wall clock reached, and that a quorum reached.
     clock_offsets: BTreeMap<Pid, Duration>,
     quorum_offset: Duration,
+    /// The servers whose monotonic clocks have drifted or jumped.
+    pub unreliable_clocks: BTreeSet<Pid>,
     /// How many entries come from a backup. They were checked in the old cluster.
     inherited: Index,
     /// How much larger than its journal a snapshot may be.
@@ -142,7 +143,7 @@ impl Safety {
         }
         let unchanged = if contains(log, before.last) { before.last.index } else { Index(0) };
         for entry in log.entries_from(unchanged.max(log.start().index).max(self.inherited) + 1) {
-            self.check_entry(entry, log, cluster.now());
+            self.check_entry(entry, log, cluster);
         }
         assert!(before.commit <= now.commit, "the commit index of server {pid} goes back");
         self.check_commits(raft, before.commit);
@@ -150,7 +151,7 @@ impl Safety {
     }
 
     /// Checks Log Matching by induction: an id determines its entry, and the id before it.
-    fn check_entry(&mut self, entry: &LogEntry, log: &Log, now: Duration) {
+    fn check_entry(&mut self, entry: &LogEntry, log: &Log, cluster: &Journals) {
         let previous = id_at(log, entry.previous_index());
         if let Some(known) = self.entries.get(&entry.id) {
             return assert_eq!((&known.entry, known.previous), (entry, previous), "Log Matching");
@@ -163,22 +164,34 @@ impl Safety {
         let is_command = matches!(entry.payload, Payload::Command(_));
         let awaits_voters = log.membership_at(entry.id.index).awaits_voters;
         assert!(!(is_command && awaits_voters), "a command is early");
-        let appended = Appended { entry: entry.clone(), previous, at: now };
-        self.check_time(&appended, log.membership_at(previous.index));
+        let appended = Appended { entry: entry.clone(), previous, at: cluster.now() };
+        self.check_time(&appended, log.membership_at(previous.index), &cluster.settings);
         self.entries.insert(entry.id, appended);
     }
 
-    fn check_time(&mut self, Appended { entry, previous, at }: &Appended, membership: &Membership) {
+    /// Checks that the time never goes back, and that only a quorum of wrong clocks can carry it ahead.
+    /// [`clocks`](super::clocks) checks its pace.
+    fn check_time(&mut self, appended: &Appended, membership: &Membership, settings: &Settings) {
+        let Appended { entry, previous, at } = appended;
         let Some(before) = self.entries.get(previous) else { return };
-        let offset =
-            |id| Timestamp::after_epoch(self.clock_offsets[&membership.members[&id].pid]).0;
-        let reached = Timestamp(membership.quorum_value(offset)).since_epoch();
+        assert!(entry.time >= before.entry.time, "the time goes back at {entry:?}");
+
+        let reached = membership.quorum_value(|id| {
+            let pid = membership.members[&id].pid;
+            if self.unreliable_clocks.contains(&pid) {
+                Duration::MAX
+            } else {
+                self.clock_offsets[&pid]
+            }
+        });
         self.quorum_offset = self.quorum_offset.max(reached);
-        let latest = self.quorum_offset + *at;
+        let tolerance = if self.unreliable_clocks.is_empty() {
+            Duration::ZERO
+        } else {
+            settings.peer_timeout()
+        };
+        let latest = self.quorum_offset.saturating_add(*at + tolerance);
         assert!(entry.time.since_epoch() <= latest, "{entry:?} is ahead of a quorum's clocks");
-        let elapsed = if previous.term == entry.id.term { *at - before.at } else { Duration::ZERO };
-        let earliest = Timestamp::after_epoch(before.entry.time.since_epoch() + elapsed);
-        assert!(entry.time >= earliest, "{entry:?} is behind the leader's monotonic clock");
     }
 
     fn check_commits(&mut self, raft: &Raft, checked: Index) {
@@ -199,13 +212,15 @@ impl Safety {
         }
     }
 
-    /// A follower may store a full log of committed commands, and the full log of its leader behind it.
+    /// A follower may store a full log of committed commands, and the full log of its leader behind it. It learns the size of
+    /// the committed ones only at the end of a turn, so it may also take a whole window that arrives within one turn.
     fn check_size(&self, log: &Log, settings: &Settings) {
         let snapshot = 1_000 + 20 * self.committed.len() + self.ballast_bytes;
         let interval = settings.snapshot_after_bytes.max(snapshot / 4);
-        let packet = settings.raft.max_append_bytes + MAX_PADDING;
+        let packet = settings.raft.max_append_bytes + MAX_PADDING + ENTRY_OVERHEAD;
         let reserve = settings.reserve_bytes(log.largest_membership()) * 3 / 2;
-        let limit = 2 * (2 * interval + 2 * settings.trailing_bytes + snapshot + packet + reserve);
+        let full_log = 2 * interval + 2 * settings.trailing_bytes + snapshot + packet + reserve;
+        let limit = (2 * full_log).max(full_log + settings.raft.max_inflight_bytes);
         if log.size() > limit {
             let entries = log.entries_from(log.start().index.max(self.inherited) + 1);
             let commands = entries.filter(|entry| matches!(entry.payload, Payload::Command(_)));
