@@ -5,6 +5,7 @@ mod backups;
 mod commands;
 mod databases;
 mod directories;
+mod guarantees;
 mod keys;
 mod long_log;
 mod membership;
