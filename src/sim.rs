@@ -30,7 +30,9 @@ mod process;
 mod runner;
 mod world;
 
-use plan::Plan;
+use std::time::Duration;
+
+use plan::{HEARTBEAT, Plan};
 use runner::{run_seeds, seeds};
 use world::World;
 
@@ -42,7 +44,7 @@ fn servers_keep_their_promises_for_every_seed() {
         world.heal();
         world.idle();
         world.check_questions();
-        world.check_delivery();
+        world.check_delivery(HEARTBEAT);
         world.leave();
     });
 }
@@ -66,7 +68,7 @@ fn removals_in_the_middle_of_a_payload_lose_nothing() {
         world.run_with_faults();
         world.heal();
         world.idle();
-        world.check_delivery();
+        world.check_delivery(HEARTBEAT);
         world.leave();
     });
 }
@@ -78,7 +80,8 @@ fn large_messages_survive_broken_connections() {
         world.run_with_faults();
         world.heal();
         world.idle();
-        world.check_delivery();
+        // Ten of the largest messages have 300 kB, and the slower link carries 100 kB per second.
+        world.check_delivery(HEARTBEAT + Duration::from_secs(3));
         world.leave();
     });
 }
@@ -106,7 +109,7 @@ fn a_machine_that_slept_for_an_hour_is_heard_within_seconds() {
         world.heal();
         world.idle();
         world.check_questions();
-        world.check_delivery();
+        world.check_delivery(HEARTBEAT);
         world.leave();
     });
 }

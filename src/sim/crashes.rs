@@ -65,14 +65,16 @@ fn process_that_restarts_within_the_grace_period_is_never_down() {
     });
 }
 
+/// Resets are no sign of a crash. But in rare seeds, such as 4293, they destroy every frame for five seconds, and
+/// then the peer is rightly down because of its silence.
 #[test]
-fn connection_resets_alone_never_cause_down() {
+fn connection_resets_never_cause_down_before_the_peer_timeout() {
     with_connected_servers(|world| {
         for _ in 0..100 {
             world.reset(ONE, TWO, 0.5);
             world.run_for(HEARTBEAT / 20);
         }
-        assert_eq!(world.downs(), 0);
+        assert_eq!(world.early_downs(), 0);
     });
 }
 

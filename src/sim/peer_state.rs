@@ -20,6 +20,8 @@ pub(super) struct PeerStates {
     ran_at: Duration,
     /// How many times a peer went down.
     pub(super) downs: usize,
+    /// How many of these times the peer had been silent for less than the peer timeout.
+    pub(super) early_downs: usize,
 }
 
 #[derive(Default)]
@@ -70,7 +72,7 @@ enum State {
 impl PeerStates {
     pub(super) fn new(peers: &[Pid], idle_timeout: Option<Duration>, now: Duration) -> Self {
         let peers = peers.iter().map(|pid| (*pid, Peer::default())).collect();
-        Self { peers, idle_timeout, idle: Duration::ZERO, ran_at: now, downs: 0 }
+        Self { peers, idle_timeout, idle: Duration::ZERO, ran_at: now, downs: 0, early_downs: 0 }
     }
 
     fn peer(&mut self, pid: Pid) -> &mut Peer {
@@ -228,7 +230,9 @@ impl PeerStates {
             peer.departures += 1;
         }
         if next == State::Down {
+            let is_early = peer.silence < PEER_TIMEOUT;
             self.downs += 1;
+            self.early_downs += usize::from(is_early);
         }
     }
 

@@ -31,6 +31,11 @@ impl World {
         self.processes.iter().map(|process| process.peer_states.downs).sum()
     }
 
+    /// How many times a peer was reported down before it had been silent for the peer timeout.
+    pub(crate) fn early_downs(&self) -> usize {
+        self.processes.iter().map(|process| process.peer_states.early_downs).sum()
+    }
+
     /// Ends all faults, and runs until everything settles. This must take a bounded time and a bounded number of
     /// frames.
     pub(crate) fn heal(&mut self) {
@@ -142,9 +147,9 @@ impl World {
         assert!(traffic.heartbeats <= links * 15, "{} heartbeats", traffic.heartbeats);
     }
 
-    /// If all servers are healthy, checks that a few more envelopes arrive without drops or
-    /// resends.
-    pub(crate) fn check_delivery(&mut self) {
+    /// If all servers are healthy, checks that ten more envelopes of each arrive within `time`, and
+    /// without drops or resends.
+    pub(crate) fn check_delivery(&mut self, time: Duration) {
         if !self.all_healthy() {
             return;
         }
@@ -154,7 +159,7 @@ impl World {
         }
         // Let the applications write the envelopes first.
         self.run_for(HEARTBEAT / 10);
-        self.expect_within(HEARTBEAT, Self::is_quiet);
+        self.expect_within(time, Self::is_quiet);
         assert_eq!(self.drops_and_resends(), before, "dropped or resent");
     }
 
