@@ -5,7 +5,9 @@
 //!
 //! - The network loses, repeats, delays and reorders frames. It is cut in one or both directions.
 //!   Connections stall, break or get stuck.
-//! - Processes are killed, paused or replaced, and they leave.
+//! - Processes are killed, paused or replaced. They stop cleanly and restart, and remove their peers
+//!   for a while.
+//! - The input thread reports to the output thread in the middle of that thread's turn.
 //! - Applications stop reading, flood their outboxes, drop their inboxes and shut down. Some ask
 //!   each other questions.
 //!
@@ -28,7 +30,9 @@ mod process;
 mod runner;
 mod world;
 
-use plan::Plan;
+use std::time::Duration;
+
+use plan::{HEARTBEAT, Plan};
 use runner::{run_seeds, seeds};
 use world::World;
 
@@ -40,7 +44,31 @@ fn servers_keep_their_promises_for_every_seed() {
         world.heal();
         world.idle();
         world.check_questions();
-        world.check_delivery();
+        world.check_delivery(HEARTBEAT);
+        world.leave();
+    });
+}
+
+#[test]
+fn clean_restarts_deliver_no_message_twice() {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = World::new(seed, Plan::with_clean_restarts);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.leave();
+        world.audit.check_no_doubles();
+    });
+}
+
+#[test]
+fn removals_in_the_middle_of_a_payload_lose_nothing() {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = World::new(seed, Plan::with_short_removals);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.check_delivery(HEARTBEAT);
         world.leave();
     });
 }
@@ -52,7 +80,8 @@ fn large_messages_survive_broken_connections() {
         world.run_with_faults();
         world.heal();
         world.idle();
-        world.check_delivery();
+        // Ten of the largest messages have 300 kB, and the slower link carries 100 kB per second.
+        world.check_delivery(HEARTBEAT + Duration::from_secs(3));
         world.leave();
     });
 }
@@ -80,7 +109,7 @@ fn a_machine_that_slept_for_an_hour_is_heard_within_seconds() {
         world.heal();
         world.idle();
         world.check_questions();
-        world.check_delivery();
+        world.check_delivery(HEARTBEAT);
         world.leave();
     });
 }

@@ -31,6 +31,11 @@ impl World {
         self.processes.iter().map(|process| process.peer_states.downs).sum()
     }
 
+    /// How many times a peer was reported down before it had been silent for the peer timeout.
+    pub(crate) fn early_downs(&self) -> usize {
+        self.processes.iter().map(|process| process.peer_states.early_downs).sum()
+    }
+
     /// Ends all faults, and runs until everything settles. This must take a bounded time and a bounded number of
     /// frames.
     pub(crate) fn heal(&mut self) {
@@ -142,9 +147,9 @@ impl World {
         assert!(traffic.heartbeats <= links * 15, "{} heartbeats", traffic.heartbeats);
     }
 
-    /// If all servers are healthy, checks that a few more envelopes arrive without drops or
-    /// resends.
-    pub(crate) fn check_delivery(&mut self) {
+    /// If all servers are healthy, checks that ten more envelopes of each arrive within `time`, and
+    /// without drops or resends.
+    pub(crate) fn check_delivery(&mut self, time: Duration) {
         if !self.all_healthy() {
             return;
         }
@@ -154,7 +159,7 @@ impl World {
         }
         // Let the applications write the envelopes first.
         self.run_for(HEARTBEAT / 10);
-        self.expect_within(HEARTBEAT, Self::is_quiet);
+        self.expect_within(time, Self::is_quiet);
         assert_eq!(self.drops_and_resends(), before, "dropped or resent");
     }
 
@@ -185,25 +190,15 @@ impl World {
         }
         for process in &mut self.processes {
             process.leave(&mut self.audit);
+            process.join(self.now);
         }
         // A server that misses a peer waits for the whole linger time.
-        let timeout = if healthy { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
-        if !unread {
-            self.end_within(timeout);
-            return;
+        let mut timeout = if healthy { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
+        if unread {
+            // The application that does not read blocks its peers, until `join` gives up on it.
+            timeout += LINGER;
         }
-        // An application that does not read blocks the outboxes of its peers. Their linger time starts only if the
-        // probes of the inbox let enough envelopes in, which can take arbitrarily long.
-        if self.run_until(self.now + timeout * 3, |world| world.processes.len() <= 1) {
-            // The last server waits until its peers count as down. Then it waits for the linger
-            // time, which a probe can restart. The last frame of a peer is still in flight.
-            self.end_within(FRAME_TIME + PEER_TIMEOUT + LINGER * 2);
-            return;
-        }
-        for process in &mut self.processes {
-            process.shut_down(false, self.now);
-        }
-        self.end_within(LINGER + PEER_TIMEOUT);
+        self.end_within(timeout);
     }
 
     pub(crate) fn leave_one(&mut self, pid: Pid) {
