@@ -125,7 +125,7 @@ pub struct PeerStats {
     pub connection_failures: ConnectionFailures,
 }
 
-/// The number of dropped messages to one peer, by [`UndeliverableReason`](crate::UndeliverableReason).
+/// The number of dropped messages to one peer, by [`ReturnReason`](crate::ReturnReason).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Dropped {

@@ -15,7 +15,7 @@ use crate::key::PublicKey;
 pub enum StartError {
     /// The configuration does not list the pid.
     #[error("server {pid} is not listed in the configuration, which lists {}", list(.listed))]
-    #[non_exhaustive]
+    // `raft-replica` constructs this variant before it touches the disk, so it cannot be `non_exhaustive`.
     NotListed {
         /// The pid that is missing.
         pid: Pid,

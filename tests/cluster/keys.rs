@@ -204,16 +204,16 @@ fn a_server_refuses_a_missing_or_wrong_secret_key() {
     let [a, b] = &keys();
     let config = with_keys(&cluster.config, &[(ONE, a), (TWO, b)]);
     let error = Server::start(&config, ONE).unwrap_err();
-    assert!(matches!(error, StartError::NoSecretKey { pid: ONE }), "{error}");
+    assert!(matches!(error, StartError::NoSecretKey { pid: ONE, .. }), "{error}");
     let error = Server::builder(&cluster.config, ONE).secret_key(a.clone()).start().unwrap_err();
-    assert!(matches!(error, StartError::NoPublicKeys { pid: ONE }), "{error}");
+    assert!(matches!(error, StartError::NoPublicKeys { pid: ONE, .. }), "{error}");
 
     let (one, server) = start(&config, ONE, a);
     let (two, _server_two) = start(&config, TWO, b);
     let error = server.reconfigure_with_key(&config, b.clone()).unwrap_err();
-    let ReconfigureError::Keys { source } = error else { panic!("{error}") };
+    let ReconfigureError::Keys { source, .. } = error else { panic!("{error}") };
     assert!(matches!(source, StartError::WrongSecretKey { owner: Some(TWO), .. }), "{source}");
     let error = server.reconfigure(&cluster.config).unwrap_err();
-    assert!(matches!(error, ReconfigureError::OtherSecurity { has_keys: true }), "{error}");
+    assert!(matches!(error, ReconfigureError::OtherSecurity { has_keys: true, .. }), "{error}");
     assert_delivers(&one, &two);
 }

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use harness::BOUND;
-use raft_cluster::{AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, UndeliverableReason};
+use raft_cluster::{AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason};
 
 use crate::support::{Cluster, ONE, THREE, TWO, receive, shut_down, until_end};
 
@@ -86,8 +86,9 @@ fn an_unanswered_question_returns_the_reason() {
         cluster.start_all_with(|builder| builder.max_message(1_000));
     let asker = server_one.asker();
     assert_eq!(asker.ask(THREE, "you?", BOUND), Err(NoAnswer::NoSuchPeer));
-    let too_large = Err(NoAnswer::Undeliverable(UndeliverableReason::TooLarge { limit: 1_000 }));
-    assert_eq!(asker.ask(TWO, vec![0; 1_001], BOUND), too_large);
+    let too_large = asker.ask(TWO, vec![0; 1_001], BOUND);
+    let Err(NoAnswer::Undeliverable(reason)) = too_large else { panic!("{too_large:?}") };
+    assert!(matches!(reason, ReturnReason::TooLarge { limit: 1_000, .. }), "{reason:?}");
 
     let ask = |asker: &Asker| {
         let asker = asker.clone();

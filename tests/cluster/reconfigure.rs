@@ -3,7 +3,7 @@
 use std::thread;
 
 use harness::BOUND;
-use raft_cluster::{Config, Envelope, Event, NoAnswer, ReconfigureError, UndeliverableReason};
+use raft_cluster::{Config, Envelope, Event, NoAnswer, ReconfigureError, ReturnReason};
 
 use crate::support::{
     Cluster, ONE, THREE, TWO, await_event, await_returned, builder, join, receive, start, until_end,
@@ -43,11 +43,11 @@ fn messages_to_a_removed_server_are_returned() {
     let to_three = server_one.outbox_to(THREE).unwrap();
     one.outbox.send(Envelope::to(THREE, "before").with_id(1)).unwrap();
     assert_eq!(server_one.reconfigure(&cluster.only(&[ONE, TWO])).unwrap().removed, [THREE]);
-    assert_eq!(await_returned(&server_one), (THREE, 1, UndeliverableReason::Removed));
+    assert_eq!(await_returned(&server_one), (THREE, 1, ReturnReason::Removed));
     one.outbox.send(Envelope::to(THREE, "after").with_id(2)).unwrap();
-    assert_eq!(await_returned(&server_one), (THREE, 2, UndeliverableReason::Removed));
+    assert_eq!(await_returned(&server_one), (THREE, 2, ReturnReason::Removed));
     to_three.send(Envelope::to(THREE, "another way").with_id(3)).unwrap();
-    assert_eq!(await_returned(&server_one), (THREE, 3, UndeliverableReason::Removed));
+    assert_eq!(await_returned(&server_one), (THREE, 3, ReturnReason::Removed));
     assert!(server_one.outbox_to(THREE).is_none());
     assert!(server_one.stats_of(THREE).is_none());
 }
@@ -115,7 +115,7 @@ fn an_invalid_change_is_rejected_and_changes_nothing() {
     assert!(renamed.to_string().contains("orders"), "{renamed}");
     let cluster = cluster.with_keys();
     let keyed = refused(&cluster.config);
-    let is_refused = matches!(keyed, ReconfigureError::OtherSecurity { has_keys: false });
+    let is_refused = matches!(keyed, ReconfigureError::OtherSecurity { has_keys: false, .. });
     assert!(is_refused, "{keyed}");
     assert_eq!(server.peers(), [TWO]);
 }

@@ -92,7 +92,7 @@ fn a_path_may_have_107_bytes() {
     assert_eq!(normalised(&longest).as_ref(), Some(&longest));
     match with_urls(&[&format!("{longest}x")]).parse::<Config>() {
         Err(ConfigError::InvalidUrl { reason, .. }) => {
-            assert_eq!(reason, UrlError::PathTooLong { length: 108 });
+            assert!(matches!(reason, UrlError::PathTooLong { length: 108, .. }), "{reason}");
         }
         other => panic!("{other:?}"),
     }

@@ -48,17 +48,13 @@ fn invalid_keys_are_rejected_with_the_position() {
         wrong.replace_range(at..at + 1, text);
         wrong
     };
-    let table = [
-        (String::new(), KeyError::WrongLength { found: 0 }),
-        (key[1..].to_owned(), KeyError::WrongLength { found: 63 }),
-        (format!("{key}\n"), KeyError::WrongLength { found: 65 }),
-        (with(0, "+"), KeyError::NotHex { position: 1 }),
-        (with(7, "g"), KeyError::NotHex { position: 8 }),
-        (with(63, "é"), KeyError::NotHex { position: 64 }),
-    ];
-    for (text, error) in table {
-        assert_eq!(text.parse::<PublicKey>(), Err(error), "{text:?}");
-    }
+    let refusal = |text: &str| text.parse::<PublicKey>().unwrap_err();
+    assert!(matches!(refusal(""), KeyError::WrongLength { found: 0, .. }));
+    assert!(matches!(refusal(&key[1..]), KeyError::WrongLength { found: 63, .. }));
+    assert!(matches!(refusal(&format!("{key}\n")), KeyError::WrongLength { found: 65, .. }));
+    assert!(matches!(refusal(&with(0, "+")), KeyError::NotHex { position: 1, .. }));
+    assert!(matches!(refusal(&with(7, "g")), KeyError::NotHex { position: 8, .. }));
+    assert!(matches!(refusal(&with(63, "é")), KeyError::NotHex { position: 64, .. }));
 }
 
 #[test]

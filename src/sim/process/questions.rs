@@ -9,7 +9,7 @@ use crossbeam_channel::TrySendError;
 
 use super::asking::Question;
 use super::state::Process;
-use crate::event::UndeliverableReason;
+use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::Asker;
@@ -203,7 +203,7 @@ impl Process {
         &mut self,
         peer: Pid,
         msg_id: i64,
-        reason: UndeliverableReason,
+        reason: ReturnReason,
         world: &mut Context<'_>,
     ) {
         let mut open = self.app.asking.open.iter_mut();

@@ -101,7 +101,7 @@ impl Shutdown {
     ) -> Option<ShutdownCause> {
         let is_alone = match self.stage {
             // A shutdown has closed the inbox already.
-            Stage::Open | Stage::Stopping | Stage::ShutdownCause => return None,
+            Stage::Open | Stage::Stopping | Stage::Ending => return None,
             // The server still waits for acknowledgements, so an absent peer may come in time.
             Stage::Leaving => peers.iter().all(PeerReceiver::is_gone),
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),

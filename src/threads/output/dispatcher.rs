@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
-use crate::event::{Event, UndeliverableReason};
+use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
 use crate::link::{Capacity, FRAME_OVERHEAD, Returned};
@@ -351,11 +351,11 @@ impl Dispatcher {
             let bound_to =
                 if delivery.is_bound() { incarnation.number() } else { peer.link.peer_process() };
             if bytes > limit as usize {
-                let reason = UndeliverableReason::TooLarge { limit };
+                let reason = ReturnReason::TooLarge { limit };
                 peer.link.refuse(Returned { payload, reason, bound_to }, stream);
             } else if peer.is_too_late_for(envelope) {
                 peer.link.refuse(
-                    Returned { payload, reason: UndeliverableReason::Restarted, bound_to },
+                    Returned { payload, reason: ReturnReason::Restarted, bound_to },
                     stream,
                 );
             } else {
@@ -371,11 +371,7 @@ impl Dispatcher {
         envelope.from = self.own;
         envelope.role = envelope.role.sent();
         let was_removed = self.peers.was_removed(peer);
-        let reason = if was_removed {
-            UndeliverableReason::Removed
-        } else {
-            UndeliverableReason::NoSuchPeer
-        };
+        let reason = if was_removed { ReturnReason::Removed } else { ReturnReason::NoSuchPeer };
         if self.questions.return_to_asker(peer, &envelope, reason) {
             return;
         }
