@@ -167,6 +167,20 @@ fn the_results_of_an_upgraded_majority_survive_although_an_old_server_leads() {
 }
 
 #[test]
+fn a_server_that_was_replaced_during_a_rollout_does_not_count_as_untouched() {
+    with_work_queue("", |site| {
+        let work = Work::start(ALL);
+        roll_out_up_to(site, 3, "added-field");
+        site.run("./cluster --yes replace 2");
+        let question = site.run_to_failure("./cluster rollback --wrong-results");
+        assert!(question.contains("This stops the cluster"), "{question}");
+        site.follow("Roll out");
+        assert_running(site, ALL, "added-field");
+        work.assert_intact(ALL);
+    });
+}
+
+#[test]
 fn an_undo_brings_back_a_destroyed_state_although_a_server_has_rejoined_since() {
     with_work_queue("", |site| {
         let work = roll_out_hidden_defect(site, ALL, "destructive");
