@@ -1,6 +1,6 @@
 //! The state of a process, which the other modules here change and check.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use super::feedback::FeedbackTap;
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::Limits;
+use crate::link::frame::Header;
 use crate::server::outboxes::Outboxes;
 use crate::sim::context::Context;
 use crate::sim::id::ProcessId;
@@ -35,13 +36,17 @@ pub(crate) struct Process {
     pub(super) output: Thread<Output, output::Wait>,
     pub(super) input: Thread<Input, input::Wait>,
     pub(super) feedback: FeedbackTap,
+    /// The process of each peer that the output thread sends to.
+    pub(super) receivers: BTreeMap<Pid, ProcessId>,
+    /// Whether the output thread took feedback in the middle of its last turn.
+    pub(super) had_late_feedback: bool,
     pub(crate) app: Application,
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) events: Receiver<Event>,
     pub(crate) links: Vec<Connection>,
     pub(super) arrivals: Arrivals,
-    /// The senders of the frames that arrived but are not read yet.
-    pub(super) unread: VecDeque<(Pid, ProcessId)>,
+    /// The headers of the frames that arrived but are not read yet.
+    pub(super) unread: VecDeque<Header>,
     pub(crate) peer_states: PeerStates,
     pub(crate) paused_until: Duration,
     pub(crate) started: Duration,
@@ -50,6 +55,8 @@ pub(crate) struct Process {
     /// How long the process was awake after its application stopped sending.
     pub(super) lingered: Option<Duration>,
     pub(super) ran_at: Duration,
+    /// Whether the output thread has stopped waiting for acknowledgements.
+    pub(super) is_settled: bool,
     pub(super) shared: Shared,
     pub(super) changes: Sender<ThreadChange>,
     pub(super) pending_change: Option<PendingChange>,
