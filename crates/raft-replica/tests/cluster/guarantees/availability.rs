@@ -38,7 +38,7 @@ fn failovers(fault: fn(&mut Simulated, Pid)) -> Vec<Duration> {
 
 /// "With the default timeouts, it usually replaces a killed leader within a second, and a silent one within two."
 #[test]
-#[ignore = "slow; `.ci/run` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn a_killed_leader_is_replaced_within_a_second_and_a_silent_one_within_two() {
     assert!(failovers(Simulated::kill)[98] < SECOND);
     assert!(failovers(isolate)[98] < 2 * SECOND);
