@@ -12,6 +12,9 @@ pub(crate) struct PeerStatus {
     /// The peer's current process, if the peer was ever heard.
     pub(crate) incarnation: Option<IncarnationNumber>,
     pub(crate) presence: Presence,
+    /// Whether the peer came up since the previous status. Comparing the presences would not show that, because
+    /// a peer can leave and come back between two statuses.
+    pub(crate) came_up: bool,
     /// When the peer was last heard.
     pub(crate) heard_at: Duration,
     /// The last acknowledgement from the peer.
@@ -31,6 +34,7 @@ impl PeerStatus {
         Self {
             incarnation: None,
             presence: Presence::Awaited,
+            came_up: false,
             heard_at: now,
             received_ack: Acknowledgement::NONE,
             ack_to_send: Acknowledgement::NONE,

@@ -79,14 +79,15 @@ impl PeerStates {
         self.peers.get_mut(&pid).expect("a peer")
     }
 
-    /// Records a turn of the input thread. The thread never waits longer than a heartbeat interval.
-    /// After a much longer time, it was not awake.
-    pub(super) fn wake(&mut self, now: Duration) {
+    /// Records a turn of the input thread, which had planned to wait for `planned`. If it is more than a
+    /// heartbeat interval late, the process was paused, and the delay does not count as silence of the peers.
+    pub(super) fn wake(&mut self, planned: Duration, now: Duration) {
         let elapsed = now - self.ran_at;
         self.ran_at = now;
         self.idle += if elapsed > HEARTBEAT * 2 { HEARTBEAT } else { elapsed };
+        let awake = if elapsed > planned + HEARTBEAT { planned } else { elapsed };
         for peer in self.peers.values_mut() {
-            peer.silence += elapsed.min(HEARTBEAT);
+            peer.silence += awake.min(HEARTBEAT);
         }
     }
 

@@ -180,9 +180,12 @@ impl Process {
     fn run_input(&mut self, world: &mut Context<'_>) {
         let now = world.now;
         let Some(input) = &mut self.input.logic else { return };
-        self.input.wait = None;
+        let planned = match self.input.wait.take() {
+            Some(wait) => wait.timeout.unwrap_or(NEVER),
+            None => Duration::ZERO,
+        };
         self.arrivals.take_wake_up();
-        self.peer_states.wake(now);
+        self.peer_states.wake(planned, now);
         let before = self.arrivals.len();
         let entered = self.app.entered();
         let was_open = input.is_inbox_open();

@@ -52,10 +52,9 @@ impl PeerView {
     pub(super) fn handle_status(&mut self, status: &PeerStatus) -> PeerChange {
         let before = &self.status;
         let is_heard_again = !before.presence.listens() && status.presence.listens();
-        let has_resumed = before.presence == Presence::Left && status.presence == Presence::Up;
         let change = PeerChange {
             restarted: before.incarnation != status.incarnation,
-            returned: is_heard_again || has_resumed,
+            returned: is_heard_again || status.came_up,
             accepts_less: status.max_message < before.max_message,
         };
         // An urgent acknowledgement stays urgent until a frame carries it.
@@ -174,6 +173,7 @@ impl PeerView {
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.status.received_ack =
             Acknowledgement { of: Some(self.own), intake: self.intake(), ..Acknowledgement::NONE };
+        self.status.came_up = false;
         self.status.heard_at = now;
         self.confirmed = now;
         self.up_since = now;

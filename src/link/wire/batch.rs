@@ -36,7 +36,8 @@ const ID_FOLLOWS: u32 = 0;
 const ID_SAME: u32 = 1;
 const ID_NEXT: u32 = 2;
 
-/// An empty slot: a head in which only bits 1 and 2 are set.
+/// An empty slot: a head in which only bits 1 and 2 are set. [`Head::read`] rejects it, so readers
+/// need to look for this rare case only after a failure.
 const PLACEHOLDER: [u8; 4] = [0b110, 0, 0, 0];
 
 /// The fields that precede a message.
@@ -101,11 +102,10 @@ pub(super) fn decode_batch(whole: Bytes) -> Option<Payload> {
     let mut delivery = Delivery::default();
     let mut previous_id = 0;
     while !body.is_empty() {
-        if let Some(rest) = body.strip_prefix(&PLACEHOLDER) {
-            body = rest;
+        let Some((head, rest)) = Head::read(body, previous_id) else {
+            body = body.strip_prefix(&PLACEHOLDER)?;
             continue;
-        }
-        let (head, rest) = Head::read(body, previous_id)?;
+        };
         body = &rest[head.length..];
         previous_id = head.msg_id;
         largest = largest.max(head.length);
@@ -328,24 +328,32 @@ impl Reader {
         Self { body, at: 0, slots: 0, previous_id: 0 }
     }
 
-    #[inline]
-    fn skip_placeholders(&mut self) {
+    /// Moves past any placeholders at the current position, and returns whether there was one.
+    #[cold]
+    fn skip_placeholders(&mut self) -> bool {
+        let slots = self.slots;
         while self.body[self.at..].starts_with(&PLACEHOLDER) {
             self.at += PLACEHOLDER.len();
             self.slots += 1;
         }
+        self.slots > slots
     }
 
     /// Returns the head and the message of the next envelope.
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<(Head, Bytes)> {
-        self.skip_placeholders();
-        let (head, rest) = Head::read(&self.body[self.at..], self.previous_id)?;
-        let start = self.body.len() - rest.len();
-        self.at = start + head.length;
-        self.slots += 1;
-        self.previous_id = head.msg_id;
-        Some((head, self.body.slice(start..self.at)))
+        loop {
+            if let Some((head, rest)) = Head::read(&self.body[self.at..], self.previous_id) {
+                let start = self.body.len() - rest.len();
+                self.at = start + head.length;
+                self.slots += 1;
+                self.previous_id = head.msg_id;
+                return Some((head, self.body.slice(start..self.at)));
+            }
+            if !self.skip_placeholders() {
+                return None;
+            }
+        }
     }
 }
 

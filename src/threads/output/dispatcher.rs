@@ -255,14 +255,16 @@ impl Dispatcher {
             self.return_unaddressed(envelope.clone());
             return Dispatched::Batched;
         };
+        // Feedback can replace a peer's process, so it must be taken before the check below. Otherwise an envelope
+        // for the old process would join a batch for the new one.
+        if self.any_unreachable {
+            self.refresh_capacities(stream, now);
+        }
         if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee, now) {
             self.flush(stream, now);
             // The application may already know a new process, whose status is still in the channel.
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
-        }
-        if self.any_unreachable {
-            self.refresh_capacities(stream, now);
         }
         match self.packer.fit(envelope.msg.len(), addressee) {
             Fit::Full => Dispatched::BatchFull,

@@ -53,3 +53,17 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     let goodbye = outgoing.poll_transmit(at(10_005)).unwrap();
     assert!(!goodbye.header.resumed && goodbye.payload == Payload::GOODBYE);
 }
+
+/// Both servers remove each other, add each other again, and only then receive the last frames.
+#[test]
+fn only_a_resumed_link_keeps_sending_heartbeats_to_a_peer_that_removed_this_server() {
+    let mut outgoing = connected();
+    outgoing.handle_status(&stopped(Intake::Removed, 0)).unwrap();
+    assert!(outgoing.poll_transmit(at(10_000)).is_none());
+
+    outgoing.retire(at(10_000));
+    outgoing.revive(at(10_001));
+    outgoing.handle_status(&stopped(Intake::Removed, 0)).unwrap();
+    assert!(!outgoing.is_dormant());
+    assert_eq!(outgoing.poll_transmit(at(20_000)).unwrap().payload, Payload::HEARTBEAT);
+}
