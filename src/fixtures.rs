@@ -16,6 +16,7 @@ use crate::message::{Delivery, Envelope, Recipient, Role};
 use crate::server::assembly::{ServerParts, Transport};
 use crate::threads::feedback::Feedback;
 use crate::threads::shared::Plan;
+use crate::transport::Outlet;
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet};
 
 pub(crate) const OWN: Pid = Pid::new(1);
@@ -101,7 +102,7 @@ pub(crate) fn plan() -> Plan {
     }
 }
 
-/// Assembles a server with one peer. Also returns the network's ends of its outlet and its inlet.
+/// Assembles a server. Also returns the network's ends of the outlet to its first peer, and of its inlet.
 pub(crate) fn assemble(
     plan: Plan,
     feedback: (Sender<Feedback>, Receiver<Feedback>),
@@ -111,8 +112,12 @@ pub(crate) fn assemble(
     let (inlet, waker, arrivals) = MemoryInlet::new();
     let inlet = Box::new(inlet);
     let waker = Box::new(waker);
-    let transport =
-        Transport { outlets: vec![Box::new(outlet)], inlet, waker, notified: never(), feedback };
+    let mut outlets: Vec<Box<dyn Outlet>> = vec![Box::new(outlet)];
+    for _ in 1..plan.peers.len() {
+        let (outlet, _departures) = MemoryOutlet::new();
+        outlets.push(Box::new(outlet));
+    }
+    let transport = Transport { outlets, inlet, waker, notified: never(), feedback };
     (ServerParts::new(plan, transport, now), departures, arrivals)
 }
 

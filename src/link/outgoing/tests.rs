@@ -270,6 +270,16 @@ fn peer_that_comes_up_late_can_receive_before_it_has_heard_this_server() {
     assert!(!outgoing.can_receive(at(65_000)));
 }
 
+#[test]
+fn peer_that_left_and_came_back_between_two_statuses_can_receive() {
+    let mut outgoing = connected();
+    let unconfirmed = PeerStatus { received_ack: Acknowledgement::NONE, ..ack(60_000, 1) };
+    outgoing.handle_status(&unconfirmed).unwrap();
+    assert!(!outgoing.can_receive(at(60_000)));
+    outgoing.handle_status(&PeerStatus { came_up: true, ..unconfirmed }).unwrap();
+    assert!(outgoing.can_receive(at(60_000)));
+}
+
 /// If two servers restart at the same time, each may receive the last frame that was meant for the
 /// other's previous process. If they obeyed it, both would be silent for ever.
 #[test]

@@ -153,6 +153,23 @@ fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_tur
     assert_eq!(stats.sent, 1);
 }
 
+/// While any peer is unreachable, the thread looks for news before each envelope.
+#[test]
+fn a_reply_does_not_go_to_a_new_process_while_another_peer_is_away() {
+    let plan = Plan { peers: vec![PEER, Pid::new(3)], ..plan() };
+    let (feedback, feedback_end) = crossbeam_channel::unbounded();
+    let (mut server, _departures, _) = assemble(plan, (feedback.clone(), feedback_end), at(0));
+    feedback.send(news(8, Presence::Up)).unwrap();
+    assert!(server.output.take_news(HEARTBEAT).is_continue());
+    feedback.send(news(9, Presence::Up)).unwrap();
+    let reply = Envelope::to(PEER, "reply").for_incarnation(Incarnation::of(process(8)));
+    server.mailbox.outbox.send(reply).unwrap();
+    server.output.send(HEARTBEAT);
+    let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
+    assert_eq!(stats.dropped.restarted, 1);
+    assert_eq!(stats.sent, 0);
+}
+
 #[test]
 fn an_envelope_that_must_not_wait_is_returned_if_the_peer_is_down() {
     let (mut server, _departures) = server(1);
