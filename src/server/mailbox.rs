@@ -45,5 +45,9 @@ pub struct Mailbox {
     ///
     /// After every outbox of this server is dropped, the inbox ends as soon as all peers have left.
     /// It also ends then if no envelope arrives for the [idle timeout](crate::Builder::idle_timeout).
+    ///
+    /// If you drop the inbox, the server notices that at the next envelope, and tells its peers. There is one
+    /// exception. An inbox that was left unread until it held two [windows](crate::Builder::window) of large
+    /// messages gets no further envelope, so it keeps blocking the peers until you end the server.
     pub inbox: Receiver<Envelope>,
 }

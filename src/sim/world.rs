@@ -185,7 +185,7 @@ impl World {
             Fault::TakeOver => self.start(pid),
             Fault::Pause => process.pause(until, self.now),
             Fault::StopReading => process.app.busy_until = until,
-            Fault::DropInbox => process.drop_inbox(&mut self.audit),
+            Fault::DropInbox => process.drop_inbox(&mut self.audit, self.now),
             Fault::Leave => process.leave(&mut self.audit),
             Fault::Join => process.join(self.now),
             Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),

@@ -228,12 +228,18 @@ impl Process {
     }
 
     /// Drops the inbox. If the application wrote an odd number of envelopes, unread ones are lost.
-    pub(crate) fn drop_inbox(&mut self, audit: &mut Audit) {
+    pub(crate) fn drop_inbox(&mut self, audit: &mut Audit, now: Duration) {
         if self.app.written % 2 == 0 {
             self.read(usize::MAX, audit);
         }
         if let Some(inbox) = self.app.inbox.take() {
             self.app.dropped_unread |= !inbox.is_empty();
+        }
+        // The documentation of `Mailbox::inbox` names this exception, and says that the server must then be ended.
+        let is_unnoticed = self.input.logic.as_ref().is_some_and(|it| !it.notices_dropped_inbox());
+        if is_unnoticed && self.app.dropped_unread {
+            self.leave(audit);
+            self.join(now);
         }
         self.wake_both();
     }
