@@ -8,8 +8,11 @@ mod contender;
 mod shared;
 mod traffic;
 
+use std::path::{Path, PathBuf};
+
 use anyhow::{Result, ensure};
 use clap::Parser;
+use lab::plot;
 use lab::table::{Sample, Table};
 use lab::worker::{self, Worker};
 
@@ -28,6 +31,9 @@ struct Args {
     /// The approximate duration of a turn
     #[arg(long, value_name = "S", default_value_t = 0.2)]
     seconds: f64,
+    /// Draw the ratios of the throughput into this SVG file
+    #[arg(long, value_name = "FILE")]
+    plot: Option<PathBuf>,
     /// Passed by `cargo bench`
     #[arg(long, hide = true)]
     bench: bool,
@@ -49,8 +55,16 @@ fn main() -> Result<()> {
         rows.retain(|row| row.name.contains(&args.rows));
     }
     ensure!(!tables.iter().all(Vec::is_empty), "no row contains {:?}", args.rows);
-    for rows in tables.iter().filter(|rows| !rows.is_empty()) {
-        println!("{}", measure(rows, &args)?);
+    let [throughput, latency] = tables;
+    if !throughput.is_empty() {
+        let table = measure(&throughput, &args)?;
+        println!("{table}");
+        if let Some(path) = &args.plot {
+            draw(path, &table)?;
+        }
+    }
+    if !latency.is_empty() {
+        println!("{}", measure(&latency, &args)?);
     }
     Ok(())
 }
@@ -74,6 +88,15 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
         }
     }
     Ok(table)
+}
+
+fn draw(path: &Path, throughput: &Table) -> Result<()> {
+    let mut ratios = throughput.ratios();
+    // Every row of this table has the same unit, so the labels leave it out.
+    for (row, _) in &mut ratios {
+        *row = row.trim_end_matches(": deliveries per second");
+    }
+    plot::draw_ratios(path, "raft-cluster without keys: times as fast as raw libzmq", &ratios)
 }
 
 fn throughput_rows() -> Vec<Row> {
