@@ -1,8 +1,10 @@
 //! The two threads of a server, and the channels between them.
 //!
-//! The [output] thread moves envelopes from the outboxes to the peers. The [input] thread moves
-//! envelopes from the peers to the inbox, and passes [feedback] to the output thread. Each thread
-//! consists of turns that never block, so that the simulation can run them in virtual time.
+//! The [output] thread moves envelopes from the outboxes to the peers. The [input] thread moves envelopes from the
+//! peers to the inbox, and passes [feedback] to the output thread.
+//!
+//! Each thread is a loop of *turns*. A turn does all the work that is due and never blocks, and the thread waits only
+//! between turns. The simulation can therefore run the same turns in virtual time, without real threads.
 
 pub(crate) mod change;
 pub(crate) mod clock;

@@ -10,6 +10,6 @@ pub(crate) struct Ends {
     /// This server.
     pub(crate) own: Pid,
     pub(crate) peer: Pid,
-    /// This process.
+    /// The incarnation number of this server's process.
     pub(crate) incarnation: IncarnationNumber,
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The bytes of the window that each frame uses in addition to its payload, so that small frames
-/// are not free.
+/// How many bytes of the window each frame is charged in addition to its payload. Without this charge, the window would
+/// not limit the number of tiny frames.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
 /// The size in bytes above which payloads are sent one at a time: see [`Limits::large_message`]. It
@@ -15,7 +15,8 @@ pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 pub(crate) struct Limits {
     /// How many unacknowledged bytes a stream may hold.
     pub(crate) window: usize,
-    /// How many of these bytes a stream accepts at least while the peer is up.
+    /// How many unacknowledged bytes a stream accepts from the application while the peer is up, even if the congestion
+    /// window is smaller.
     pub(crate) min_backlog: usize,
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
@@ -39,7 +40,8 @@ impl Limits {
     }
 }
 
-/// The largest payload of a frame, in bytes: `min` on the slowest links, `max` on the fastest.
+/// The range of the size limit for a frame's payload, in bytes. Congestion control uses `min` on the slowest links, and
+/// `max` on the fastest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FrameSizes {
     pub(crate) min: usize,

@@ -48,10 +48,13 @@ impl PeerStatus {
 /// Whether the peer is up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Presence {
+    /// No frame has arrived from the peer yet.
     #[default]
     Awaited,
     Up,
+    /// The peer has been silent for the peer timeout, or refuses connections.
     Down,
+    /// The peer has said goodbye, but is still heard.
     Left,
     /// The peer left and is no longer heard. The application only learns that it left.
     Gone,

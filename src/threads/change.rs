@@ -10,8 +10,10 @@ use crate::threads::input::peer_receiver::PeerReceiver;
 use crate::threads::output::peer_sender::PeerSender;
 use crate::transport::Outlet;
 
-/// A change of the cluster. The output thread applies its part first, and passes the change on, so
-/// the input thread never reports a peer that the output thread does not know.
+/// A change of the configuration at run time.
+///
+/// The output thread applies its part first, and then passes the change to the input thread. Because of this order, the
+/// input thread never reports on a new peer before the output thread knows that peer.
 pub(crate) struct Change {
     pub(crate) removed: Vec<Pid>,
     /// The sending halves to new peers.

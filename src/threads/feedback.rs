@@ -12,14 +12,14 @@ const CAPACITY_PER_PEER: usize = 16;
 /// The channel is sized for at least this many peers, since peers may be added later.
 const MIN_PEERS: usize = 8;
 
-/// The status of the link from a peer, from the input thread to the output thread.
+/// The status of one peer, which the input thread sends to the output thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Feedback {
     pub(crate) peer: Pid,
     pub(crate) status: PeerStatus,
 }
 
-/// A peer that refuses connections, from the output thread to the input thread.
+/// A report that a peer refuses connections, which the output thread sends to the input thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) peer: Pid,
@@ -27,8 +27,8 @@ pub(crate) struct Refusal {
     pub(crate) refuses_for: Duration,
 }
 
-/// How many refusals may wait for the input thread. If there are more, some are lost. The next
-/// attempt to connect repeats them.
+/// How many refusals may wait for the input thread. Further ones are dropped, which is harmless, because the next
+/// failed attempt to connect reports the refusal again.
 pub(crate) const REFUSALS: usize = 64;
 
 /// Creates the channel for this number of peers.

@@ -37,7 +37,8 @@ pub(crate) struct IdleStrategy {
     /// When the thread ran out of work.
     since: Option<Duration>,
     yielded_at: Option<Duration>,
-    /// Whether the last work arrived soon enough to make polling worthwhile.
+    /// Whether work arrived within `POLL_TIME` the last time the thread was idle. If it did, polling is likely to pay
+    /// off again.
     is_worthwhile: bool,
     cooldown_until: Duration,
 }

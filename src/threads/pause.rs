@@ -7,24 +7,24 @@ use std::time::Duration;
 
 use self::run_delay::{OF_THIS_THREAD, RunDelay};
 
-/// Detects that a thread did not run when it was due, because the process was stopped or the
-/// machine was busy. Cassandra calls this a local pause. The silence of a peer during a pause does
-/// not count.
+/// Detects that a thread did not run when it was due, because the process was stopped or the machine was busy.
+/// Cassandra calls this a local pause. The thread could not receive anything during the pause, so its callers extend
+/// their timeouts, instead of declaring healthy peers down.
 #[derive(Debug)]
 pub(crate) struct PauseDetector {
-    /// When the thread was due to run again. `None` if nothing depended on it.
+    /// When the thread was due to run again, or `None` if it sleeps without a deadline.
     due: Option<Duration>,
     /// The longest pause that is not reported.
     tolerance: Duration,
     /// The total time that the thread was due but did not run.
     lost: Duration,
-    /// The same time as the system measures it. If a frame wakes the thread, the clock alone does
-    /// not show when the thread was due.
+    /// The operating system's measurement of the lost time. It is needed because a frame can wake the thread before
+    /// `due`, and the clock alone then does not show how long the thread waited for a processor.
     run_delay: Option<RunDelay>,
 }
 
-/// Only longer delays count as lost time. A thread on a busy machine gets a processor sooner than this. A process that
-/// used up its CPU quota waits longer: Linux renews the quota ten times per second.
+/// Only delays above this count as lost time. A thread on a merely busy machine gets a processor sooner than this. A
+/// process that has used up its CPU quota waits longer, because Linux renews the quota only ten times per second.
 const MIN_LOST: Duration = Duration::from_millis(50);
 
 impl PauseDetector {
@@ -32,13 +32,13 @@ impl PauseDetector {
         Self { due: Some(now), tolerance, lost: Duration::ZERO, run_delay: None }
     }
 
-    /// Also uses the measurements of the system from now on. Call this on the thread that is
-    /// watched.
+    /// Starts using the operating system's measurements too. Call this on the thread that is watched, because the
+    /// measurements are per thread.
     pub(crate) fn watch_this_thread(&mut self, now: Duration) {
         self.run_delay = RunDelay::open(Path::new(OF_THIS_THREAD), now);
     }
 
-    /// Notes that the thread sleeps until this time, or that nothing depends on it.
+    /// Notes that the thread goes to sleep until this time, or without a deadline if it is `None`.
     pub(crate) fn sleep(&mut self, until: Option<Duration>) {
         self.due = until;
     }

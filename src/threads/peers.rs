@@ -16,22 +16,23 @@ pub(crate) trait Peer {
 
     fn pid(&self) -> Pid;
 
-    /// Continues the link of a peer that was removed and is added again. A running process of the
-    /// peer remembers this one.
+    /// Continues the old link of a peer that was removed and is now added again. A new link would not do, because the
+    /// peer's process may still be running and remember the old sequence numbers.
     fn revive(&mut self, link: Self::Link, now: Duration);
 }
 
 /// All peers, in the order they were added.
 ///
-/// In each turn, a thread serves only the peers that are due. A peer is due as soon as the thread changes anything
-/// about it, or at the time that it asked for. This keeps a turn cheap, however many other peers there are.
+/// In each turn, a thread serves only the peers that are due. A peer becomes due when the thread borrows it mutably, by
+/// index, by pid or with `iter_mut`, or when the time that it asked for arrives. Idle peers therefore cost a turn
+/// almost nothing.
 pub(crate) struct Peers<P: Peer> {
     peers: Vec<P>,
-    /// When each peer is due. These times are in one place, since each turn looks at all of them.
+    /// When each peer is due. The times are kept apart from the peers, because each turn scans all of them.
     due: Vec<Duration>,
     /// The index of each peer, sorted by pid.
     indices: Vec<(Pid, usize)>,
-    /// The links of removed peers.
+    /// The links of removed peers, kept in case they are added again.
     former: BTreeMap<Pid, P::Link>,
 }
 
@@ -49,8 +50,8 @@ impl<P: Peer> Peers<P> {
         self.indices.sort_unstable();
     }
 
-    /// Returns the index of a peer. This happens for each envelope. With a few peers, a binary
-    /// search is faster than a hash.
+    /// Returns the index of a peer. This runs for each envelope, and with only a few peers, a binary search is faster
+    /// than a hash map.
     #[inline]
     pub(crate) fn position(&self, pid: Pid) -> Option<usize> {
         let found = self.indices.binary_search_by_key(&pid, |(pid, _)| *pid).ok()?;
@@ -115,7 +116,7 @@ impl<P: Peer> Peers<P> {
         }
     }
 
-    /// Calls `serve` for each peer that is due. It returns when the peer is due again.
+    /// Calls `serve` for each peer that is due. `serve` returns when that peer is due again.
     pub(crate) fn serve(
         &mut self,
         now: Duration,

@@ -100,8 +100,8 @@ impl RejectionReporter {
 }
 
 impl Recent {
-    /// Returns whether a rejection now counts as a repetition. If there was none for another
-    /// interval, the next one is reported at once.
+    /// Returns whether a rejection at `now` continues the current series. The series ends if a whole interval passes
+    /// after `due` without a rejection, and the next rejection is then reported at once.
     fn continues(&self, now: Duration) -> bool {
         now < self.due + self.interval
     }

@@ -40,7 +40,8 @@ impl Shared {
         Ends { cluster, own, peer, incarnation }
     }
 
-    /// Returns the counters of a peer. They are shared if the peer is listed.
+    /// Returns the counters of a peer. A peer that is not in the current list gets detached counters, which appear in
+    /// no statistics.
     pub(super) fn peer_counters(&self, peer: Pid) -> Arc<PeerCounters> {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }

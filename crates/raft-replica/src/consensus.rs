@@ -6,7 +6,11 @@
 //! section numbers refer to the thesis. The files in `consensus/transcripts/` show the protocol at
 //! work, message by message.
 //!
-//! Each role is a type that works on the shared [`Node`]. [`Raft`] dispatches to the roles, and switches between them.
+//! Each role (follower, candidate, leader) is a type that works on the shared [`Node`]. [`Raft`] passes each input to
+//! the current role, and switches between the roles.
+//!
+//! A *turn* is one pass of the caller's event loop: a `tick`, any number of inputs, and then `poll_output`. An entry's
+//! *id* is its term together with its index. A change is *durable* once it is synced to the disk.
 //!
 //! The protocol is safe under any loss, reordering and duplication. It is efficient if `AppendEntries` messages arrive
 //! in order. All other messages may overtake them.
@@ -86,17 +90,18 @@ use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::Membership;
 use crate::timestamp::Timestamp;
 
-/// The part of one member in the protocol.
+/// The Raft state of one member: its term, vote and log, its current role, and its election timer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Raft {
     node: Node,
     role: Role,
     timer: ElectionTimer,
-    /// The first violation since the last output.
+    /// The first safety violation that was detected since the last call of `poll_output`.
     violation: Option<Violation>,
 }
 
-/// The role within the current term. A new term always begins with a new role, so no state of a role outlives its term.
+/// The member's role in the current term. Entering a new term replaces the role, so state such as collected votes or a
+/// follower's progress can never carry over into another term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Role {
     Follower(Follower),
@@ -109,29 +114,34 @@ enum Role {
 pub(crate) struct Output {
     /// Messages to send now.
     pub messages: Vec<(MemberId, Message)>,
+    /// Changes to make durable. The caller reports their completion with `Raft::handle_written`.
     pub write: Option<Write>,
     /// A violation to report to the operator.
     pub violation: Option<Violation>,
 }
 
-/// Compacted entries that a follower needs now.
+/// A request to read entries from the disk, because a follower needs them and the log in memory no longer has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WantedEntries {
     pub follower: MemberId,
+    /// The follower needs the entries that come after this index.
     pub after: Index,
     /// About how many bytes of entries fit into the follower's window.
     pub bytes: usize,
 }
 
-/// The start, and the state.
+/// Construction and accessors.
 impl Raft {
-    /// Continues from the contents of the disk. `seed` must be random, and differ for each process.
+    /// Starts as a follower, with the term, vote and log that were recovered from the disk.
+    ///
+    /// `seed` must be random and differ for each process, because it also serves as the process's `Nonce`.
     pub(crate) fn new(id: MemberId, config: Config, state: HardState, log: Log, seed: u64) -> Self {
         let timer = ElectionTimer::new(config.election_timeout, seed);
         let node = Node::new(id, config, state, log, Nonce(seed));
         let role = Role::Follower(Follower::default());
         let mut raft = Self { node, role, timer, violation: None };
-        // A snapshot can reach the disk before the term of its last entry.
+        // A snapshot is stored separately from the term, so a crash can leave a snapshot whose last entry has a later
+        // term than the stored one. Catch up with that term, since the log must never be ahead of the term.
         raft.become_follower(raft.log().last().term);
         raft
     }
@@ -140,7 +150,8 @@ impl Raft {
     ///
     /// Unlike in the thesis, it needs no votes. This is safe because no other member has a log, so none can campaign.
     pub(crate) fn bootstrap(&mut self, membership: Membership, now: Timestamp) {
-        // Forged entries without a membership could fill the log of a server that belongs to no cluster.
+        // This is only a debug assertion, because a packet could make it fail: forged entries that contain no
+        // membership could fill the log of a server that belongs to no cluster yet.
         debug_assert_eq!(
             self.log().last().index,
             Index::ZERO,
@@ -219,8 +230,10 @@ impl Raft {
         if let Role::Leader(leader) = &self.role { Some(leader) } else { None }
     }
 
-    /// Returns whether a crash would make this member forget the cluster that it started. It must stay silent, or it
-    /// could lead the first term twice.
+    /// Returns whether this member has started a cluster, but its first entry is not durable yet.
+    ///
+    /// The member sends nothing during that time. After a crash it would have forgotten the cluster, and could
+    /// bootstrap again and lead the first term a second time, with different entries.
     fn is_bootstrapping(&self) -> bool {
         self.is_leader() && self.durable() == Index::ZERO
     }
@@ -235,13 +248,17 @@ impl Raft {
         }
         let Message { term, body } = message;
         if term > self.term() + MAX_TERM_STEP {
-            // No message may use up the terms. But a member that is really so far behind must catch up.
+            // Cap the jump at `MAX_TERM_STEP`, so that one forged message cannot exhaust the term counter. A member
+            // that really is this far behind catches up in several steps. A member that has a leader ignores the
+            // message altogether.
             if self.leader().is_none() {
                 self.become_follower(self.term() + MAX_TERM_STEP);
             }
             return;
         }
-        // A later term ends this one (§3.3). A candidate's term does so only if no leader is alive (§4.2.3).
+        // Terms are Raft's logical clock: a member that sees a later term is out of date, so it adopts that term and
+        // becomes a follower (§3.3). A `RequestVote` is the exception, because it must not depose a leader that is
+        // still alive (§4.2.3). `handle_request_vote` decides about its term.
         if term > self.term() && !matches!(body, Body::RequestVote { .. }) {
             self.become_follower(term);
         }
@@ -250,6 +267,7 @@ impl Raft {
                 self.handle_request_vote(VoteRequest { candidate: from, term, kind, last, nonce });
             }
             Body::RequestVoteResponse { kind, term, nonce, is_granted } => {
+                // Count only responses to requests that this process sent in this term.
                 let is_current = term == self.term() && nonce == self.node.nonce;
                 if is_current && is_granted {
                     self.handle_vote(from, kind);
@@ -257,16 +275,18 @@ impl Raft {
                     self.handle_refusal();
                 }
             }
-            // The term does not matter: the sender knows that no later leader was elected before the read began.
+            // Accept a read index from any term. The sender has verified that no later leader was elected before the
+            // read began, and that remains true even if the sender has been deposed since.
             Body::ReadIndexResponse { id, index } => self.node.reads.confirm(id, index),
             _ if body.is_from_leader() => self.handle_leader_message(from, term, body),
             // A response of an earlier term says nothing about the sender's log in this term.
             _ if term < self.term() => {}
+            // The remaining messages are meant for the leader. Any other role ignores them.
             _ => self.with_leader(|leader, node| leader.handle_message(node, from, &body)),
         }
     }
 
-    /// Lets time pass. Call this at the start of each turn, and at least once per heartbeat interval.
+    /// Advances the timers by `elapsed`. Call this at the start of each turn, and at least once per heartbeat interval.
     pub(crate) fn tick(&mut self, elapsed: Duration) {
         self.node.writes.tick(elapsed);
         self.node.reads.tick(elapsed, self.node.config.election_timeout);
@@ -288,16 +308,20 @@ impl Raft {
         let was_state_durable = self.node.is_state_durable();
         self.node.writes.complete(number);
         if !was_state_durable {
-            // The time for the disk does not count against the election.
+            // The term or vote was still being written. Restart the election timer, so that a slow disk does not use up
+            // the time for the election. A candidate may also have been waiting only for its own vote to become
+            // durable, so count the votes again.
             self.timer.reset();
             self.tally_votes();
         }
+        // The leader's own disk counts towards the quorum, so this write may commit entries.
         self.with_leader(Leader::advance_commit);
     }
 
-    /// Notes that the transport reports a peer as down. Its followers campaign without waiting for the timeout.
+    /// Notes that the transport reports a peer as down. If that peer is this member's leader, the member campaigns
+    /// soon, instead of waiting for the whole election timeout.
     ///
-    /// A wrong report is harmless: the other voters still hear the leader, and refuse the `PreVote`.
+    /// A wrong report is harmless: the other voters still hear from the leader, so they refuse the `PreVote`.
     pub(crate) fn handle_peer_down(&mut self, id: MemberId) {
         match &self.role {
             Role::Follower(follower) if follower.leader() == Some(id) => {
@@ -338,10 +362,11 @@ impl Raft {
         }
     }
 
+    /// Returns whether a message may be processed at all: it is well formed, and comes from an acceptable sender.
     fn admits(&self, from: MemberId, message: &Message) -> bool {
-        // This log may lack the entry that added a leader or a candidate (§4.1). A
-        // `ReadIndexResponse` must stay out of these exceptions, because a member with an empty log
-        // may still move to another cluster, where the read index is meaningless.
+        // Accept leaders and candidates even if they are not in this member's membership, because this log may lack the
+        // entry that added them (§4.1). Do not extend that exception to `ReadIndexResponse`: a member with an empty log
+        // may still move to another cluster, where the read index would be meaningless.
         let may_send = message.body.is_from_leader()
             || matches!(message.body, Body::RequestVote { .. })
             || self.log().membership().members.contains_key(&from);
@@ -351,6 +376,7 @@ impl Raft {
     /// Handles a message whose sender claims to lead its term (§3.3 and §3.4).
     fn handle_leader_message(&mut self, from: MemberId, term: Term, body: Body) {
         if term < self.term() {
+            // The sender is a deposed leader. The response carries the current term, which makes it step down.
             self.node.send(from, Body::StaleTerm);
             return;
         }
@@ -361,12 +387,16 @@ impl Raft {
             }
             Some(_) => {}
             None => {
+                // This is the first message from the leader of this term. A candidate has lost the election, and
+                // follows the winner (§3.4). Reads that are still unconfirmed must now be sent to this leader.
                 self.role = Role::Follower(Follower::of(from));
                 self.node.reads.retry();
             }
         }
+        // Any message from the leader shows that it is alive, and so postpones the next election.
         self.timer.handle_leader();
         if body == Body::TimeoutNow {
+            // The leader is handing over to this member, so skip the `PreVote` and start the election (§3.10).
             self.campaign(VoteKind::Transfer);
         } else if let Role::Follower(follower) = &mut self.role {
             let result = follower.handle_message(&mut self.node, from, body);
@@ -380,6 +410,7 @@ impl Raft {
         self.violation.get_or_insert(violation);
     }
 
+    /// Sends a request to the leader, or handles it directly if this member is the leader.
     fn send_to_leader(&mut self, leader: MemberId, body: Body) {
         if leader == self.id() {
             self.with_leader(|own, node| own.handle_message(node, leader, &body));
@@ -388,7 +419,8 @@ impl Raft {
         }
     }
 
-    /// Runs an action if this member is an established leader. Steps down if it can no longer lead afterwards.
+    /// Runs `action` if this member is the leader and has finished bootstrapping. Afterwards, checks whether the leader
+    /// must step down.
     fn with_leader(&mut self, action: impl FnOnce(&mut Leader, &mut Node)) {
         if self.is_bootstrapping() {
             return;
@@ -396,6 +428,7 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         action(leader, &mut self.node);
         if leader.must_step_down(&self.node) {
+            // Ask the best follower to campaign at once, so that the cluster need not wait for an election timeout.
             if let Some(successor) = leader.successor(&self.node) {
                 self.node.send(successor, Body::TimeoutNow);
             }
@@ -416,7 +449,10 @@ impl Raft {
         self.timer.reset();
     }
 
-    /// Begins to lead. The first entry commits those of earlier terms (§6.4).
+    /// Becomes the leader, and appends `first` as the first entry of the term.
+    ///
+    /// A leader may commit entries of earlier terms only by committing an entry of its own (§3.6.2), and it cannot
+    /// serve reads before it has done so (§6.4). So it appends an entry at once, without waiting for a command.
     fn become_leader(&mut self, first: Payload, now: Timestamp) {
         self.node.append(first, now);
         self.node.reads.retry();
@@ -424,7 +460,11 @@ impl Raft {
         self.timer.handle_leader();
     }
 
-    /// Begins a `PreVote` (§9.6). A candidate keeps the votes that it already received.
+    /// Begins a `PreVote` (§9.6), because the election timer has expired.
+    ///
+    /// A `PreVote` asks the voters whether this member could win, without raising any term. A member that is cut off
+    /// from the others therefore does not keep raising its term, and does not depose the leader when it returns. A
+    /// member that is already a candidate keeps the real votes that it has received in this term.
     fn handle_election_timeout(&mut self) {
         if self.is_candidate() {
             self.timer.reset();
@@ -443,7 +483,8 @@ impl Raft {
             return;
         }
         if self.node.is_disk_busy() {
-            // This member would collect the votes, and then might never lead.
+            // The disk is still writing an earlier term or vote, or is stalled. This member could collect the votes of
+            // the others and then be unable to lead, because its own vote never becomes durable. Try again soon.
             self.timer.shorten();
             return;
         }
@@ -457,10 +498,15 @@ impl Raft {
         };
         candidate.request_votes(&mut self.node, kind);
         self.role = Role::Candidate(candidate);
+        // The only voter of a cluster is a quorum by itself, and gets no response that would trigger the count.
         self.tally_votes();
     }
 
-    /// Answers a candidate. A member that hears a leader refuses, and ignores the candidate's term (§4.2.3).
+    /// Answers a candidate's request for a vote or a `PreVote`.
+    ///
+    /// A member that has recently heard from a leader refuses, and does not adopt the candidate's term. Otherwise a
+    /// server that no longer gets heartbeats, such as a removed one, could depose a healthy leader (§4.2.3). A
+    /// leadership transfer is exempt, because the leader itself asked for that election.
     fn handle_request_vote(&mut self, request: VoteRequest) {
         let is_disruptive = self.hears_leader() && request.kind != VoteKind::Transfer;
         if request.term < self.term() || is_disruptive {
@@ -476,17 +522,20 @@ impl Raft {
         }
         let answer = request.answer(&mut self.node);
         if answer == VoteDecision::NewVote {
-            // The candidate gets a whole timeout to win.
+            // Granting a vote restarts the election timer and ends any `PreVote` of this member, so that the candidate
+            // gets a whole timeout to win.
             self.become_follower(request.term);
         }
     }
 
-    /// Tells a candidate whether it would get this member's vote in the next term (§9.6). Promises nothing.
+    /// Tells a candidate whether it would get this member's vote in the next term (§9.6). The answer is not binding:
+    /// this member may grant a `PreVote` to several candidates.
     fn handle_pre_vote(&mut self, request: VoteRequest) {
         if !request.is_up_to_date(&self.node) {
-            // The candidate may count this learner as a voter, because of a promotion that a later leader overwrote. It
-            // is then possible that no voter can win, so the learner campaigns itself and steps down after its first
-            // commit. This is safe, since it needs a quorum of the voters like any other candidate.
+            // The candidate's log is behind, so refuse. If this member is a learner, the candidate may still count it
+            // as a voter, because the candidate's log contains a promotion that a later leader overwrote. It is then
+            // possible that no voter can win, so the learner campaigns itself, and steps down after its first commit.
+            // This is safe, since the learner needs a quorum of the voters like any other candidate.
             if !self.node.may_be_voter() && !self.is_candidate() {
                 self.campaign(VoteKind::PreVote);
             }
@@ -494,11 +543,13 @@ impl Raft {
             return;
         }
         if self.node.is_disk_busy() {
-            // A member that cannot write its vote would let the candidate begin term after term in vain.
+            // This member could not make a real vote durable in time. If it granted the `PreVote`, the candidate would
+            // begin one term after another without ever getting the vote.
             request.refuse(&mut self.node);
             return;
         }
-        // On slow links, campaigns usually overlap. A fixed order of the rivals avoids a split vote.
+        // On slow links, two members often campaign at the same time. If both went on to a real election, they could
+        // split the vote. Both rank each other in the same way, and the lower one abandons its `PreVote`.
         if let Role::Candidate(candidate) = &mut self.role {
             if request.outranks(&self.node) && candidate.may_yield() {
                 candidate.yield_to_rival();
@@ -508,6 +559,7 @@ impl Raft {
         request.grant_pre_vote(&mut self.node);
     }
 
+    /// Counts a granted vote or `PreVote`.
     fn handle_vote(&mut self, from: MemberId, kind: VoteKind) {
         if let Role::Candidate(candidate) = &mut self.role {
             candidate.record(kind, from);
@@ -515,13 +567,16 @@ impl Raft {
         }
     }
 
-    /// Repeats a `PreVote` soon. The voter may not have noticed yet that the leader is gone.
+    /// Handles a refused vote. During a `PreVote`, the candidate tries again soon, because the voter may have refused
+    /// only because it has not noticed yet that the leader is gone.
     fn handle_refusal(&mut self) {
         if matches!(&self.role, Role::Candidate(candidate) if candidate.is_in_pre_vote()) {
             self.timer.shorten();
         }
     }
 
+    /// Takes the next step if a quorum has agreed: from the election to leadership, or from the `PreVote` to the
+    /// election.
     fn tally_votes(&mut self) {
         let Role::Candidate(candidate) = &self.role else { return };
         if candidate.has_won(&self.node) {
@@ -531,7 +586,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether a leader is alive, which candidates must not disrupt (§4.2.3).
+    /// Returns whether this member is the leader, or has heard from the leader within the minimum election timeout.
+    /// Candidates must not disrupt such a leader (§4.2.3).
     fn hears_leader(&self) -> bool {
         match &self.role {
             Role::Follower(follower) => {
@@ -557,16 +613,23 @@ impl Raft {
         self.node.append(payload, now)
     }
 
-    /// Returns whether this leader has committed the last change (§4.1) and an entry of its own. Without the latter, a
-    /// change of an earlier leader could still win (Ongaro on raft-dev, July 2015).
+    /// Returns whether this leader may append a membership change now.
+    ///
+    /// The previous change must be committed, so that only one change is in progress at a time (§4.1). The leader must
+    /// also have committed an entry of its own term. Until then, another log may hold an uncommitted change from an
+    /// earlier leader, which could still take effect, and whose quorums need not overlap with those of the new change
+    /// (Ongaro on raft-dev, July 2015).
     pub(crate) fn can_change_membership(&self) -> bool {
         self.accepts_proposals() && self.node.is_membership_settled()
     }
 
-    /// Appends a membership, and returns its index. Refuses to change several voters, or to remove the last one.
+    /// Appends a membership, and returns its index. Returns `None` if the change affects several voters, removes the
+    /// last voter, or is not allowed yet.
     ///
-    /// The membership is in force at once. Its quorums overlap with those of the one before it, since they differ in at
-    /// most one voter (§4.1). No older membership can still decide anything: see [`Self::can_change_membership`].
+    /// The new membership takes effect as soon as it is appended, without waiting for its commit. It differs from the
+    /// previous membership in at most one voter, so every quorum of the one overlaps every quorum of the other (§4.1).
+    /// Memberships older than that can no longer elect a leader or commit an entry: see
+    /// [`Self::can_change_membership`].
     pub(crate) fn change_membership(&mut self, next: Membership, now: Timestamp) -> Option<Index> {
         let is_single_change = self.log().membership().is_single_change_to(&next);
         let has_voter = next.voters().next().is_some();
@@ -595,6 +658,7 @@ impl Raft {
         }
     }
 
+    /// Sends the leader one `ReadIndex` request for all reads that have begun since the last request.
     fn request_read_index(&mut self) {
         let Some(leader) = self.leader() else { return };
         if let Some(id) = self.node.reads.poll_request() {
@@ -635,19 +699,23 @@ impl Raft {
         is_valid && last.index > self.commit() && !self.log().matches(last)
     }
 
-    /// Continues once the snapshot that this member [needed](Self::needs_snapshot) is durable. `log` is the empty
-    /// log after it.
+    /// Installs a snapshot that this member [needed](Self::needs_snapshot), once the snapshot is durable. `log` is an
+    /// empty log that starts at the snapshot's last entry.
     pub(crate) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
+        // The log must not get ahead of the term. And only a follower may replace its log: a leader only appends, and a
+        // candidate's votes were granted for the log that it had when it asked.
         if last.term > self.term() || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(last.term);
         }
         self.node.install_snapshot(log);
     }
 
-    /// Drops entries that a snapshot covers, while the log is larger than `keep_bytes`. The rest serves slow followers.
+    /// Drops entries up to `to`, which a snapshot covers, from memory, until the log is no larger than `keep_bytes`.
+    /// The entries that remain let slow followers catch up without a snapshot.
     pub(crate) fn compact(&mut self, to: Index, keep_bytes: usize) {
-        // Send the entries that the leader held back first, or a follower would need a snapshot just for them.
+        // First send the entries that the leader has held back for batching. Otherwise a follower that is keeping up
+        // could fall behind the start of the log merely because of that delay.
         self.with_leader(Leader::flush);
         self.node.compact(to, keep_bytes);
     }

@@ -3,17 +3,18 @@
 //! A *turn* begins with [`tick`](Engine::tick), continues with any number of inputs, and ends with
 //! [`poll_output`](Engine::poll_output). The engine passes each input to the part that is responsible for it.
 //!
-//! Each part owns its fields, and borrows from the others only what a call needs. No part appends to the log: it returns
-//! the entries, and [`Engine::append`] appends them.
+//! Each part owns its fields, and a method that needs another part borrows it as an argument. No part appends to the
+//! log itself. Instead, it returns the entries that it wants, and [`Engine::append`] appends them.
 //!
 //! # Invariants
 //!
 //! Each part states its invariants, and checks them in one of three ways:
 //!
-//! - `assert!` stops the server. It guards data against a defect of this process, and no input can make it fail.
-//! - `debug_assert!` checks bookkeeping that endangers no data, or a rule that one cause could break on every server.
-//! - `check_invariants` relates several fields or parts. Only the simulation calls it, after each turn. `tests/audit.rs`
-//!   also compares the parts with the jobs and reports of all earlier turns.
+//! - `assert!` stops the server. It protects the data from a bug in this process, and no input can make it fail.
+//! - `debug_assert!` checks bookkeeping that endangers no data. It also checks rules that a single cause could break on
+//!   all servers at once, where an `assert!` would stop the whole cluster.
+//! - `check_invariants` checks relations between several fields or parts. Only the simulation calls it, after each
+//!   turn. `tests/audit.rs` also compares the state of the parts with the jobs and reports of all earlier turns.
 
 mod apply_queue;
 mod availability;
@@ -94,10 +95,12 @@ use crate::status::{ClusterStatus, Condition, ConditionKind, Plan, ReconfigureEr
 use crate::storage::{Recovered, Retention};
 use crate::timestamp::Timestamp;
 
-/// How long an evicted server waits for the mark to reach its disk, in election timeouts.
+/// How long an evicted server waits for the log thread to mark its data directory as retired, in election timeouts.
+/// After this time, the server stops even without the mark.
 const MAX_RETIREMENT: u32 = 20;
 
-/// Makes a probe larger than a jumbo frame. A link with a wrong MTU still carries heartbeats and inquiries.
+/// The content of a link probe, which makes the probe larger than a jumbo frame. A link with a wrong MTU still carries
+/// small packets such as heartbeats, so only a large packet reveals the fault.
 const PROBE_PADDING: &[u8] = &[0; 10_000];
 
 #[derive(Debug)]
@@ -122,19 +125,21 @@ pub(crate) struct Engine {
     problems: Problems,
     faults: Faults,
     inquiries: Inquiries,
-    /// The state machine reached the opening of this process's session, so it caught up after the start.
+    /// Whether the state machine has applied the entry that opened this process's session. That entry was appended
+    /// after the process started, so the state machine has then caught up with everything committed before the start.
     has_applied_session: bool,
-    /// The leader that the last event named.
+    /// The leader that the last `Event::Leader` announced to the application.
     reported_leader: Option<Pid>,
     /// The retention that was last sent to the log thread.
     retention: Option<Retention>,
-    /// The output of this turn so far.
+    /// The output that the current turn has produced so far.
     output: Output,
 }
 
-/// The start, and the state.
+/// Startup, and access to the engine's state.
 impl Engine {
-    /// Continues from the content of a data directory. The first output lists the peers for the transport.
+    /// Creates an engine from the recovered content of a data directory. The engine's first output tells the transport
+    /// which peers to connect to.
     pub(crate) fn new(
         mut setup: Setup,
         recovered: Recovered,
@@ -223,12 +228,12 @@ impl Engine {
         if let Lifecycle::Stopped(stop) = self.lifecycle { Some(stop) } else { None }
     }
 
-    /// Returns the committed target.
+    /// Returns the committed target, which is the list of servers that the cluster should have.
     pub(crate) fn target(&self) -> Servers {
         self.raft.committed_membership().target.clone()
     }
 
-    /// Returns the steps towards a target, without taking any.
+    /// Returns the steps that a membership change to `servers` would take. This is a dry run, which changes nothing.
     pub(crate) fn plan(
         &self,
         servers: Servers,
@@ -301,23 +306,27 @@ impl Engine {
         self.proposer.push(batch);
     }
 
-    /// Begins a linearizable read. Returns its number for [`Output::ready_reads`].
+    /// Begins a linearizable read, and returns its number. The read may run once [`Output::ready_reads`] reaches that
+    /// number.
     pub(crate) fn read(&mut self) -> ReadNumber {
         self.raft.read_index()
     }
 
-    /// Begins a call. Its result is in [`Output::replies`], unless the engine stops first.
+    /// Begins an operator's call, such as a membership change. A later turn returns the result in [`Output::replies`],
+    /// unless the engine stops first.
     pub(crate) fn call(&mut self, call: Call, timeout: Duration) -> CallId {
         let read = self.raft.read_index();
         self.calls.begin(call, timeout, read)
     }
 
-    /// Begins an inquiry. Returns its id in [`Output::answers`].
+    /// Begins to ask all members for their state. Returns the id under which the result will appear in
+    /// [`Output::answers`].
     pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> InquiryId {
         self.inquiries.begin(question, timeout)
     }
 
-    /// Begins a snapshot, unless nothing is committed. Returns the index that it will reach.
+    /// Requests a snapshot, and returns the current commit index, which the snapshot will include. Returns `None` if
+    /// nothing is committed yet.
     pub(crate) fn snapshot(&mut self) -> Option<Index> {
         let commit = self.raft.commit();
         if commit == Index::ZERO {
@@ -343,7 +352,8 @@ impl Engine {
             self.space.handle_link_up();
         }
         self.faults.handle_link(pid, link);
-        // The report may be older than the removal of the peer.
+        // Ignore a server that is no longer a peer. The transport may have reported this event before the peer was
+        // removed.
         if self.members.addresses().keys(pid).is_none() {
             return;
         }
@@ -354,7 +364,8 @@ impl Engine {
         }
     }
 
-    /// Records that this server and a peer no longer hear each other.
+    /// Records that the direct link to a peer is down. If packets still reach the peer through a relay, Raft is only
+    /// told that some packets may be lost, so a follower does not give up on a leader that it can still reach.
     fn handle_disconnected(&mut self, pid: Pid) {
         self.router.handle_disconnected(pid);
         let has_detour = self.router.reaches(pid);
@@ -378,14 +389,14 @@ impl Engine {
         self.faults.handle_transport_fault(fault);
     }
 
-    /// Handles the bytes of a packet that a peer delivered, which may be arbitrary.
+    /// Handles a packet that the peer `pid` delivered. The bytes are untrusted, and may be malformed.
     pub(crate) fn handle_packet(&mut self, pid: Pid, bytes: &Bytes) {
         if !self.lifecycle.takes_part() {
             return;
         }
         let Some(keys) = self.members.addresses().keys(pid) else { return };
         self.faults.handle_versions(pid, Versions::of_sender(bytes));
-        // A malformed packet counts as lost.
+        // Drop a malformed packet. The protocol recovers as it does from any lost packet.
         let Ok(packet) = Packet::decode(bytes) else { return };
         let membership = self.raft.log().membership();
         let sessions = self.applying.sessions();
@@ -454,7 +465,8 @@ impl Engine {
             Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {
                 self.problems.handle_entries_dropped();
             }
-            // The leader may have seen an outdated fitness. It will try another voter.
+            // Refuse a leadership transfer if this server cannot lead. The leader may have chosen it based on an
+            // outdated fitness, and will try another voter.
             Body::TimeoutNow if !self.fitness().can_lead() => {}
             _ => self.raft.handle_message(from, message),
         }
@@ -502,7 +514,8 @@ impl Engine {
             self.router.send(from, Content::InstallSnapshotResponse(chunk, ChunkResult::Done));
             return;
         }
-        // A slow state machine must not collect open snapshots.
+        // Accept chunks only from the leader, and only after the state machine has loaded the previous snapshot.
+        // Otherwise open snapshot files could pile up in the queue of a slow state machine.
         if self.raft.leader() == Some(from) && !self.applying.is_loading_snapshot() {
             self.snapshots.handle_chunk(from, chunk, data, &mut self.output);
         }
@@ -604,7 +617,8 @@ impl Engine {
             SnapshotReport::Verified { snapshot, offset, result } => {
                 self.snapshots.handle_verified(snapshot, offset, result, output);
             }
-            // A file system without holes is worth a warning only when the space is needed.
+            // Some file systems cannot punch holes into files, so trims fail there. Warn about that only when the disk
+            // is low on space.
             SnapshotReport::Trimmed(Err(error))
                 if error.kind() == io::ErrorKind::Unsupported && self.space.is_disk_ample() =>
             {
@@ -632,19 +646,21 @@ impl Engine {
                 self.install(snapshot);
                 ChunkResult::Done
             }
-            // The leader sends the chunk again.
+            // Send no response. The leader will notice that the chunk is missing, and retransmit it.
             Err(_) => return,
         };
         self.router.send(from, Content::InstallSnapshotResponse(chunk, result));
     }
 
-    /// Replaces the log by a durable snapshot, unless the log caught up meanwhile.
+    /// Replaces the log by a snapshot that this server has received and made durable. Does nothing if the server no
+    /// longer needs the snapshot, because its log caught up during the transfer.
     fn install(&mut self, snapshot: StoredSnapshot) {
         let last = snapshot.id.last;
         if !self.raft.needs_snapshot(last) {
             return;
         }
-        // The writes of the old log must reach the disk before the log is replaced there.
+        // Queue the pending writes of the old log first, so that the log thread performs them before the `Compact` job
+        // below replaces that log on disk.
         self.flush_raft();
         self.raft.install_snapshot(snapshot.empty_log());
         self.snapshots.handle_installed();
@@ -657,7 +673,7 @@ impl Engine {
 
 /// The end of a turn.
 impl Engine {
-    /// Ends a turn.
+    /// Ends a turn, and returns the packets, jobs and events that it produced.
     pub(crate) fn poll_output(&mut self) -> Output {
         if self.lifecycle.takes_part() {
             self.poll_parts();
@@ -668,7 +684,8 @@ impl Engine {
             self.output.events.push(Event::Leader(leader));
         }
         self.poll_conditions();
-        // Until a restored cluster admits its voters, the other servers may run a cluster with later commands.
+        // A restored cluster serves no linearizable reads until a majority of the listed voters has joined. Until then,
+        // the other servers may still run the old cluster, which has later commands, so a read could be stale.
         if !self.raft.committed_membership().awaits_voters {
             self.output.ready_reads = self.applying.poll_reads(self.raft.confirmed_read());
         }
@@ -676,7 +693,7 @@ impl Engine {
         std::mem::take(&mut self.output)
     }
 
-    /// Returns the latest time for the next turn.
+    /// Returns how long the caller may wait at most before it begins the next turn.
     pub(crate) fn poll_timeout(&self) -> Duration {
         let longest = self.settings.heartbeat_interval();
         if !self.lifecycle.takes_part() {
@@ -691,16 +708,22 @@ impl Engine {
 
     /// Lets each part act on the input of this turn. The order matters:
     ///
-    /// 1. The committed entries come first, because later steps read the sessions and the sizes that they update.
-    /// 2. Only one membership can be uncommitted, so the calls precede the members. Otherwise a new target could wait
-    ///    behind every step towards the old one.
-    /// 3. The retention, the refusal and the fitness all depend on the free space.
-    /// 4. The gate closes before proposals leave, because a batch that was sent can no longer be refused.
-    /// 5. The deadlines follow the other sources of entries, since any new entry saves the empty one.
-    /// 6. A leader accepts no entries during a transfer, so it decides to hand over only after it appended them.
-    /// 7. The flush follows all appends and the new fitness, which its packets carry. `Space` then counts its write.
-    /// 8. The lifecycle comes last. It takes a stopping leader that began no transfer for one without a successor, and
-    ///    no job may follow the decision to retire or to drop the jobs of the state machine.
+    /// 1. `apply_committed` runs first, because it updates the sessions and the size of the committed entries, which
+    ///    later steps read.
+    /// 2. `poll_calls` runs before `poll_members`, because only one membership entry can be uncommitted at a time.
+    ///    Otherwise an operator's new target could have to wait behind every step towards the old target.
+    /// 3. `poll_space` runs before the log retention, the refusal of commands and the fitness are computed, because all
+    ///    three depend on the free space.
+    /// 4. `poll_gate` runs before `send_proposals`, because a batch that was sent to the leader can no longer be
+    ///    refused.
+    /// 5. The deadlines are polled after the other steps that append entries. Any new entry triggers a deadline that is
+    ///    due, so the leader then needs no empty entry for that purpose.
+    /// 6. `poll_leadership` runs after all appends, because a leader accepts no entries once it has begun a transfer.
+    /// 7. `flush_raft` runs after all appends, and after `poll_leadership` has updated the fitness that its packets
+    ///    carry. `Space` then subtracts the resulting write from the free space.
+    /// 8. `check_lifecycle` runs last. If it ran before `poll_leadership`, a leader that is shutting down would see no
+    ///    transfer in progress, conclude that it has no successor, and exit. `check_lifecycle` may also retire the
+    ///    server or discard the state machine's jobs, and no step may add a job after that.
     fn poll_parts(&mut self) {
         self.apply_committed();
         self.poll_calls();
@@ -836,7 +859,8 @@ impl Engine {
 
     /// Tells the log how many old segments to keep. They are the first thing to delete when space is scarce.
     fn poll_retention(&mut self) {
-        // A quota is visible only through write errors, so those count as a shortage too.
+        // A disk quota does not show in the measured free space, only in write errors. Treat such errors like a full
+        // disk.
         let has_error = self.problems.has_write_error() || self.snapshots.have_write_error();
         let retention = if self.space.is_disk_almost_full() || has_error {
             Retention::NOTHING
@@ -939,11 +963,13 @@ impl Engine {
         if self.raft.committed_membership().removed.contains(&self.raft.id()) {
             self.retire(Eviction::Removed);
         } else if self.proposer.has_ended() {
-            // The responses would belong to the commands of the other process.
+            // Another process has taken over this member's session. Discard the apply jobs, because their responses
+            // could belong to that process's commands, and must not reach the callers of this one.
             self.output.apply.clear();
             self.lifecycle = Lifecycle::Stopped(Stop::SessionEnded);
         } else if !self.raft.is_leader() || self.raft.accepts_proposals() {
-            // A stopping server either handed over or found no successor.
+            // No leadership transfer is in progress. If this server is shutting down, it has therefore either handed
+            // over or found no successor, and can stop now.
             self.lifecycle.end_waiting();
         }
     }
@@ -956,12 +982,14 @@ impl Engine {
     }
 }
 
-/// The log of a leader.
+/// Appending to the log as the leader.
 impl Engine {
-    /// Appends entries with the current time. All new entries go through here, except the first of a cluster or a term.
+    /// Appends entries, and stamps them with the current time. All new entries go through here, except the first entry
+    /// of a cluster and the first entry of each term.
     ///
-    /// This server must [accept proposals](Raft::accepts_proposals), or its successor might never catch up. For a
-    /// membership, it must be [able to change it](Raft::can_change_membership).
+    /// This server must [accept proposals](Raft::accepts_proposals): if the log kept growing during a leadership
+    /// transfer, the successor might never catch up. To append a membership, the server must also be
+    /// [able to change it](Raft::can_change_membership).
     fn append(&mut self, entries: impl IntoIterator<Item = Payload>) {
         debug_assert!(self.raft.accepts_proposals(), "a leader appends while it hands over");
         let now = self.clock.entry_time(self.raft.log().membership());
@@ -975,7 +1003,8 @@ impl Engine {
         }
     }
 
-    /// Returns whether this server leads, and can append a canary or the opening of a session.
+    /// Returns whether this server is the leader, and can append the library's own entries, such as a canary or the
+    /// opening of a session. Commands have a stricter space limit: see `accepts_commands`.
     fn accepts_proposals(&self) -> bool {
         let awaits_voters = self.raft.log().membership().awaits_voters;
         self.raft.accepts_proposals() && !awaits_voters && self.has_space_for(Work::Bookkeeping)

@@ -378,7 +378,7 @@ impl fmt::Debug for Entry {
     }
 }
 
-/// What a command does to the size of the state, according to [`StateMachine::frees_space`].
+/// Whether a command frees space or may grow the state, according to [`StateMachine::frees_space`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SpaceUse {
     Frees,
@@ -391,12 +391,12 @@ impl SpaceUse {
     }
 }
 
-/// Returns a batch of one command.
+/// Encodes a command as a batch of its own.
 pub(crate) fn encode_command<M: Machine>(command: &M::Command) -> Result<OpenBatch, CodecError> {
     encode_item::<M>(None, None, command, |_| {})
 }
 
-/// Returns a batch of one command with a request id, and optionally the owner of that id.
+/// Encodes a command with a request id as a batch of its own. `owner` names the client that the id belongs to, if any.
 pub(crate) fn encode_once<M: Machine>(
     owner: Option<&str>,
     id: RequestId,
@@ -405,7 +405,8 @@ pub(crate) fn encode_once<M: Machine>(
     encode_item::<M>(owner, Some(id), command, |_| {})
 }
 
-/// Returns a batch of one command. `inspect` sees the command as `apply` will get it.
+/// Encodes a command as a batch of its own. `inspect` is called with the command after a round trip through the
+/// encoding, which is the value that `apply` will get.
 pub(crate) fn encode_item<M: Machine>(
     owner: Option<&str>,
     id: Option<RequestId>,

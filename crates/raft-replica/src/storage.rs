@@ -14,8 +14,10 @@
 //!
 //! `ID` is the id of a member. Files with other names are never touched.
 //!
-//! A member with corrupt files may have forgotten a vote or an entry, so a new member takes its place. Replacing
-//! `identity` does this in one atomic step. The old files stay until the new member reaches its listed role.
+//! A *server* is a place in the configuration, identified by its pid. A *member* is one identity of that server in
+//! Raft, with its own random id, vote and log. A member whose files are corrupt may have forgotten a vote or an entry,
+//! so it must never run again, and the server continues as a new member. Replacing `identity` makes that switch in one
+//! atomic step. The old files are kept until the new member has reached the role that the configuration lists for it.
 
 mod compact;
 mod directory;

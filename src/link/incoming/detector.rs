@@ -20,9 +20,9 @@ pub(super) struct FailureDetector {
     heard_at: Duration,
     /// The latest time at which the peer is known to have heard this server.
     confirmed_at: Duration,
-    /// Whether the application knows that the peer does not hear this server.
+    /// Whether the application has been told that the peer does not hear this server.
     one_way: bool,
-    /// Whether the application knows that the peer was never heard.
+    /// Whether the application has been told that the peer was never heard.
     absent: bool,
     events: VecDeque<PeerEvent>,
 }
@@ -184,8 +184,9 @@ impl FailureDetector {
         transition
     }
 
-    /// Marks the peer as down if it kept refusing connections for the grace period, and was not heard meanwhile. Frames
-    /// that arrived in the first half of the grace period do not count, since they may have been in flight.
+    /// Marks the peer as down if it has refused connections for the whole grace period, and has not been heard
+    /// meanwhile. Frames that arrived in the first half of the grace period are not a sign of life, because they may
+    /// have been in flight when the connection closed.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);
@@ -231,7 +232,8 @@ impl FailureDetector {
     /// When to report that the peer does not hear this server.
     fn one_way_at(&self) -> Option<Duration> {
         let two_way = self.presence == Presence::Up && !self.one_way;
-        // This excludes a link that is cut in both directions. There the peer is silent too.
+        // The link is one-way only if frames from the peer kept arriving after the peer last heard this server. If both
+        // stopped at about the same time, the link is cut in both directions, and the peer will be reported as down.
         let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
         (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
     }

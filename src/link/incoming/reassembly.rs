@@ -41,7 +41,8 @@ impl Reassembly {
         self.len()
     }
 
-    /// Allocates in proportion to the bytes received, not to the claimed length.
+    /// Reserves space for `bytes` more. The buffer grows with the bytes that have really arrived, so that a header that
+    /// claims a huge length cannot cause a huge allocation.
     fn reserve(&mut self, bytes: usize) {
         if self.body.capacity() - self.body.len() < bytes {
             let left = self.whole_len as usize - self.body.len();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::link::AckTiming;
 
-/// How long an acknowledgement may wait for a frame that is sent anyway.
+/// How long an acknowledgement may be delayed, in the hope that it can piggyback on a frame that is sent anyway.
 pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 
 /// When the next status is due, and how urgent its acknowledgement is.
@@ -12,7 +12,7 @@ pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 pub(super) struct StatusSchedule {
     /// How urgent the next status is, if one is due.
     pending: Option<AckTiming>,
-    /// When the peer had last been heard, according to the last status.
+    /// The `heard_at` of the last status that was reported to the sending half.
     reported_at: Duration,
     /// Whether the sending half knows that the current process is up.
     announced: bool,
@@ -45,7 +45,7 @@ impl StatusSchedule {
         self.reported_at
     }
 
-    /// Makes a status due. It keeps a more urgent timing.
+    /// Makes a status due. If one is due already, the more urgent timing wins.
     pub(super) fn request(&mut self, ack_timing: AckTiming) {
         self.pending = self.pending.max(Some(ack_timing));
     }

@@ -8,7 +8,7 @@ use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
 use crate::link::{FRAME_OVERHEAD, Limits};
 
-/// How long the connection counts as shared after a payload on a stream with little traffic.
+/// How long the connection counts as shared after a stream with little traffic has queued a payload.
 const SHARED_FOR: Duration = Duration::from_millis(20);
 
 /// Takes payloads from the streams as long as the congestion window allows, and decides which frames request an
@@ -16,8 +16,8 @@ const SHARED_FOR: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pacer {
     congestion: CongestionWindow,
-    /// Until when a stream with little traffic shares the connection with a busy one. Fewer bytes
-    /// are in flight then, because a new payload cannot overtake them.
+    /// Until when a stream with little traffic counts as sharing the connection with a busy one. During that time the
+    /// congestion window is reduced, because the quiet stream's payloads have to wait behind all bytes in flight.
     shared_until: Duration,
     /// Bytes sent since the last frame that requested an acknowledgement.
     bytes_since_ack_request: usize,
@@ -48,8 +48,8 @@ impl Pacer {
         &self.congestion
     }
 
-    /// Takes the next queued payload, or a fragment of it, if the congestion window allows. One frame may always be in
-    /// flight.
+    /// Takes the next queued payload, or a fragment of it, if the congestion window allows. If nothing is in flight,
+    /// one frame is sent whatever its size, so the link cannot stall.
     pub(super) fn poll(
         &mut self,
         streams: &mut Streams,
@@ -77,7 +77,7 @@ impl Pacer {
         let wants_ack = piece.payload.kind == Kind::Goodbye
             || self.bytes_since_ack_request >= self.congestion.ack_request_bytes()
             || streams.next_ready(limits).is_some_and(is_blocked)
-            // Measures the round trip even if little is sent.
+            // Request one at least once per heartbeat interval, to measure the round trip even if little is sent.
             || now >= self.ack_requested_at.saturating_add(limits.heartbeat);
         if wants_ack {
             self.bytes_since_ack_request = 0;

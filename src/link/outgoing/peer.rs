@@ -25,7 +25,7 @@ pub(super) struct PeerView {
 /// How a status differs from the previous one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerChange {
-    /// Whether another process runs as the peer, or the first one.
+    /// Whether the peer has a new process. This is also true for the first process that is heard.
     pub(super) restarted: bool,
     /// Whether the peer is heard again, or resumed the link after its goodbye.
     pub(super) returned: bool,
@@ -66,7 +66,7 @@ impl PeerView {
         change
     }
 
-    /// Records when the peer last heard this server. Its acknowledgement arrived at `received_at`.
+    /// Records when the peer last heard this server: `silence` before its acknowledgement arrived at `received_at`.
     pub(super) fn note_confirmation(&mut self, silence: Silence, received_at: Duration) {
         if let Some(silence) = silence.duration() {
             self.confirmed = self.confirmed.max(received_at.saturating_sub(silence));
@@ -118,9 +118,11 @@ impl PeerView {
         self.is_reachable(now) && !self.status.presence.is_down() && self.is_open()
     }
 
-    /// Whether the peer accepts envelopes. The last frame of a process that never heard this one is
-    /// ignored. It was for the previous process of this server, and can be old. If both servers
-    /// obeyed such frames, they would be silent for ever.
+    /// Returns whether the peer accepts envelopes, according to its last acknowledgement.
+    ///
+    /// A report that the peer has disconnected counts only if it is addressed to this process. Otherwise it may be an
+    /// old frame that was meant for a previous process of this server. If both servers obeyed such frames, both would
+    /// stop sending, and neither would ever learn that the other is running.
     pub(super) fn intake(&self) -> Intake {
         let ack = &self.status.received_ack;
         match ack.intake {
@@ -148,8 +150,8 @@ impl PeerView {
         }
     }
 
-    /// Whether the peer was still heard some time after it last heard this server. This excludes a
-    /// link that is cut in both directions.
+    /// Whether frames from the peer kept arriving for some time after the peer last heard this server. That
+    /// distinguishes a one-way failure from a link that is cut in both directions.
     fn is_one_way(&self) -> bool {
         self.status.heard_at >= self.confirmed_at() + self.heartbeat * 2
     }

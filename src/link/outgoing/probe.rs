@@ -2,8 +2,11 @@
 
 use std::time::Duration;
 
-/// The probe timer, as in RFC 9002. Frames can be lost with a connection, and the peer only notices
-/// this if others follow. Each probe without progress doubles the wait for the next one.
+/// The probe timer, as in RFC 9002.
+///
+/// Frames can be lost when a connection breaks, and the peer notices the gap only when a later frame arrives. If an
+/// acknowledgement is overdue, the sender therefore sends a *probe*: a heartbeat that reveals the gap and requests an
+/// acknowledgement. Each probe without progress doubles the wait for the next one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Probe {
     /// When the last progress was made, or when the last probe was sent.

@@ -56,8 +56,8 @@ impl Streams {
         self.next_stream.onwards().find(is_ready)
     }
 
-    /// Whether a payload of more than `large` bytes must wait because another stream is sending one. This ensures that
-    /// the peer never holds more than one.
+    /// Whether the stream's next payload is larger than `large` bytes, and must wait because another stream is still
+    /// sending such a payload. The peer thus never has to hold two of them in memory.
     fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
         let is_sending = |other: StreamId| self[other].has_begun_larger_than(large);
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
@@ -68,7 +68,8 @@ impl Streams {
         self.next_stream = stream.next();
     }
 
-    /// Queues a marker in each stream whose dropped envelopes the peer does not know of.
+    /// Queues an empty batch in each stream that has dropped envelopes since its last payload, so that the peer learns
+    /// of them even if nothing else is sent.
     pub(super) fn queue_markers(&mut self, window: usize) {
         for queue in &mut self.queues {
             if queue.has_missed() && queue.fits(0, window) {

@@ -168,8 +168,8 @@ impl BatchBuilder {
         self.envelopes == 0
     }
 
-    /// Returns the batch as a payload, and begins an empty one. The payload takes at most twice the
-    /// memory that it needs, since the window does not count spare capacity.
+    /// Returns the batch as a payload, and begins an empty one. A buffer that is less than half full is shrunk, because
+    /// the window counts only the length, and would otherwise not bound the memory.
     pub(crate) fn take(&mut self) -> Payload {
         let mut body = std::mem::take(&mut self.body);
         self.previous_len = body.len();
@@ -274,8 +274,8 @@ impl Envelopes {
         Self::new(payload, ends)
     }
 
-    /// Iterates over the envelopes that this server sent over a link, with their delivery options. `bound_to` is the
-    /// only receiver of envelopes for one process.
+    /// Iterates over envelopes that this server sent over a link and now gets back, with their delivery options.
+    /// `bound_to` is the receiving process of those envelopes that were addressed to one process only.
     pub(crate) fn returned(
         payload: Payload,
         link: link::Ends,

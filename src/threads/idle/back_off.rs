@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 /// The longest that a thread backs off.
 const BACK_OFF: Duration = Duration::from_micros(100);
 
-/// Yields to the thread at the other end of a channel. Returns once `done` reaches `enough`, or if the other thread is
-/// slow. `done` returns how many envelopes that thread added or removed.
+/// Yields the processor while the thread at the other end of a channel catches up. `done` returns how many envelopes
+/// that thread has added or removed. Returns once `done` reaches `enough`, or as soon as the other thread turns out to
+/// be slow.
 ///
-/// Two threads on different cores may work at neighbouring positions of a channel. Each envelope
-/// then moves memory from one core to the other, which makes the channel several times slower.
+/// When two threads on different cores work on neighbouring slots of a channel, every envelope moves a cache line from
+/// one core to the other, which makes the channel several times slower. Backing off keeps the two threads apart.
 pub(crate) fn back_off(done: impl Fn() -> usize, enough: usize) {
     let start = Instant::now();
     let before = done();

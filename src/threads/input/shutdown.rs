@@ -22,7 +22,8 @@ pub(super) struct Shutdown {
     is_joined: bool,
     /// How many envelopes the application had taken from the inbox at the last turn.
     taken: usize,
-    /// Since when the application waits in `join`, and leaves envelopes in the inbox without taking any.
+    /// When the application last took an envelope, if it has called `join` and further envelopes wait for it. If it
+    /// takes none for the linger time, the inbox is closed, because `join` would otherwise wait for ever.
     unread_since: Option<Duration>,
     /// Since when the thread waits only for [parting](crate::link::Incoming::is_parting) peers.
     parting_since: Option<Duration>,
@@ -61,8 +62,8 @@ impl Shutdown {
         self.is_joined = true;
     }
 
-    /// Watches whether the application still reads its inbox while it waits in `join`. As long as it
-    /// holds an outbox, it is at work, and may read as slowly as it likes.
+    /// Watches whether the application still reads its inbox after it has called `join`. The watch begins only when
+    /// the last outbox is dropped, because until then another thread may still be working on a message.
     pub(super) fn watch_reader(
         &mut self,
         inbox: &BoundedInbox,

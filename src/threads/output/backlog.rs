@@ -1,9 +1,10 @@
 //! Estimates the memory of the messages that wait in an outbox.
 
-/// After this many messages, later ones count more than earlier ones.
+/// Once more than this many messages are counted, the counts are halved, so that recent messages weigh more.
 const DECAY_AFTER: usize = 1_024;
 
-/// The sizes of recent messages from an outbox. A channel does not show those of waiting messages.
+/// The sizes of the messages that were recently taken from an outbox. A channel does not reveal the sizes of the
+/// messages that still wait in it, so they are estimated from these.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sizes {
     messages: usize,
@@ -24,8 +25,8 @@ impl Sizes {
         self.largest = self.largest.max(bytes);
     }
 
-    /// Estimates the size of this many messages. The `next` of them is known. The largest one does
-    /// not count, since it may be an exception, such as a snapshot.
+    /// Estimates the total size of `messages` waiting messages, from the mean of the recent ones and `next`, the size
+    /// of the next one. The largest amount is left out of the mean, because it may be an outlier, such as a snapshot.
     pub(super) fn estimate(self, messages: usize, next: usize) -> usize {
         let bytes = self.bytes + next - self.largest.max(next);
         bytes.checked_div(self.messages).map_or(0, |mean| mean.saturating_mul(messages))

@@ -23,17 +23,18 @@ use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
 use crate::transport::Outlet;
 
-/// The smallest limit for returned messages that wait for the application, in bytes. The limit is
-/// the window if that is larger.
+/// A lower bound, in bytes, for the quota of returned messages that wait for the application. The quota is based on the
+/// window, or on this value if the window is smaller.
 const MIN_RETURNED: usize = 1024 * 1024;
 
-/// Owns the sending halves of all links. It queues envelopes there, or returns them.
+/// Owns the sending halves of all links. Queues each envelope in the links of its receivers, or returns it to the
+/// application as undeliverable.
 pub(crate) struct Dispatcher {
     own: Pid,
     max_message: u32,
     peers: Peers<PeerSender>,
     packer: Packer,
-    /// For each peer, whether a batch fits.
+    /// For each peer, whether a full batch fitted when the current batch began.
     capacities: Vec<Capacity>,
     /// Whether a broadcast must wait for space.
     any_full: bool,
@@ -195,7 +196,7 @@ impl Dispatcher {
         reports
     }
 
-    /// Returns whether the peer with this index is a receiver, and lacks the needed space.
+    /// Returns whether the peer with this index is among the receivers `to`, and lacks the needed space.
     pub(super) fn blocks(
         &self,
         peer: usize,
@@ -230,7 +231,7 @@ impl Dispatcher {
         }
     }
 
-    /// Finds out for each of these peers whether a batch fits.
+    /// Records for each receiver in `to` how large its batches may be, and whether such a batch fits into the stream.
     pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
         self.any_unreachable = false;
@@ -262,7 +263,8 @@ impl Dispatcher {
         }
         if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee, now) {
             self.flush(stream, now);
-            // The application may already know a new process, whose status is still in the channel.
+            // The envelope may be a reply to a new process that the application already knows of, while that process's
+            // status still waits in the feedback channel. Read the feedback before judging the envelope.
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
         }
@@ -301,7 +303,8 @@ impl Dispatcher {
         full && !envelope.delivery.never_waits()
     }
 
-    /// Returns whether an envelope for one process is for the peer's current one, which is reachable.
+    /// Returns whether an envelope that is bound to one process is addressed to the peer's current process, and that
+    /// process can receive it.
     #[inline]
     fn is_for_current_process(
         &self,
@@ -382,8 +385,8 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // Uses the space from the start of the batch. An envelope that does not wait must not find space while
-            // others are waiting.
+            // Use the capacity that was measured when the batch began, and not the current one. An envelope that never
+            // waits must not find space while other envelopes are still waiting for it.
             let peer = &mut self.peers[at];
             let bound_to = peer.link.peer_process();
             peer.push(payload, stream, bound_to, self.capacities[at], now);

@@ -22,7 +22,8 @@ const BULK: usize = 256;
 /// After this many bytes, a turn skips the remaining outboxes.
 const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
 
-/// The number of waiting bytes that is reported. An outbox is bounded in messages, not in bytes.
+/// The application gets a warning when more bytes than this wait in the outboxes. That can happen because an outbox
+/// limits the number of its messages, but not their size.
 const LARGE_BACKLOG: usize = 128 << 20;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
@@ -71,7 +72,7 @@ impl OutboxIntake {
     pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         self.taken = Taken::default();
         self.add_new_outboxes();
-        // The first outbox finds the most space, so their order rotates.
+        // The outbox that goes first gets the most of the free space, so rotate the order to be fair.
         let first = self.next_outbox;
         self.next_outbox = first.wrapping_add(1);
         for position in 0..self.outboxes.len() {
@@ -110,8 +111,8 @@ impl OutboxIntake {
         }
     }
 
-    /// If the application sends in bulk, waits until the outbox fills up. Larger batches cost less, and the two threads
-    /// do not contend for the channel.
+    /// If the application sends in bulk, waits briefly for the outbox to fill up. Larger batches cost less per
+    /// envelope, and the application and this thread then do not contend for the channel.
     pub(super) fn let_fill(&self) {
         let is_bulk = self.taken.envelopes >= BULK && self.taken.outboxes == 1;
         if !is_bulk {
@@ -202,7 +203,7 @@ impl OutboxIntake {
         }
     }
 
-    /// Reports a large backlog, and again only after half of it was sent.
+    /// Reports a large backlog. It is reported again only after it has fallen to half of the threshold in between.
     fn report_backlog(&mut self, dispatcher: &mut Dispatcher) {
         if !self.has_backlog && !self.has_deferred() {
             return;

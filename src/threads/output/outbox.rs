@@ -14,15 +14,15 @@ use crate::threads::output::backlog::Sizes;
 use crate::threads::output::dispatcher::{Dispatched, Dispatcher, Needed};
 use crate::threads::output::packer::MAX_BATCH;
 
-/// How many envelopes a turn takes from one outbox at most: as many as fit into a frame. Envelopes
-/// without a receiver fill no frame, so they need this bound.
+/// The most envelopes that a turn takes from one outbox: as many as can fit into a batch. A full batch normally ends
+/// the turn, but envelopes for an unknown peer enter no batch, and could otherwise keep the turn going forever.
 const MAX_PER_TURN: usize = MAX_BATCH / ENVELOPE_OVERHEAD;
 
 /// The receiving end of an outbox.
 #[derive(Debug)]
 pub(crate) struct OutboxReceiver {
     envelopes: Receiver<Envelope>,
-    /// The peer that receives everything in it, whatever the envelopes say.
+    /// If set, every envelope from this outbox goes to this peer, whatever its own `to` says.
     peer: Option<Pid>,
     stream: StreamId,
     /// Envelopes that were taken out and must wait for space.
@@ -134,8 +134,9 @@ impl OutboxReceiver {
         self.has_ended
     }
 
-    /// Closes the outbox, and defers its envelopes. It takes at most twice the capacity, so that a
-    /// busy sender cannot keep it open. Returns how many envelopes were discarded.
+    /// Closes the outbox, and moves its envelopes to `deferred`. It takes at most twice the channel's capacity, because
+    /// an application that keeps sending could otherwise prolong this forever. Returns how many envelopes were left in
+    /// the channel, and so discarded.
     pub(super) fn close(&mut self) -> usize {
         let limit = 2 * self.envelopes.len().max(self.envelopes.capacity().unwrap_or_default());
         for envelope in self.envelopes.try_iter().take(limit) {

@@ -10,27 +10,28 @@ use crate::message::Envelope;
 /// The largest batch of envelopes in one frame, in bytes.
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
-/// The size in bytes from which a message gets its own frame. Two smaller messages fit into a batch. Copying them costs
-/// less than another frame, which wakes five threads.
+/// Messages of at least this many bytes get a frame of their own, without being copied. Smaller ones are batched,
+/// because two of them fit into a batch, and copying them costs less than another frame, which wakes five threads.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// Packs envelopes into as few batches as their order allows.
 ///
-/// Broadcasts are encoded once for all peers, until there is an envelope for a single peer. From there on, each peer
-/// gets a batch of its own. This way, broadcasts and single messages keep their order and still travel in large frames.
+/// As long as there are only broadcasts, they are encoded once, in a batch that all peers share. After the first
+/// envelope for a single peer, each peer gets a batch of its own, and further broadcasts are copied into each of them.
+/// That way, broadcasts and direct messages keep their order, and still travel in large frames.
 #[derive(Debug)]
 pub(crate) struct Packer {
     shared: BatchBuilder,
     /// For each peer, what follows the shared batch.
     separate: Vec<BatchBuilder>,
-    /// Whether there was an envelope for a single peer, so that nothing more is shared.
+    /// Whether an envelope for a single peer has been pushed since the last flush, which ends the shared batch.
     separated: bool,
     /// The total size of the batches, in bytes.
     bytes: usize,
     /// The largest batch for each peer, and for a broadcast, in bytes.
     limits: Vec<usize>,
     limit: usize,
-    /// The largest of these.
+    /// The upper bound for all of these limits.
     max_batch: usize,
     max_message: usize,
 }

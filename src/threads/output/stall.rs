@@ -7,9 +7,9 @@ use std::time::Duration;
 pub(super) struct Stall {
     /// How long a peer may block an outbox before it is reported.
     stall_after: Duration,
-    /// Since when it blocks an outbox.
+    /// When the peer began to block an outbox, if it does now.
     since: Option<Duration>,
-    /// How long it blocked outboxes before.
+    /// The total duration of the earlier periods in which the peer blocked an outbox.
     before: Duration,
     reported: bool,
 }
@@ -26,8 +26,8 @@ impl Stall {
         Self { stall_after, since: None, before: Duration::ZERO, reported: false }
     }
 
-    /// Notes whether the peer blocks an outbox. Reports it if the peer `is_up` and `stall_after` is
-    /// over.
+    /// Notes whether the peer blocks an outbox. Returns `Stalled` once a peer that is up has done so for `stall_after`,
+    /// and `Flowing` when such a stall ends.
     pub(super) fn update(
         &mut self,
         blocks_outbox: bool,

@@ -3,9 +3,9 @@
 //! The library chooses the `msg_id` of a question. The lower half is a number that identifies the
 //! question to its asker. The upper half says how long the asker waits.
 //!
-//! While the question is in flight, the upper half contains the remaining milliseconds. When the
-//! question enters the inbox, the server replaces them by the time at which the asker stops
-//! waiting. This time is on the clock of the server that answers.
+//! The clocks of two servers cannot be compared, so while the question is in flight, the upper half contains the
+//! remaining time in milliseconds. When the question enters the inbox, the receiving server converts that into a
+//! deadline on its own clock.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,8 @@
 //! The candidate's side of an election (§3.4 and §9.6).
 //!
-//! A candidate leads only with the durable votes of a quorum, all for this term and for its present log. A set holds
-//! the voters, so a repeated response counts once. The candidate's own vote counts only if it is a voter (§4.2.2).
+//! A candidate becomes leader only with the durable votes of a quorum, all granted in this term and for its present
+//! log. The votes are kept in a set, so a duplicated response counts once. The candidate's own vote counts only if the
+//! candidate is a voter (§4.2.2).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +11,8 @@ use super::message::{Body, VoteKind};
 use super::node::Node;
 use crate::id::MemberId;
 
-/// A candidate yields only this often per term, since its rival may be unable to win.
+/// How often per term a candidate abandons its `PreVote` in favour of a rival. There is a limit because the rival may
+/// be unable to win, and could then keep this candidate from ever winning.
 const MAX_YIELDS: u8 = 3;
 
 /// A candidate within one term.
@@ -20,19 +22,21 @@ const MAX_YIELDS: u8 = 3;
 /// if it takes longer than the timeout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Candidate {
-    /// The votes for this term, if this candidate began it.
+    /// The members that voted for this candidate in the current term. `None` if the candidate has not started a real
+    /// election in this term.
     votes: Option<BTreeSet<MemberId>>,
-    /// The members that would vote for it in the next term, during a `PreVote`.
+    /// The members that would vote for this candidate in the next term. `None` unless a `PreVote` is in progress.
     pre_votes: Option<BTreeSet<MemberId>>,
+    /// How often this candidate has yielded to a rival. See `MAX_YIELDS`.
     yields: u8,
 }
 
 impl Candidate {
-    /// Begins to collect votes, with the candidate's own.
+    /// Counts the candidate's own vote, and asks all other voters for theirs.
     ///
-    /// Unlike in the thesis, the requests leave while the disk still writes that vote. After a crash, the next process
-    /// may thus begin the same term again, with a shorter log. Its nonce is different, so it cannot count the votes
-    /// that were granted for the longer log.
+    /// Unlike in the thesis, the requests are sent while the candidate's own vote is still being written. If the
+    /// candidate crashes, its next process may therefore campaign in the same term again, possibly with a shorter log.
+    /// That process has a different nonce, so it cannot count the votes that were granted for the longer log.
     pub(super) fn request_votes(&mut self, node: &mut Node, kind: VoteKind) {
         *self.granted(kind) = Some(BTreeSet::from([node.id]));
         let last = node.log().last();
@@ -64,7 +68,8 @@ impl Candidate {
         self.yields += 1;
     }
 
-    /// Returns whether the candidate may lead. Its own vote must be durable, or it could win the same term twice.
+    /// Returns whether the candidate has won the election. Its own vote must be durable first. Otherwise it could lead,
+    /// crash, forget the term, and win the same term a second time.
     pub(super) fn has_won(&self, node: &Node) -> bool {
         is_quorum(self.votes.as_ref(), node) && node.is_state_durable()
     }

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Config {
-    /// A follower campaigns after one to two such times without a leader. All other intervals follow from it.
+    /// A follower campaigns after it has not heard from a leader for a random time between one and two election
+    /// timeouts. The heartbeat interval and the leader's timeout are derived from this value.
     pub election_timeout: Duration,
-    /// The limit for the entries of one message. A larger entry travels alone.
+    /// The limit for the size of the entries in one `AppendEntries`. A larger entry is sent in a message of its own.
     pub max_append_bytes: usize,
     /// The limit for the unacknowledged entries in flight to one follower. A larger entry travels alone.
     pub max_inflight_bytes: usize,

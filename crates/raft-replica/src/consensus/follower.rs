@@ -1,7 +1,7 @@
 //! The follower's side of log replication (§3.5).
 //!
-//! - The log matches the leader's up to `matched`. The index rises only to an entry whose id the leader named, and Log
-//!   Matching extends that to all entries before it. It begins at 0 with each leader.
+//! - The follower's log is known to match the leader's up to `matched`. That index starts at 0 for each new leader, and
+//!   rises only to an entry whose id the leader has sent. By Log Matching, all earlier entries then match too.
 //! - The follower commits only up to `matched`. Later entries may be left over from another leader.
 //! - The follower acknowledges only entries that are on its disk, since the leader counts them for a commit (§3.8).
 
@@ -19,7 +19,7 @@ pub(super) struct Follower {
     since_last_contact: Duration,
     /// The log is known to match the leader's up to this index.
     matched: Index,
-    /// The leader's commit index. Heartbeats overtake entries, so these may still be in flight.
+    /// The leader's commit index. It can be beyond the end of this log, because heartbeats overtake entries.
     leader_commit: Index,
 }
 
@@ -54,15 +54,17 @@ impl Follower {
     ) -> Result<(), Violation> {
         self.since_last_contact = Duration::ZERO;
         let result = match body {
-            // Each snapshot reopens the leader's window, so the writes would pile up. Probes are dropped too, since a
-            // rejection causes a retransmission.
+            // The disk is stalled, and the follower is kept up to date by snapshots. Each snapshot lets the leader send
+            // another window of entries, whose writes would pile up in memory, so drop them. Drop probes too, because
+            // rejecting a probe makes the leader retransmit.
             Body::AppendEntries { .. } if node.is_disk_overtaken() => Ok(()),
             Body::AppendEntries { attempt, previous, entries, commit } => {
                 self.leader_commit = self.leader_commit.max(commit);
                 self.handle_append_entries(node, leader, attempt, previous, entries)
             }
             Body::Heartbeat { round, matched, commit } => {
-                // Not the maximum: one wrong number must not last for the whole term.
+                // Overwrite the value instead of taking the maximum, so that the next heartbeat corrects a wrong commit
+                // index. Otherwise one bad message would have an effect for the rest of the term.
                 self.leader_commit = commit;
                 self.handle_heartbeat(node, leader, round, matched)
             }
@@ -72,7 +74,7 @@ impl Follower {
         result
     }
 
-    /// Appends the entries that the log lacks, if it contains the preceding entry: the consistency check (§3.5).
+    /// Handles `AppendEntries`: checks that the log contains `previous`, and appends the entries that it lacks (§3.5).
     pub(super) fn handle_append_entries(
         &mut self,
         node: &mut Node,
@@ -81,6 +83,8 @@ impl Follower {
         previous: LogId,
         entries: Vec<LogEntry>,
     ) -> Result<(), Violation> {
+        // The consistency check. If the log lacks the entry before the new ones, it has a gap or has diverged from the
+        // leader's. Reject the request, with a hint that tells the leader how far to go back.
         if !node.log().matches(previous) {
             let hint = node.log().find_conflict(previous).unwrap_or(node.log().start());
             node.send(leader, Body::AppendEntriesRejected { attempt, hint });
@@ -88,11 +92,12 @@ impl Follower {
         }
         let last = entries.last().map_or(previous, |entry| entry.id);
         let response = |durable| Body::AppendEntriesResponse { received: last.index, durable };
-        // Only a conflict removes entries, so a late message cannot remove entries that the follower already
-        // acknowledged.
+        // Skip the entries that the log already has, and truncate only from the first one that differs. Truncating
+        // right after `previous` would let a delayed message remove entries that the follower has acknowledged since.
         let known = entries.iter().take_while(|entry| node.log().matches(entry.id)).count();
         if let Some(first_new) = entries.get(known) {
             let from = first_new.previous_index() + 1;
+            // A committed entry is never replaced, whatever the leader says.
             if from <= node.commit() {
                 return check_mismatch(node, leader, from);
             }
@@ -100,8 +105,10 @@ impl Follower {
             for entry in entries.into_iter().skip(known) {
                 node.push(entry);
             }
+            // The leader counts the acknowledgement towards a commit, so it must wait until the entries are durable.
             node.send_after_write(leader, response(last));
         } else {
+            // The request is a probe or a duplicate. There is nothing to write, so report at once what is durable.
             let durable = durable_up_to(node, last);
             node.send(leader, response(durable));
         }
@@ -109,7 +116,11 @@ impl Follower {
         Ok(())
     }
 
-    /// Answers a heartbeat. Unlike in etcd, the follower checks `matched`, since its disk may have been rolled back.
+    /// Answers a heartbeat.
+    ///
+    /// `matched` is the last entry that this follower acknowledged to the leader. Unlike in etcd, the follower checks
+    /// that it still has that entry. If it does not, its disk may have been rolled back to an older state, and the
+    /// leader must stop counting on it.
     fn handle_heartbeat(
         &mut self,
         node: &mut Node,
@@ -129,7 +140,8 @@ impl Follower {
     }
 }
 
-/// Checks whether the leader's log may differ from this one at an index. That is normal for uncommitted entries.
+/// Returns a violation if the leader's log must not differ from this log at `index`, where a mismatch was found. A
+/// mismatch is normal for uncommitted entries.
 fn check_mismatch(node: &Node, leader: MemberId, index: Index) -> Result<(), Violation> {
     if node.leader_must_have(index) {
         return Err(Violation::ContradictedCommit { term: node.term(), leader, index });
@@ -139,8 +151,9 @@ fn check_mismatch(node: &Node, leader: MemberId, index: Index) -> Result<(), Vio
 
 /// Returns the last entry up to `limit` that the follower may acknowledge now.
 ///
-/// The term must be durable too. Otherwise an earlier leader could replace the entry after a restart, which would look
-/// like a rollback.
+/// Nothing may be acknowledged until the current term is durable too. Otherwise the follower could restart in an
+/// earlier term and let that term's leader replace the entry. To the current leader, that would look like a disk that
+/// has lost acknowledged data.
 fn durable_up_to(node: &Node, limit: LogId) -> LogId {
     if !node.is_state_durable() {
         return LogId::default();
@@ -149,6 +162,6 @@ fn durable_up_to(node: &Node, limit: LogId) -> LogId {
     if limit.index <= durable {
         return limit;
     }
-    // Compaction can overtake the disk. The follower then acknowledges nothing.
+    // The last durable entry may already be compacted, so that its term is unknown. Acknowledge nothing then.
     node.log().id(durable).unwrap_or_default()
 }

@@ -7,8 +7,8 @@
 //!   clock.
 //! - It keeps a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
 //!
-//! A leader may be deposed without knowing it. That is safe: a quorum is then in a later term, so it neither
-//! acknowledges its entries nor confirms a read that begins afterwards.
+//! A leader may be deposed without knowing it. That is safe: a quorum has then moved on to a later term, so the old
+//! leader can get neither acknowledgements from a quorum, nor confirmation for a read that begins afterwards.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -23,14 +23,15 @@ use crate::id::{Index, MemberId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Leader {
     followers: BTreeMap<MemberId, Progress>,
-    /// The last round of heartbeats.
+    /// The number of the latest round of heartbeats. Followers echo it, which shows that they were still in this term
+    /// after the round began.
     round: Round,
     until_heartbeat: Duration,
     /// The followers that get new entries at once. The others get them in batches.
     write_quorum: Thrift<Index>,
     /// The followers that get the heartbeats for reads.
     read_quorum: Thrift<Round>,
-    /// The reads that wait for a quorum, in the order of their rounds.
+    /// The reads that wait for a quorum to confirm this leader, in the order of their rounds.
     reads: VecDeque<PendingRead>,
     transfer: Option<Transfer>,
 }
@@ -39,9 +40,11 @@ pub(super) struct Leader {
 struct PendingRead {
     from: MemberId,
     id: ReadId,
-    /// The commit index when the request arrived, if the leader knew it by then.
+    /// The commit index when the request arrived. `None` if the leader had not yet committed an entry of its term. The
+    /// read then gets the commit index at the time of its confirmation.
     index: Option<Index>,
-    /// The first round that began after the request.
+    /// The first round of heartbeats that begins after the request arrived. A quorum must respond to this round or a
+    /// later one.
     round: Round,
 }
 
@@ -49,20 +52,23 @@ struct PendingRead {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Transfer {
     to: MemberId,
-    /// The time since the request, and later since `TimeoutNow`.
+    /// The time since the transfer was requested. It restarts when `TimeoutNow` is sent.
     elapsed: Duration,
     has_sent_timeout_now: bool,
 }
 
 impl Leader {
-    /// Returns a leader whose first entry is the last one of the log.
+    /// Returns the state of a new leader. The caller has already appended the first entry of the term.
     pub(super) fn new(node: &Node) -> Self {
         let mut leader = Self::default();
         leader.track_members(node);
         leader
     }
 
-    /// Makes the members the followers. Replication to a new one begins with the last entry.
+    /// Keeps one `Progress` for each other member of the latest membership.
+    ///
+    /// The leader optimistically assumes that a new follower lacks only the last entry. If the follower is further
+    /// behind, it rejects the first probe, and the leader goes back (§3.5).
     pub(super) fn track_members(&mut self, node: &Node) {
         let members = &node.log().membership().members;
         self.followers.retain(|id, _| members.contains_key(id));
@@ -76,14 +82,19 @@ impl Leader {
         self.followers.iter().map(|(id, progress)| (*id, progress))
     }
 
-    /// Returns `false` shortly before the leader steps down, so that its successor can receive the whole log.
+    /// Returns whether the leader takes new proposals. It refuses them during a transfer, once it is no longer a voter,
+    /// and shortly before it steps down because of a slow disk, so that its successor can receive the whole log.
     pub(super) fn accepts_proposals(&self, node: &Node) -> bool {
         let limit = node.config.leader_timeout() - node.config.heartbeat_interval();
         self.transfer.is_none() && node.is_voter() && !node.writes.lags_behind_quorum(limit)
     }
 
-    /// Returns whether the leader is removed (§4.2.2), fails `CheckQuorum` (§6.2), or writes to a disk that lags behind
-    /// the quorum.
+    /// Returns whether the leader must step down, for one of three reasons:
+    ///
+    /// - It is no longer a voter, and that change is committed (§4.2.2).
+    /// - It has not heard from a quorum for too long (`CheckQuorum`, §6.2). It may be partitioned from the others, and
+    ///   clients should look for another leader.
+    /// - Its disk is stalled on entries that a quorum has written much faster.
     pub(super) fn must_step_down(&self, node: &Node) -> bool {
         let limit = node.config.leader_timeout();
         let is_removed = !node.is_voter() && node.is_membership_settled();
@@ -103,7 +114,7 @@ impl Leader {
         match *body {
             Body::ReadIndex { id } => self.handle_read_index(node, from, id),
             Body::TransferLeader { to } => self.begin_transfer(node, to),
-            // A round that has not begun would confirm future reads.
+            // Ignore a response to a round that has not begun. Recording it would confirm future reads in advance.
             Body::HeartbeatResponse { round, .. } if round > self.round => {}
             _ => {
                 if let Some(progress) = self.followers.get_mut(&from) {
@@ -140,9 +151,12 @@ impl Leader {
         for progress in self.followers.values_mut() {
             progress.tick(elapsed);
         }
+        // Abort a transfer that takes too long or whose target is no longer eligible, so that the leader accepts
+        // proposals again (§3.10).
         if let Some(mut transfer) = self.transfer.take() {
             transfer.elapsed += elapsed;
-            // The target may need to finish one write and then do another. Assume that its disk is as slow as this one.
+            // The target may have to finish one write before it can write its vote, so allow for two writes. Assume
+            // that its disk is as slow as the leader's.
             let timeout = node.config.leader_timeout();
             let limit = timeout + 2 * node.writes.latency().min(4 * timeout);
             if transfer.elapsed < limit && self.is_eligible(node, transfer.to) {
@@ -160,8 +174,9 @@ impl Leader {
     /// Commits the entries that are durable on a quorum (§3.5). The leader need not be part of that quorum (§10.2.1).
     pub(super) fn advance_commit(&mut self, node: &mut Node) {
         let index = self.quorum_value(node, node.writes.durable(), Progress::matched);
-        // An entry of an earlier term can be replaced even if a quorum stores it (§3.6.2, and
-        // `transcripts/figure_8.txt`). It is committed together with the first entry of this term.
+        // Counting replicas commits only entries of the leader's own term. An entry of an earlier term can still be
+        // replaced even if a quorum stores it (§3.6.2, and `transcripts/figure_8.txt`). Such an entry is committed
+        // indirectly, together with the first entry of this term.
         if node.log().term(index) != Some(node.term()) {
             return;
         }
@@ -171,14 +186,15 @@ impl Leader {
         self.write_quorum.handle_quorum(index, quorum);
     }
 
-    /// Sends the entries that are held back.
+    /// Sends all followers the entries that were held back for batching, as far as their windows allow.
     pub(super) fn flush(&mut self, node: &mut Node) {
         for (&id, progress) in &mut self.followers {
             progress.send_entries(node, id);
         }
     }
 
-    /// Sends the entries and heartbeats of a turn. All reads of the turn share one round.
+    /// Sends the entries and heartbeats that are due at the end of a turn. All reads that arrived during the turn share
+    /// one round of heartbeats.
     pub(super) fn send_messages(&mut self, node: &mut Node) {
         let is_heartbeat_due = self.until_heartbeat.is_zero();
         if is_heartbeat_due {
@@ -188,6 +204,7 @@ impl Leader {
         if is_heartbeat_due || read_round > self.round {
             self.round = self.round.next();
         }
+        // Time how long a quorum takes to respond. If it is late, `Thrift` includes the other followers too.
         if !self.reads.is_empty() {
             self.read_quorum.handle_request(read_round);
         }
@@ -198,6 +215,8 @@ impl Leader {
             if progress.awaits_entries(node, id) || self.write_quorum.includes(id) {
                 progress.send_entries(node, id);
             }
+            // Besides the periodic heartbeat, send one to confirm a read, or to announce a commit index that the
+            // follower is waiting for.
             let confirms_read = progress.sent_round() < read_round && self.read_quorum.includes(id);
             if is_heartbeat_due || confirms_read || progress.awaits_commit(node, id) {
                 progress.send_heartbeat(node, id, self.round);
@@ -208,7 +227,8 @@ impl Leader {
         self.confirm_reads(node);
     }
 
-    /// Stops accepting proposals, so that the target can catch up (§3.10).
+    /// Begins a leadership transfer (§3.10). The leader stops accepting proposals, so that the target can catch up with
+    /// a log that no longer grows.
     fn begin_transfer(&mut self, node: &mut Node, to: MemberId) {
         if self.transfer.is_some() || !self.is_eligible(node, to) {
             return;
@@ -217,7 +237,8 @@ impl Leader {
         self.flush(node);
     }
 
-    /// Lets the target of a transfer campaign once its log matches the leader's (§3.10).
+    /// Tells the target of a transfer to campaign, once it has the leader's whole log (§3.10). The target's log is then
+    /// at least as up to date as any other follower's, so it can win their votes.
     fn send_timeout_now(&mut self, node: &mut Node) {
         let Some(transfer) = &mut self.transfer else { return };
         let matched = self.followers.get(&transfer.to).map(Progress::matched);
@@ -228,9 +249,14 @@ impl Leader {
         }
     }
 
-    /// Answers a request at once if that is safe. Otherwise the read waits for the next round of heartbeats (§6.4).
+    /// Handles a request for a read index (§6.4).
+    ///
+    /// The read index is the commit index at the time of the request. Before the leader returns it, it must make sure
+    /// that it has not been deposed, because a later leader could have committed more. The read therefore waits for the
+    /// next round of heartbeats, unless `completes_quorum` shows that this is unnecessary.
     fn handle_read_index(&mut self, node: &mut Node, from: MemberId, id: ReadId) {
-        // A new leader does not know yet which entries are committed.
+        // A new leader has all committed entries, but does not know which ones they are until it has committed an entry
+        // of its own term.
         let index = node.has_committed_in_term().then_some(node.commit());
         match index {
             Some(index) if self.completes_quorum(node, from) => {
@@ -239,6 +265,8 @@ impl Leader {
             _ if self.reads.len() >= node.config.max_pending_reads => return,
             _ => self.reads.push_back(PendingRead { from, id, index, round: self.round.next() }),
         }
+        // The follower can serve the read only once it has committed up to the read index, so stop holding back its
+        // entries and the commit index.
         if let Some(progress) = self.followers.get_mut(&from) {
             progress.flush();
         }
@@ -247,9 +275,9 @@ impl Leader {
     /// Returns whether a `ReadIndex` of this term from a follower makes a round of heartbeats unnecessary.
     ///
     /// The thesis always requires a round. But the follower sent the request after its reads began, and was in this
-    /// term then. The leader still is. If the two are a quorum, a later leader needs the vote of one of them, so it was
-    /// elected after these reads began. That also holds during a membership change: the first later leader uses this
-    /// membership or the one before it, and their quorums overlap.
+    /// term at that time. The leader is in this term now. If these two members form a quorum, any later leader needs
+    /// the vote of one of them, so it can only have been elected after the reads began. That also holds during a
+    /// membership change: the first later leader uses this membership or the one before it, and their quorums overlap.
     ///
     /// The request may be old or repeated, and the follower may have voted since, so the request proves nothing about
     /// other reads and confirms no round. A follower that lost entries does not count at all, because it may have
@@ -262,7 +290,7 @@ impl Leader {
 
     /// Answers the reads whose round was confirmed by a quorum (§6.4).
     fn confirm_reads(&mut self, node: &mut Node) {
-        // A new leader does not know yet which entries are committed.
+        // The commit index of a new leader may be too low until it has committed an entry of its own term.
         if self.reads.is_empty() || !node.has_committed_in_term() {
             return;
         }
@@ -280,7 +308,8 @@ impl Leader {
         }
     }
 
-    /// Returns the greatest index or round that a quorum reached.
+    /// Returns the greatest index or round that a quorum of the voters has reached. `own` is the leader's value, and
+    /// `value` returns that of a follower.
     fn quorum_value<N: Copy + Default + Ord>(
         &self,
         node: &Node,

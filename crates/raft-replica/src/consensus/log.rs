@@ -3,8 +3,8 @@
 //! - Each entry begins where the one before it ends, and terms never decrease along the log, so a
 //!   binary search can find an index or a term.
 //! - The entries up to `start` are committed, since only a snapshot replaces entries there (§5.1).
-//! - `compacted` remembers the ids of the latest of them. The disk may still store these entries, for followers that
-//!   are behind.
+//! - `compacted` remembers the ids of the most recently compacted entries. The disk may still store these entries, so
+//!   the leader can send them to a follower that is behind.
 //! - The membership in force is the last one in the log, committed or not (§4.1). A truncation brings back the one
 //!   before it.
 //!
@@ -24,7 +24,7 @@ pub(crate) struct Log {
     /// The entry before the first one in memory.
     start: LogId,
     start_time: Timestamp,
-    /// The ids up to `start`, as far back as the disk may store the entries after them.
+    /// The ids of the compacted entries up to `start`, as far back as the disk may still be able to supply a follower.
     compacted: Terms,
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
@@ -72,7 +72,8 @@ impl Log {
         &self.compacted
     }
 
-    /// Notes that the disk lacks the entry after an index. The earlier ones are useless then.
+    /// Notes that the disk lacks the entry after `index`. Earlier entries are then useless too, since a follower could
+    /// not get past the gap, so their ids are forgotten.
     pub(super) fn forget_history_up_to(&mut self, index: Index) {
         self.compacted.forget_before(index.next());
     }
@@ -107,13 +108,14 @@ impl Log {
         self.term(index).map(|term| LogId { term, index })
     }
 
-    /// Returns the id of an entry, if a follower that stores it can continue without a snapshot.
+    /// Returns the id of the entry at `index`, if the entry is in memory or in `compacted`. A follower that has such an
+    /// entry can catch up without a snapshot.
     pub(super) fn known_id(&self, index: Index) -> Option<LogId> {
         if index < self.start.index { self.compacted.id(index) } else { self.id(index) }
     }
 
-    /// Returns whether the log contains an entry that a leader names. Compacted entries are committed, so they match
-    /// (§3.6).
+    /// Returns whether the log contains the entry with this id, which a leader has sent. Any id before `start` counts
+    /// as a match: compacted entries are committed, and every leader has all committed entries (§3.6).
     pub(super) fn matches(&self, id: LogId) -> bool {
         id.index < self.start.index || self.id(id.index) == Some(id)
     }
@@ -129,9 +131,9 @@ impl Log {
         self.entries.range(first..)
     }
 
-    /// Returns the last entry where this log can agree with a log that contains `other`. Neither
-    /// its index nor its term is greater than that of `other`. Returns `None` if that entry is not
-    /// in memory.
+    /// Returns the last entry that this log could share with a log that contains `other`, at or before `other`. Terms
+    /// never decrease along a log, so that is the last entry whose index and term are both no greater than those of
+    /// `other`. Returns `None` if that entry is not in memory.
     pub(super) fn find_conflict(&self, other: LogId) -> Option<LogId> {
         let can_agree = |id: LogId| id.index <= other.index && id.term <= other.term;
         let count = self.entries.partition_point(|entry| can_agree(entry.id));
@@ -192,7 +194,7 @@ impl Log {
         self.memberships.truncate(kept.max(1));
     }
 
-    /// Forgets entries up to an index, as long as all entries take more than `keep_bytes`.
+    /// Drops entries up to `to` from the front, and stops early once the log is no larger than `keep_bytes`.
     pub(super) fn compact(&mut self, to: Index, keep_bytes: usize) {
         while let Some(first) = self.entries.front() {
             if first.id.index > to || self.size <= keep_bytes {
@@ -204,7 +206,7 @@ impl Log {
             self.size -= first.size();
             self.entries.pop_front();
         }
-        // The last of these memberships is still valid at the start.
+        // Drop the memberships of the compacted entries, except the last of them, which is still in force at `start`.
         let compacted = self.memberships.partition_point(|change| change.index <= self.start.index);
         self.memberships.drain(..compacted.saturating_sub(1));
     }

@@ -58,11 +58,11 @@ pub(crate) enum Body {
     /// The follower lacks the previous entry of an `AppendEntries`.
     AppendEntriesRejected {
         attempt: Attempt,
-        /// The follower's last entry at which the two logs can agree.
+        /// The follower's last entry that could also be in the leader's log. The leader resumes its search there.
         hint: LogId,
     },
     Heartbeat {
-        /// A response confirms that the sender still led when this round began.
+        /// The follower echoes the round, to confirm that it still followed the sender after the round began.
         round: Round,
         /// The last entry that the follower acknowledged to this leader.
         matched: LogId,
@@ -70,14 +70,16 @@ pub(crate) enum Body {
     },
     HeartbeatResponse {
         round: Round,
-        /// The last entry on the follower's disk. It is an acknowledgement if the leader's log contains it too.
+        /// The last entry on the follower's disk. If the leader's log contains the same entry, this counts as an
+        /// acknowledgement.
         durable: LogId,
     },
     /// The follower lacks the matched entry of a `Heartbeat`.
     HeartbeatRejected {
         /// The index of that entry.
         missing: Index,
-        /// The follower's last compacted entry.
+        /// The follower's last compacted entry. The leader uses it to tell a loss of data from a snapshot that a later
+        /// leader has sent.
         start: LogId,
     },
     /// Tells a former leader that its term is over.
@@ -113,7 +115,8 @@ pub(crate) struct ReadId {
     pub number: ReadNumber,
 }
 
-/// Counts how often a leader went back in its log for one follower.
+/// Counts how often the leader has gone back in its log for one follower. A rejection echoes the attempt of its
+/// request, so the leader can ignore rejections that it has already reacted to.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -149,8 +152,8 @@ impl ReadNumber {
     }
 }
 
-/// A random number that identifies a process. Responses echo it, so a process can ignore those meant for an earlier
-/// one.
+/// A random number that identifies one process of a member. Responses echo it, so that a member that has restarted can
+/// ignore responses to the requests of its previous process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Nonce(#[serde(with = "postcard::fixint::le")] pub u64);
 
@@ -185,6 +188,8 @@ impl Body {
     }
 }
 
+/// Returns whether `entry` may come directly after `previous`: it leaves no gap, its term is not lower, and it is not a
+/// membership without voters.
 fn can_follow(previous: LogId, entry: &LogEntry) -> bool {
     let lacks_voters =
         matches!(&entry.payload, Payload::Membership(next) if next.voters().next().is_none());

@@ -27,12 +27,16 @@ pub(super) struct Node {
     pub config: Config,
     pub reads: Reads,
     pub writes: Writes,
+    /// The current term, and the vote in that term. They may not be durable yet.
     state: HardState,
     log: Log,
-    /// All entries up to this index are committed. A new process knows that only of its snapshot (§3.8).
+    /// All entries up to this index are committed. The commit index need not be persisted (§3.8): after a restart it
+    /// begins at the start of the log, and the leader raises it again.
     commit: Index,
-    /// The last commit index that came from a snapshot, and not from a leader.
+    /// The index of the latest snapshot that this process started from or installed. While `commit` is not beyond it,
+    /// the commit index is known only from that snapshot and not from a leader. See `leader_must_have`.
     snapshot_commit: Index,
+    /// Messages for the next output.
     messages: Vec<(MemberId, Message)>,
 }
 
@@ -101,8 +105,10 @@ impl Node {
     /// Appends a new entry of this leader, and returns its index (§3.5).
     pub(super) fn append(&mut self, payload: Payload, now: Timestamp) -> Index {
         assert_eq!(self.vote(), Some(self.id), "a leader has voted for itself");
+        // An entry takes one index for each of its commands, and its id holds the last of them.
         let index = self.log.last().index + payload.width();
         let id = LogId { term: self.term(), index };
+        // Timestamps never decrease along the log, even if this leader's clock is behind that of the previous one.
         let time = now.max(self.log.last_time());
         self.log.push(LogEntry { id, time, payload });
         index
@@ -120,28 +126,33 @@ impl Node {
         self.writes.truncate(from);
     }
 
-    /// Raises the commit index. The index of a late message can be lower, and that of a forged one beyond the log.
+    /// Raises the commit index to `index`, within limits: a late message cannot lower it, and a forged message cannot
+    /// move it beyond the end of the log.
     pub(super) fn commit_to(&mut self, index: Index) {
         let index = index.min(self.log.last().index);
         self.commit = self.commit.max(index);
     }
 
+    /// Returns whether an entry of the current term is committed. Only then does a new leader know that its commit
+    /// index covers everything that earlier leaders committed (§6.4).
     pub(super) fn has_committed_in_term(&self) -> bool {
         self.log.term(self.commit) == Some(self.term())
     }
 
     /// Returns whether the log of this term's leader must contain this member's entry at an index (§3.6).
     ///
-    /// That holds for entries that were committed in this term or before. However, a snapshot does
-    /// not record when its entries were committed. A deposed leader may lack them, and this member
-    /// may not know of the later term.
+    /// By Leader Completeness, that holds for entries that were committed in this term or before. However, a snapshot
+    /// does not record in which term its entries were committed. It may come from a later leader whose term this member
+    /// has not seen, and the deposed leader of the current term may rightly lack its entries. So the result is `false`
+    /// while the commit index comes only from a snapshot.
     pub(super) fn leader_must_have(&self, index: Index) -> bool {
         index <= self.commit && self.commit > self.snapshot_commit
     }
 
     /// Commits the entries of a snapshot, and continues with the empty log after it (§5.1).
     ///
-    /// A log that contains the snapshot's last entry stays, since this member may have acknowledged later entries.
+    /// If the log already contains the snapshot's last entry, it is kept, because this member may have acknowledged
+    /// later entries, and the leader relies on them.
     pub(super) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
         if !self.log.matches(last) {
@@ -159,7 +170,8 @@ impl Node {
         self.log.compact(to, keep_bytes);
     }
 
-    /// Notes that the disk lacks the compacted entry after an index.
+    /// Notes that the entry after `index` is no longer on the disk, so a follower that is that far behind needs a
+    /// snapshot.
     pub(super) fn forget_history_up_to(&mut self, index: Index) {
         self.log.forget_history_up_to(index);
     }
@@ -171,16 +183,19 @@ impl Node {
         self.log.membership().is_voter(self.id)
     }
 
-    /// Returns whether this member is a voter, or its removal is not committed yet (§4.2.2).
+    /// Returns whether this member is a voter, or was one and its removal is not committed yet. In the second case it
+    /// must still campaign, because it may be the only member that can win (§4.2.2).
     pub(super) fn may_be_voter(&self) -> bool {
         self.is_voter() || self.committed_membership().is_voter(self.id)
     }
 
     /// Returns the last membership that is known to be committed.
     pub(super) fn committed_membership(&self) -> &Arc<Membership> {
-        // A leader appends a membership only after the previous one is committed (§4.1).
+        // A leader appends a membership only after the previous one is committed (§4.1). So every membership but the
+        // last is committed, even if this member's commit index has not reached it.
         let before_last = self.log.membership_index().saturating_sub(1);
-        // A restore from a backup writes its membership to the disk of the only voter.
+        // The membership that a restore from a backup creates is committed from the start, because the restore writes
+        // it directly to the disk of the only voter.
         let restored = self.log.membership().origin.index;
         let committed = self.commit.max(before_last).max(restored);
         self.log.membership_at(committed)
@@ -194,16 +209,18 @@ impl Node {
 
 /// The disk and the network.
 impl Node {
+    /// Returns whether the current term and vote are on the disk.
     pub(super) fn is_state_durable(&self) -> bool {
         self.writes.durable_state() == self.state
     }
 
-    /// Returns whether a new vote would queue behind the last one, or behind a stalled write.
+    /// Returns whether a new vote could not be written promptly, because the previous term or vote is still being
+    /// written, or because the disk has been stalled for an election timeout.
     pub(super) fn is_disk_busy(&self) -> bool {
         !self.is_state_durable() || self.writes.stalled_for() >= self.config.election_timeout
     }
 
-    /// Returns whether a snapshot has overtaken a stalled write.
+    /// Returns whether the disk is stalled on a write whose entries a snapshot has already replaced.
     pub(super) fn is_disk_overtaken(&self) -> bool {
         self.writes.is_behind(self.log.start().index)
             && self.writes.stalled_for() >= self.config.leader_timeout()

@@ -3,9 +3,13 @@
 //! The leader retransmits entries only after a rejection. If an acknowledgement is overdue, it sends a probe: an empty
 //! `AppendEntries` that travels behind the entries. The follower rejects the probe exactly if entries were lost.
 //!
-//! A follower that is behind the log in memory gets entries from the *history*: the old segments on the disk. They
-//! share the window and the probes with all other entries. The history also contains overwritten entries, so each id is
-//! checked before it is sent. Only if the history lacks an entry does the follower need a snapshot.
+//! The leader pipelines entries: it sends more without waiting for acknowledgements, until the unacknowledged bytes
+//! fill the follower's *window* (`max_inflight_bytes`).
+//!
+//! A follower that needs entries from before the log in memory gets them from the *history*: the old log segments on
+//! the leader's disk. These entries use the same window and probes as all others. The history also contains entries
+//! that were later overwritten, so the leader checks each id before it sends the entry. The follower needs a snapshot
+//! only if the history lacks an entry.
 //!
 //! Of the fields, only `matched` and `round` affect safety, since the leader counts them for commits and reads.
 //! `matched` rises only to an entry of the leader's log that the follower reported as durable in this term. Neither
@@ -23,21 +27,25 @@ use crate::id::{Index, LogId, MemberId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Progress {
     state: State,
-    /// The last entry that the follower acknowledged. The term lets heartbeats check it after compaction.
+    /// The last entry that the follower acknowledged as durable (`matchIndex` in the thesis). It includes the term, so
+    /// that heartbeats can still name the entry after the leader has compacted it.
     matched: LogId,
     /// The next message continues after this index. It is `nextIndex - 1` in the thesis.
     sent: Index,
     /// The greatest value of `sent` so far.
     max_sent: Index,
-    /// Counts the rewinds. One loss causes many rejections, and only the first one may cause a retransmission.
+    /// Counts the calls of `rewind`. When one message is lost, the follower rejects all those behind it in the
+    /// pipeline. The first rejection starts a new attempt, which makes the others stale, so the leader retransmits only
+    /// once.
     attempt: Attempt,
     inflights: Inflights,
     until_probe: Duration,
-    /// Runs while the leader holds back entries or its commit index. Both then share a message with later ones.
+    /// How much longer the leader may hold back entries or a new commit index, so that they can share a message with
+    /// later ones. `None` if nothing is held back.
     until_flush: Option<Duration>,
-    /// The round of the last heartbeat.
+    /// The round of the last heartbeat that was sent to this follower.
     sent_round: Round,
-    /// The commit index in the last message.
+    /// The commit index in the last message that was sent to this follower.
     sent_commit: Index,
     /// The last round of heartbeats that the follower confirmed.
     round: Round,
@@ -49,9 +57,9 @@ enum State {
     /// The leader sends only probes, until it knows that the follower's log matches up to `sent`.
     #[default]
     Probe,
-    /// The leader sends entries as they come, from the memory or from the history.
+    /// The leader sends entries without waiting for acknowledgements, from memory or from the history.
     Replicate,
-    /// The follower needs entries that are gone.
+    /// The follower needs entries that the leader has neither in memory nor on its disk.
     Snapshot,
     /// The follower lost entries that it had acknowledged. It gets only heartbeats, and counts for no quorum.
     RolledBack,
@@ -100,24 +108,28 @@ impl Progress {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
-        // A flush that is due waits for an acknowledgement to make room.
+        // A flush that is still due could not be sent, for example because the window is full. It has to wait for a
+        // response, so a timeout of zero would only make the caller spin.
         let flush = self.until_flush.filter(|time| !time.is_zero());
         [self.next_probe(), flush].into_iter().flatten().min()
     }
 
-    /// Returns when the next probe is due, if the leader waits for the follower.
+    /// Returns the time until the next probe. Returns `None` if the follower has acknowledged everything that was sent,
+    /// or has lost entries.
     fn next_probe(&self) -> Option<Duration> {
         let is_idle = self.state == State::Replicate && self.matched.index == self.sent;
         (!is_idle && !self.has_lost_entries()).then_some(self.until_probe)
     }
 
-    /// Pauses replication. It is unknown which message was lost, so a probe has to find out.
+    /// Pauses replication after the transport reported a possible loss. The leader does not know which message was
+    /// lost, if any, so it sends no more entries until the follower's response shows where its log ends.
     pub(super) fn handle_loss(&mut self) {
         if self.state == State::Replicate {
             self.state = State::Probe;
         }
     }
 
+    /// Resumes replication with a probe at `index`, the last entry of the snapshot that the follower has installed.
     pub(super) fn handle_snapshot_sent(&mut self, index: Index) {
         if self.needs_snapshot() {
             self.rewind(index);
@@ -134,18 +146,22 @@ impl Progress {
                 self.acknowledge(node, received, durable);
             }
             Body::AppendEntriesRejected { attempt, hint } => {
+                // A rejection from an earlier attempt is stale: the leader has already gone back since that request.
                 if attempt == self.attempt && !self.needs_snapshot() {
                     self.handle_rejection(node, hint);
                 }
             }
             Body::HeartbeatResponse { round, durable } => {
                 self.round = self.round.max(round);
+                // The follower's last entry may be left over from another leader, so it counts only if this log has it.
                 if node.log().known_id(durable.index) == Some(durable) {
                     self.acknowledge(node, durable.index, durable);
                 }
             }
-            // The heartbeat named the entry, so it left after the acknowledgement. Within a term, only the snapshot of
-            // a later leader can remove such an entry. That snapshot would contradict this log.
+            // The follower lacks an entry that it has acknowledged. Reordering cannot explain that, because the
+            // heartbeat named the entry, and so was sent after the acknowledgement arrived. Within a term, the only
+            // legitimate way to lose such an entry is to install a later leader's snapshot, but then the follower's
+            // `start` would contradict this log. So the follower's disk has lost data.
             Body::HeartbeatRejected { missing, start }
                 if (Index(1)..=self.matched.index).contains(&missing)
                     && node.log().matches(start) =>
@@ -170,15 +186,17 @@ impl Progress {
         (self.state == State::Replicate && is_compacted && has_capacity).then_some(self.sent)
     }
 
-    /// Sends compacted entries, as far as they are committed and continue the last message.
+    /// Sends entries that were read from the history, as far as they are committed and follow `sent` without a gap.
     ///
-    /// The last one may exceed the window. Otherwise it would be read from the disk twice.
+    /// The caller reads about as many bytes as fit into the window. The last entry is sent even if it exceeds the
+    /// window, because an entry that was held back would have to be read from the disk a second time.
     pub(super) fn send_history(&mut self, node: &mut Node, to: MemberId, entries: &[LogEntry]) {
         let mut rest = entries;
         while self.state == State::Replicate {
             let compacted = node.log().compacted();
             let Some(previous) = compacted.id(self.sent) else { return };
-            // The follower commits each entry that it gets, since the commit index is further.
+            // The leader's commit index is beyond these entries, so the follower commits each one as soon as it
+            // arrives. An overwritten entry from the history must therefore never be sent.
             let unsent = continuation(previous, rest, compacted);
             let entries = self.take_entries(node, unsent, usize::MAX);
             if entries.is_empty() {
@@ -194,6 +212,7 @@ impl Progress {
     fn poll_append(&mut self, node: &Node) -> Option<Body> {
         let log = node.log();
         let previous = log.known_id(self.sent);
+        // The entry before the next one to send is neither in memory nor in the history, so only a snapshot helps.
         if previous.is_none() && self.sent < log.start().index && !self.has_lost_entries() {
             self.state = State::Snapshot;
         }
@@ -206,12 +225,13 @@ impl Progress {
         if entries.is_empty() && !self.is_probe_due() {
             return None;
         }
-        // Probes continue during a snapshot. The follower may store more entries than the leader knows of.
+        // Keep probing while a snapshot is needed. The follower may have more entries than the leader knows of, and if
+        // it accepts the probe, replication resumes without the snapshot.
         Some(self.append_entries(node, previous.unwrap_or(log.start()), entries))
     }
 
     fn append_entries(&mut self, node: &Node, previous: LogId, entries: Vec<LogEntry>) -> Body {
-        // A message with entries reveals an earlier loss just as a probe does.
+        // Postpone the next probe, since the follower also rejects this message if an earlier one was lost.
         self.until_probe = node.config.heartbeat_interval();
         self.sent_commit = node.commit();
         if self.sent == node.log().last().index {
@@ -220,7 +240,8 @@ impl Progress {
         Body::AppendEntries { attempt: self.attempt, previous, entries, commit: node.commit() }
     }
 
-    /// Sends a heartbeat. Unlike in the thesis, it is no `AppendEntries`, so it can overtake entries on a busy link.
+    /// Sends a heartbeat. Unlike in the thesis, a heartbeat is not an empty `AppendEntries`. It does not depend on the
+    /// entries in flight, so it may overtake them on a busy link.
     ///
     /// The heartbeat names the last acknowledged entry, so the follower can commit up to there
     /// regardless of the entries in flight.
@@ -230,12 +251,12 @@ impl Progress {
         node.send(to, Body::Heartbeat { round, matched: self.matched, commit: node.commit() });
     }
 
-    /// Sends the entries and the commit index in this turn, since the follower waits for them.
+    /// Stops holding back entries and the commit index, so that they are sent at the end of this turn.
     pub(super) fn flush(&mut self) {
         self.until_flush = Some(Duration::ZERO);
     }
 
-    /// Starts or stops the timer for a flush, after the messages of a turn.
+    /// Starts the flush timer if entries or a commit index remain unsent at the end of a turn, and stops it otherwise.
     pub(super) fn schedule_flush(&mut self, node: &Node) {
         let is_behind = self.sent < node.log().last().index || self.lacks_commit(node);
         if !is_behind {
@@ -246,7 +267,9 @@ impl Progress {
         }
     }
 
-    /// Returns whether the follower needs its next `AppendEntries` now, even if the commit does not.
+    /// Returns whether the follower needs its next `AppendEntries` now, even if it is not among the followers that the
+    /// leader serves first. That is the case if a timer has expired, or if the follower waits for an unsent entry, such
+    /// as a command that it proposed itself.
     pub(super) fn awaits_entries(&self, node: &Node, id: MemberId) -> bool {
         self.is_flush_due()
             || self.is_probe_due()
@@ -269,18 +292,21 @@ impl Progress {
         self.next_probe() == Some(Duration::ZERO)
     }
 
+    /// Returns whether the follower has been sent committed entries without being told that they are committed.
     fn lacks_commit(&self, node: &Node) -> bool {
         self.state == State::Replicate && self.sent_commit < node.commit().min(self.sent)
     }
 
     /// Notes that the follower's log reaches `received` in memory, and `durable` on its disk (§3.5).
     fn acknowledge(&mut self, node: &Node, received: Index, durable: LogId) {
-        // The follower may have received committed entries in a snapshot.
+        // Ignore an acknowledgement of entries that the follower cannot have from this leader. The limit is the last
+        // entry sent, or the commit index, because the follower may have received committed entries in a snapshot.
         let possible = durable.index..=self.max_sent.max(node.commit());
         let is_own_entry = node.log().matches(durable) && durable.term <= node.term();
         if !possible.contains(&received) || !is_own_entry {
             return;
         }
+        // The follower has received everything that was sent, so the logs match up to there and probing can end.
         if received >= self.sent && node.log().known_id(received).is_some() {
             self.state = State::Replicate;
             self.sent = received;
@@ -289,27 +315,31 @@ impl Progress {
             self.matched = durable;
             self.inflights.remove_up_to(durable.index);
             if self.state == State::Probe {
-                // The link is no longer congested.
+                // Entries are being acknowledged again, so the link is no longer congested. Probe without delay.
                 self.until_probe = Duration::ZERO;
             }
         }
     }
 
-    /// Goes back to the last entry at which the logs can agree. Both sides skip whole terms in this search (§3.5).
+    /// Goes back to the last entry at which the two logs can agree, after the follower failed the consistency check.
+    ///
+    /// Going back one entry per rejection would take a round trip for each. Instead, the follower's `hint` and the
+    /// leader's search both skip all entries that cannot match, which can be whole terms (§3.5).
     fn handle_rejection(&mut self, node: &Node, hint: LogId) {
         let before = self.sent;
         let log = node.log();
         let can_agree = log.find_conflict(hint).or_else(|| log.compacted().find_conflict(hint));
         self.rewind(can_agree.map_or(Index::ZERO, |id| id.index).min(before));
         if log.known_id(self.sent) == Some(hint) {
-            // The follower named this very entry, so no probe is needed.
+            // Both logs contain the hinted entry, so they match up to there, and no probe is needed.
             self.state = State::Replicate;
         } else if self.sent < before {
             self.until_probe = Duration::ZERO;
         }
     }
 
-    /// Probes at an index, and regards all later entries as lost.
+    /// Goes back to probing at `index`, and treats all later entries as lost. It never goes back beyond `matched`,
+    /// since the follower has acknowledged those entries.
     fn rewind(&mut self, index: Index) {
         self.state = State::Probe;
         self.sent = index.max(self.matched.index);
@@ -325,7 +355,8 @@ impl Progress {
         unsent: impl Iterator<Item = &'a LogEntry>,
         available_bytes: usize,
     ) -> Vec<LogEntry> {
-        // The first entry may exceed the limit for a message. On an idle link, it may exceed the window too.
+        // An entry is never split, so the first entry may exceed the size limit for a message. If nothing is in flight,
+        // it may exceed the window too. Otherwise a very large entry could never be sent.
         let mut limit = if self.inflights.is_empty() { usize::MAX } else { available_bytes };
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -346,7 +377,7 @@ impl Progress {
     }
 }
 
-/// Returns the first entries, as long as they are committed and follow `previous` without a gap.
+/// Returns the longest prefix of `entries` that is committed and follows `previous` without a gap.
 fn continuation<'a>(
     mut previous: LogId,
     entries: &'a [LogEntry],

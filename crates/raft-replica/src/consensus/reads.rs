@@ -1,8 +1,12 @@
 //! The linearizable reads of this process (`ReadIndex`; §6.4).
 //!
-//! A read must see every entry that was committed before it began. A request names the most recent read, so it gets its
-//! term after the start of that read and of all earlier ones. The leader's response thus holds for all of them, however
-//! late it arrives. The nonce keeps it from confirming a read of a later process with the same number.
+//! A read must see every entry that was committed before the read began. So the member asks the leader for its commit
+//! index, the *read index*, and runs the read once it has applied the log up to there.
+//!
+//! Reads are numbered, and a request carries the number of the latest one. The request is sent after that read and all
+//! earlier ones began, so the response is valid for all of them, however late it arrives. The request also carries the
+//! process's nonce, because the numbers start again after a restart, and an old response must not confirm a new read
+//! that has the same number.
 
 use std::time::Duration;
 
@@ -16,7 +20,8 @@ pub(crate) struct ConfirmedRead {
     pub index: Index,
 }
 
-/// The last read that reached each stage.
+/// Tracks the number of the last read that has begun, the last that was requested from the leader, and the last that
+/// the leader confirmed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     nonce: Nonce,
@@ -49,6 +54,7 @@ impl Reads {
         Some(ReadId { nonce: self.nonce, number: self.begun })
     }
 
+    /// Records the leader's response. Ignores it if it is meant for another process, or confirms no new read.
     pub(super) fn confirm(&mut self, id: ReadId, index: Index) {
         let is_open = self.confirmed.number < id.number && id.number <= self.begun;
         if id.nonce == self.nonce && is_open {
@@ -57,7 +63,8 @@ impl Reads {
         }
     }
 
-    /// Repeats the request, since it or its response may be lost.
+    /// Makes `poll_request` ask again for all unconfirmed reads, because the request or its response may have been
+    /// lost.
     pub(super) fn retry(&mut self) {
         self.requested = self.confirmed.number;
         self.unanswered_for = Duration::ZERO;

@@ -1,9 +1,10 @@
 //! Chooses the followers that the leader serves first.
 //!
-//! A commit or a read needs only a quorum, so the leader sends its requests to the quorum that
-//! responded first the last time ("thrifty" in Moraru et al., EPaxos, 2013). If that takes
-//! unusually long, it sends them to all followers ("hedged requests" in Dean and Barroso, The Tail
-//! at Scale, 2013). This only delays messages, which is always safe.
+//! A commit or a read needs only a quorum, so the leader sends its requests at once only to the followers that
+//! completed the previous quorum ("thrifty" in Moraru et al., EPaxos, 2013). The other followers get the entries a
+//! little later, in larger batches, which saves messages. If the chosen followers take unusually long, the leader
+//! *hedges*: it sends the request to all followers ("hedged requests" in Dean and Barroso, The Tail at Scale, 2013).
+//! All of this only delays messages, which is always safe.
 
 use std::time::Duration;
 
@@ -15,12 +16,14 @@ pub(super) const MAX_DELAY: Duration = Duration::from_millis(4);
 /// A request is late after this many times the usual latency.
 const LATE: u32 = 3;
 
-/// The leader may hedge about one in this many requests, which is too few to affect the 99th
-/// percentile.
+/// Each hedge adds this much to `Thrift::debt`, and each completed request pays back 1. So in the long run about one in
+/// this many requests may be late, which is too few to affect the 99th percentile.
 const HEDGE_COST: u32 = 200;
+/// While the debt is at least this high, the leader sends every request to all followers.
 const MAX_DEBT: u32 = 4 * HEDGE_COST;
 
-/// Times one request at a time. Requests carry increasing numbers: indexes or rounds.
+/// Picks the followers to serve first, by timing one request at a time. `N` is the increasing number that identifies a
+/// request: a log index for writes, or a round of heartbeats for reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Thrift<N> {
     /// The followers to serve first, or `None` for all.
@@ -28,7 +31,7 @@ pub(super) struct Thrift<N> {
     request: Option<TimedRequest<N>>,
     /// The moving average of the latency.
     latency: Duration,
-    /// The cost of the recent late requests that is not paid yet.
+    /// Grows with each hedge and shrinks with each completed request. See `HEDGE_COST`.
     debt: u32,
 }
 
@@ -39,10 +42,12 @@ struct TimedRequest<N> {
 }
 
 impl<N: Copy + Ord> Thrift<N> {
+    /// Returns whether a follower gets new requests at once.
     pub(super) fn includes(&self, id: MemberId) -> bool {
         self.quorum.as_ref().is_none_or(|quorum| quorum.contains(&id))
     }
 
+    /// Starts timing a request, unless an earlier one is still being timed.
     pub(super) fn handle_request(&mut self, number: N) {
         self.request.get_or_insert(TimedRequest { number, age: Duration::ZERO });
     }
@@ -70,7 +75,7 @@ impl<N: Copy + Ord> Thrift<N> {
         }
     }
 
-    /// Returns when the other followers get the timed request.
+    /// Returns the time until the timed request is late, and must be sent to the other followers too.
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
         match self.request {
             Some(request) if self.quorum.is_some() => {

@@ -13,7 +13,8 @@ const MAX_DOUBLINGS: u32 = 3;
 pub(super) struct ElectionTimer {
     timeout: Duration,
     remaining: Duration,
-    /// The terms since the last leader. A failed `PreVote` begins no term, so a partition causes no back-off.
+    /// How many terms this member has entered since it last had a leader. A failed `PreVote` begins no term, so a
+    /// member that is merely partitioned does not back off.
     elections: u32,
     seed: u64,
 }
@@ -39,7 +40,8 @@ impl ElectionTimer {
         self.remaining = self.timeout + self.jitter();
     }
 
-    /// Makes the timer expire soon.
+    /// Makes the timer expire within a quarter of the random part of the timeout. The delay is still random, so that
+    /// members that react to the same event do not all campaign at once.
     pub(super) fn shorten(&mut self) {
         let soon = self.jitter() / 4;
         self.remaining = self.remaining.min(soon);
@@ -55,6 +57,8 @@ impl ElectionTimer {
         self.reset();
     }
 
+    /// Returns the random part of the timeout. Its range doubles with each failed election, up to `MAX_DOUBLINGS`
+    /// times.
     fn jitter(&mut self) -> Duration {
         let mut random = fastrand::Rng::with_seed(self.seed);
         self.seed = random.u64(..);

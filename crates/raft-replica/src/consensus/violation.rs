@@ -9,10 +9,10 @@
 //!
 //! - A follower lacks an entry that it acknowledged. A quorum may still store the entry, so the leader only stops
 //!   counting that follower (`progress.rs`).
-//! - A leader contradicts a snapshot, or a follower acknowledges an entry that its leader lacks. The snapshot can come
-//!   from a later leader, whose term neither of the two knows.
-//! - A message contains an impossible number. That shows a bad message, but no bad decision, so the receiver only drops
-//!   it.
+//! - A leader contradicts a snapshot, or a follower acknowledges an entry that its leader lacks. The snapshot may have
+//!   come from a later leader, whose term neither the follower nor the old leader has seen yet.
+//! - A message contains an impossible number. That shows that the message is bad, but not that any member has made an
+//!   unsafe decision, so the receiver only drops the message.
 
 use crate::id::{Index, MemberId, Term};
 

@@ -1,7 +1,8 @@
 //! The voter's side of an election (§3.4 and §3.6.1).
 //!
 //! A member votes for at most one candidate per term, and only for one whose log is at least as up to date as its own.
-//! A granted vote leaves only when it is durable, so these rules also hold across a crash. A refusal is always safe.
+//! A granted vote is sent only once it is durable, so a member cannot forget it in a crash and vote again in the same
+//! term. Refusing a vote is always safe.
 //!
 //! No answer depends on the membership, since this log may lack the entry that made this member a voter (§4.1).
 
@@ -40,7 +41,8 @@ impl VoteRequest {
                 node.send_after_write(self.candidate, self.grant());
                 VoteDecision::NewVote
             }
-            // The first response may be lost. Until the vote is durable, that response still waits for its write.
+            // The candidate asks again, perhaps because the first response was lost. Repeat the grant, but only if the
+            // vote is durable. Until then, the first response is itself still waiting for the write.
             Some(vote) if vote == self.candidate && node.is_state_durable() => {
                 node.send(self.candidate, self.grant());
                 VoteDecision::RepeatedVote
@@ -54,12 +56,14 @@ impl VoteRequest {
 
     /// Returns whether the candidate passes the election restriction (§3.6.1).
     ///
-    /// The log with the later last term is more up to date. With equal terms, the longer log is.
+    /// The log with the later last term is more up to date. With equal terms, the longer log is. A committed entry is
+    /// stored on a quorum, so a candidate that lacks it cannot collect a quorum of votes.
     pub(super) fn is_up_to_date(&self, node: &Node) -> bool {
         self.last >= node.log().last()
     }
 
-    /// Returns whether the candidate goes first if this member campaigns too. The ids break a tie between the logs.
+    /// Returns whether this member should let the candidate go first when both campaign at once. The more up-to-date
+    /// log has priority, and the greater member id breaks a tie.
     pub(super) fn outranks(&self, node: &Node) -> bool {
         let by_log = self.last.cmp(&node.log().last());
         let by_id = self.candidate.cmp(&node.id);

@@ -1,11 +1,14 @@
 //! Tracks which changes are on the disk. The protocol continues during a write (§10.2.1).
 //!
-//! In the thesis, a member writes before it responds (§3.8). Here, memory runs ahead of the disk. This is safe because
-//! other members rely only on what a crash cannot take back:
+//! In the thesis, a member writes to its disk before it responds (§3.8). Here, the state in memory runs ahead of the
+//! disk, and the member keeps handling messages. This is safe because other members only ever rely on state that
+//! survives a crash:
 //!
-//! - A granted vote or an acknowledgement of new entries travels in [`Write::then`], and leaves after that write.
-//! - The *current* log is durable up to [`Writes::durable`]. A truncation lowers this index, and that of each write in
-//!   flight, so the write of a replaced entry never counts for its replacement.
+//! - A granted vote or an acknowledgement of new entries is placed in [`Write::then`], and is sent only after that
+//!   write is durable.
+//! - [`Writes::durable`] tells how much of the *current* log is durable. A truncation lowers this index, and also the
+//!   last index of each write in flight. So when a write of replaced entries completes, it does not mark their
+//!   replacements as durable.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,15 +18,16 @@ use super::message::Message;
 use crate::entry::{HardState, LogEntry};
 use crate::id::{Index, MemberId};
 
-/// A disk lags if a write takes this many times as long as on a quorum. Equal disks can differ by a factor of two,
-/// since a write may wait for the one before it.
+/// The leader's disk counts as lagging if a write takes this many times as long as it took on a quorum. Even equal
+/// disks can differ by a factor of two, because a write may have to wait for the one before it.
 const LAG_FACTOR: u32 = 4;
 
 /// Counts the writes of one process. The first one is 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct WriteNumber(u64);
 
-/// Changes for the disk. Writes must complete in order, and entries must not become durable before the state.
+/// Changes to make durable. Writes must complete in order, and `entries` must not become durable before `state`,
+/// because the log on the disk must not be ahead of the term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Write {
     pub number: WriteNumber,
@@ -41,9 +45,9 @@ pub(super) struct Writes {
     in_flight: VecDeque<InFlight>,
     durable: Index,
     durable_state: HardState,
-    /// The messages for the next write.
+    /// Messages that must wait until the next write is durable.
     deferred: Vec<(MemberId, Message)>,
-    /// Runs while a write is in flight.
+    /// A clock that advances only while a write is in flight, so that idle time does not count as a stall.
     clock: Duration,
     last_completed_at: Duration,
     latency: Duration,
@@ -79,11 +83,12 @@ impl Writes {
         self.in_flight.back().map_or(self.durable, |write| write.last)
     }
 
+    /// Returns how long writes have been in flight without any of them completing.
     pub(super) fn stalled_for(&self) -> Duration {
         self.clock - self.last_completed_at
     }
 
-    /// Returns whether the disk still works on a write that ends at or before an index.
+    /// Returns whether the oldest write in flight ends at or before `index`.
     pub(super) fn is_behind(&self, index: Index) -> bool {
         self.in_flight.front().is_some_and(|write| write.last <= index)
     }
@@ -127,7 +132,8 @@ impl Writes {
             began_at: self.clock,
             quorum_latency: None,
         });
-        // A later term may have replaced the vote or the entries that an earlier message reports.
+        // Drop deferred messages of an earlier term. The vote or the entries that they report may have been replaced
+        // since, in which case this write does not make them durable.
         self.deferred.retain(|(_, message)| message.term == state.term);
         let then = self.deferred.drain(..).collect();
         Some(Write { number, state, entries, then })
@@ -144,7 +150,8 @@ impl Writes {
         }
     }
 
-    /// Notes that a quorum wrote the entries up to an index.
+    /// Notes that a quorum has written the entries up to `index`, and records how long that took for each local write
+    /// that is still in flight. `lags_behind_quorum` compares the local disk with that time.
     pub(super) fn handle_commit(&mut self, index: Index) {
         let known = self.in_flight.partition_point(|write| write.quorum_latency.is_some());
         for write in self.in_flight.range_mut(known..).take_while(|write| write.last <= index) {

@@ -1,8 +1,9 @@
 //! Tracks the committed entries on their way to the state machine, and the reads that wait for them.
 //!
-//! - `applied <= dispatched <= commit`, and none of them falls. The state machine runs its jobs in order, and the engine
-//!   installs a snapshot only if it is beyond the commit index.
-//! - The log contains all entries after `dispatched`, because a snapshot of this server includes none of them.
+//! - `applied <= dispatched <= commit`, and none of the three ever decreases. This holds because the state machine runs
+//!   its jobs in order, and because the engine installs a snapshot only if it is ahead of the commit index.
+//! - The log contains all entries after `dispatched`. Compaction drops only entries that a snapshot includes, and this
+//!   server's snapshots include only entries that were dispatched.
 
 use std::collections::VecDeque;
 
@@ -15,10 +16,11 @@ use crate::machine::{Sessions, StoredSnapshot};
 pub(super) struct ApplyQueue {
     /// The last entry that was passed to the state machine.
     dispatched: Index,
-    /// The sessions after that entry.
+    /// The session table as of the entry `dispatched`.
     sessions: Sessions,
     applied: Index,
-    /// The last command that the state machine completed. A job of many commands moves `applied` only at its end.
+    /// The index of the last command that the state machine completed. It advances during a job of many commands,
+    /// whereas `applied` advances only when the whole job is done.
     progress: Index,
     /// The last entry of the last snapshot that was passed to the state machine.
     snapshot: Index,
@@ -56,7 +58,7 @@ impl ApplyQueue {
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
-        // Reads rely on this index, so a wrong one would make them stale.
+        // `applied` decides when a linearizable read may run, so a wrong value could cause a stale read.
         assert!(index >= self.applied, "the state machine went back to entry {index}");
         assert!(index <= self.dispatched, "the state machine never received entry {index}");
         self.applied = index;
@@ -67,7 +69,7 @@ impl ApplyQueue {
         self.progress = index;
     }
 
-    /// Continues after a snapshot. The caller passes it to the state machine.
+    /// Skips ahead to the end of a snapshot. The caller must pass the snapshot to the state machine.
     pub(super) fn handle_snapshot(&mut self, snapshot: &StoredSnapshot) {
         self.snapshot = snapshot.id.last.index;
         assert!(self.snapshot >= self.dispatched, "a snapshot would roll the state back");
@@ -89,7 +91,8 @@ impl ApplyQueue {
         Some(entries)
     }
 
-    /// Takes the last confirmed read. Returns the last read that may run (Ongaro's thesis, §6.4).
+    /// Queues the latest read that Raft has confirmed, and returns the number of the last read that may run now. A read
+    /// may run once the state machine has applied its read index (Ongaro's thesis, §6.4).
     pub(super) fn poll_reads(&mut self, confirmed: ConfirmedRead) -> ReadNumber {
         let known = self.reads.back().map_or(self.ready_reads, |read| read.number);
         if confirmed.number > known {

@@ -1,9 +1,10 @@
-//! Answers one question for `can_stop`, the failure tolerance and each removal: without some processes, is a quorum
-//! still connected, and does it accept the commands that the cluster accepts now?
+//! Decides whether the cluster would keep working without certain servers: would a quorum still be connected, and would
+//! it accept the commands that the cluster accepts now? `can_stop`, the failure tolerance and the removal of a member
+//! all depend on this answer.
 //!
-//! Counting healthy voters is not enough. If the link between servers 2 and 3 is broken, server 1
-//! relays their packets, and the cluster stops with it. If the disk of server 3 is almost full,
-//! commands fail as soon as server 1 or 2 stops.
+//! Counting healthy voters is not enough. For example, if the link between servers 2 and 3 is broken, server 1 relays
+//! their packets, so stopping server 1 stops the cluster. And if the disk of server 3 is almost full, commands fail as
+//! soon as server 1 or 2 stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +12,20 @@ use raft_cluster::Pid;
 
 use crate::id::MemberId;
 
-/// How many combinations of failures [`Availability::failure_tolerance`] tries in one round. That covers nine members.
+/// The most combinations of failed members that [`Availability::failure_tolerance`] checks for each number of failures.
+/// That is enough for nine members, where four failures have 126 combinations.
 const MAX_COMBINATIONS: usize = 128;
 
 pub(super) type Voters = BTreeMap<Pid, MemberId>;
 
-/// The weaknesses of a cluster that a server's health does not show. The default value is empty.
+/// The broken links and the shortages of space in a cluster. Both reduce its availability, even though each server may
+/// be healthy. The default value describes a cluster that has neither.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Availability {
     /// The first member of each pair reported that it is not directly connected to the second.
     pub broken_links: BTreeSet<(MemberId, MemberId)>,
-    /// The members whose free space is below the current level of a quorum. A shortage that a quorum shares therefore
-    /// does not count against any member, and does not block a rollout.
+    /// The members that have a worse level of free space than a quorum of the voters has now. If a quorum is equally
+    /// low on space, no member is listed here, so a cluster-wide shortage does not block a rolling restart.
     pub low_on_space: BTreeSet<MemberId>,
 }
 
@@ -38,10 +41,11 @@ pub(super) enum Obstacle {
 }
 
 impl Availability {
-    /// Checks that the cluster would work with these voters, if only the `present` processes ran.
+    /// Checks that a cluster with these voters would work if only the `present` members were running.
     ///
-    /// The two are separate because a removal changes the quorum, while a stop does not. Any present member can relay
-    /// packets, even if it is a learner or does not work.
+    /// `voters` and `present` are separate arguments because removing a voter changes the size of the quorum, whereas
+    /// stopping a voter does not. Any present member can relay packets, even a learner or a member for which `works` is
+    /// false.
     pub(super) fn check(
         &self,
         voters: &Voters,
@@ -63,7 +67,8 @@ impl Availability {
         Ok(())
     }
 
-    /// Returns how many of the present members may fail, whichever they are, or `None` if no quorum works now.
+    /// Returns the greatest number of present members that can fail, in any combination, without stopping the cluster.
+    /// Returns `None` if the cluster has no working quorum even now.
     ///
     /// In a large cluster with broken links, the result can be too low, because the search is bounded.
     pub(super) fn failure_tolerance(

@@ -1,7 +1,7 @@
-//! Tracks the calls of an operator until they complete.
+//! Tracks an operator's calls until they complete: membership changes, leadership transfers and barriers.
 //!
-//! Each call gets exactly one reply, at its timeout at the latest, because only [`Calls::poll`] removes a call, and
-//! replies whenever it does.
+//! Each call gets exactly one reply, at the latest when it times out. This holds because only [`Calls::poll`] removes a
+//! call, and it returns a reply for each call that it removes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,15 +21,16 @@ use crate::membership::{Membership, Servers};
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Reconfigure(Servers),
-    /// Sets the target to `servers` only if it is `base`, or if it is `servers` already.
+    /// Sets the target to `servers` by compare-and-swap. The call fails unless the current target is `base`, or already
+    /// equals `servers`.
     ReconfigureFrom {
         base: Servers,
         servers: Servers,
         until: ReconfigureUntil,
     },
     TransferLeadership(Pid),
-    /// Waits until this server's commit index covers every answered command. A read would also wait for the state
-    /// machine.
+    /// Waits until this server's commit index covers every command that was answered before the call. Unlike a
+    /// linearizable read, it does not wait for the state machine to apply those commands.
     Barrier,
 }
 
@@ -72,15 +73,18 @@ struct OpenCall {
 
 #[derive(Debug)]
 enum Stage {
-    /// Waits for the linearizable read with this number, so that the call sees all earlier changes.
+    /// The call waits until the linearizable read with this number is confirmed. Each call begins with such a read, so
+    /// that it sees all changes that were committed before it.
     Reading(ReadNumber),
-    /// Waits until this read index is committed.
+    /// The call waits until this server's commit index reaches this read index.
     CatchingUp(Index),
     /// The call sees all earlier changes, and has requested nothing yet.
     Ready,
-    /// The request to the leader is based on this membership.
+    /// The call asks the leader to replace the target of this membership. The request succeeds only if the membership
+    /// is still at the same version.
     Requested(Arc<Membership>),
-    /// The leader works on the call.
+    /// The new target is committed, or the leadership transfer was requested. The call waits for the change to
+    /// complete.
     Accepted,
 }
 
@@ -139,7 +143,7 @@ impl Calls {
 }
 
 impl OpenCall {
-    /// Follows the linearizable read with which each call begins.
+    /// Advances the call through its initial linearizable read, up to the stage `Ready`.
     fn catch_up(&mut self, raft: &Raft) {
         let confirmed = raft.confirmed_read();
         if matches!(self.stage, Stage::Reading(read) if read <= confirmed.number) {
@@ -150,7 +154,8 @@ impl OpenCall {
         }
     }
 
-    /// Returns the member that should lead. Asks only once, since the leader accepts no commands during a transfer.
+    /// Returns the member to transfer the leadership to, if this call is a transfer and is ready. Each call tries only
+    /// once, because repeated attempts would keep the leader from accepting commands.
     fn poll_transfer(&mut self, raft: &Raft) -> Option<MemberId> {
         let Call::TransferLeadership(to) = self.call else { return None };
         let Stage::Ready = self.stage else { return None };
@@ -176,7 +181,8 @@ impl OpenCall {
                 if target == servers && *until == ReconfigureUntil::Listed {
                     return Some(Ok(()));
                 }
-                // Only the first request needs this check. `reconfigure` gives up if the target changes after that.
+                // Compare the target with `base` only before the first request. If the target changes later,
+                // `reconfigure` notices that, and fails the call.
                 let is_first = matches!(self.stage, Stage::Ready);
                 if is_first && target != base && target != servers {
                     return Some(Err(CallError::ListChanged));
@@ -204,7 +210,8 @@ impl OpenCall {
                 Some(Err(CallError::Superseded))
             }
             Stage::Accepted => Some(Err(CallError::Superseded)),
-            // If a step of an earlier change came first, the old request can no longer succeed.
+            // Make the first request, or renew an outdated one. A request becomes outdated when a step of an earlier
+            // change increases the version of the membership but leaves the target as it is.
             _ => {
                 if let Err(refusal) = target::check(current, sessions, servers) {
                     return Some(Err(refusal));
@@ -216,7 +223,8 @@ impl OpenCall {
         }
     }
 
-    /// Returns the request for a new target, until the membership changes.
+    /// Returns the request for the new target, if one is due. The call repeats its request until a new membership is
+    /// committed.
     fn poll_request(&mut self, raft: &Raft, retry_interval: Duration) -> Option<Decision> {
         let Stage::Requested(base) = &self.stage else { return None };
         let (Call::Reconfigure(servers) | Call::ReconfigureFrom { servers, .. }) = &self.call
@@ -234,10 +242,10 @@ impl OpenCall {
     }
 }
 
-/// Returns whether a change is complete, as far as this member will ever know.
+/// Returns whether a membership change is complete, as far as the member `own` can ever observe.
 fn is_complete(current: &Membership, own: MemberId) -> bool {
     let is_tidy = current.leaving.is_empty() && current.former_keys.is_empty();
-    // A leader that removed itself does not see the last step.
+    // A leader that removed itself never sees the final cleanup entry, so it must not wait for that entry.
     let is_removed = current.removed.contains(&own);
     current.has_reached_target() && (is_tidy || is_removed)
 }

@@ -1,7 +1,9 @@
-//! Turns the changes of the list of conditions into events, and remembers incidents for a while.
+//! Emits an event whenever a condition appears in the server's status or disappears from it, and remembers incidents
+//! for a while.
 //!
-//! Most conditions follow from the current state of some part, which [`status`](super::status) asks. An *incident*, such
-//! as a failed read, leaves no such state. It stays in the list for long enough that an operator or an alert sees it.
+//! Most conditions are derived from the current state of some part of the engine, and [`status`](super::status)
+//! collects them on demand. An *incident*, such as a failed file read, leaves no such state behind. This module
+//! therefore keeps it in the status for long enough that an operator or an alert can see it.
 
 use std::time::Duration;
 
@@ -12,22 +14,24 @@ use crate::event::Event;
 use crate::id::MemberId;
 use crate::status::{Condition, ConditionKind, Severity};
 
-/// How long an incident stays after its last occurrence.
+/// How long an incident that is a notice or a warning stays in the status after its last occurrence.
 const WARNING_LIFETIME: Duration = Duration::from_secs(300);
 
-/// One faulty member can cause this problem on all others, so it must not keep them unready for long.
+/// How long an incident that is a problem stays in the status. This is short because a problem makes a server unready,
+/// and one faulty member can cause a safety violation to be reported on all other servers.
 const PROBLEM_LIFETIME: Duration = Duration::from_secs(10);
 
-/// The time between two comparisons of the list. A condition that ends sooner may cause no event.
+/// How often the current conditions are compared with the reported ones. A condition that lasts less than this may
+/// cause no event.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(super) struct Conditions {
-    /// At most one of each kind and severity.
+    /// The recent incidents, at most one for each combination of kind and severity.
     incidents: Vec<Incident>,
     /// The conditions that only the runtime can observe.
     external: Vec<Condition>,
-    /// The list that the events have described so far.
+    /// The conditions that events have announced as raised, and not yet as cleared.
     reported: Vec<Condition>,
     next_comparison: Timer,
 }
@@ -44,7 +48,8 @@ impl Conditions {
             incidents: Vec::new(),
             external: Vec::new(),
             reported: Vec::new(),
-            // A server that finds its leader at once should not log that it had none.
+            // Delay the first comparison, so that a server that finds its leader right after the start does not log
+            // that it has no leader.
             next_comparison: Timer::after(INTERVAL),
         }
     }
@@ -62,7 +67,8 @@ impl Conditions {
         self.incidents.retain(|incident| !incident.lifetime.has_expired());
     }
 
-    /// Remembers an incident. A repetition only extends the first one, so it cannot flood the log.
+    /// Remembers an incident. If one of the same kind and severity is already listed, this only extends its lifetime,
+    /// so a repeating failure cannot flood the application's log with events.
     pub(super) fn handle_incident(&mut self, condition: Condition) {
         let lifetime = Timer::after(match condition.severity {
             Severity::Notice | Severity::Warning => WARNING_LIFETIME,
@@ -75,7 +81,7 @@ impl Conditions {
             Some(known) => known.lifetime = lifetime,
             None => {
                 self.incidents.push(Incident { condition, lifetime });
-                // The process may end soon, and the event should be in its log by then.
+                // Emit the event in this turn, so that it is logged even if the process exits soon afterwards.
                 self.next_comparison = Timer::default();
             }
         }
@@ -87,7 +93,7 @@ impl Conditions {
         self.external.extend(conditions);
     }
 
-    /// Returns whether it is time to pass the list to [`compare`](Self::compare).
+    /// Returns whether it is time to pass the current conditions to [`compare`](Self::compare).
     pub(super) fn poll_comparison(&mut self) -> bool {
         self.next_comparison.fire(INTERVAL)
     }
@@ -110,8 +116,8 @@ impl Conditions {
     }
 }
 
-/// Describes a violation of Raft's safety. The server keeps working, because one faulty member could otherwise stop all
-/// others.
+/// Returns the condition that reports a violation of Raft's safety. The server reports the violation instead of
+/// stopping, because otherwise a single faulty member could stop all other servers.
 pub(super) fn of_violation(violation: Violation, router: &Router) -> Condition {
     let name = |member: MemberId| match router.pid_of(member) {
         Some(pid) => format!("server {pid}"),

@@ -8,7 +8,7 @@ use crate::consensus::Raft;
 use crate::id::MemberId;
 use crate::machine::Deadline;
 
-/// How many entries the deadlines may cause in one heartbeat interval.
+/// The most empty entries that the leader appends for deadlines in one heartbeat interval.
 const ENTRIES_PER_INTERVAL: u32 = 5;
 
 #[derive(Debug)]
@@ -16,7 +16,7 @@ pub(super) struct Deadlines {
     heartbeat_interval: Duration,
     /// The deadline of this server's state machine.
     own: Option<Deadline>,
-    /// Bounds the rate of entries and of reminders.
+    /// Limits how often a leader appends an entry for a deadline, and how often a follower sends a reminder.
     pause: Timer,
 }
 
@@ -24,7 +24,8 @@ pub(super) struct Deadlines {
 #[must_use]
 pub(super) enum Decision {
     Wait,
-    /// Append an empty entry. Its time makes all servers call `on_deadline`.
+    /// Append an empty entry. Its timestamp is at or after the deadline, so each server calls `on_deadline` when it
+    /// applies the entry.
     Append,
     /// Tell the leader of an overdue deadline.
     Remind(MemberId, Deadline),
@@ -43,7 +44,8 @@ impl Deadlines {
         self.own = deadline;
     }
 
-    /// Decides about a deadline of any server's state machine.
+    /// Decides whether this server must append an entry for a deadline. The deadline comes either from a follower's
+    /// reminder, or from this server's own state machine.
     pub(super) fn handle_reminder(
         &mut self,
         deadline: Deadline,
@@ -67,7 +69,8 @@ impl Deadlines {
         if raft.is_leader() {
             return self.handle_reminder(deadline, raft, clock);
         }
-        // The leader's state machine may hang, and then the leader does not know the deadline.
+        // Remind the leader of an overdue deadline. If the leader's state machine hangs, the leader does not know about
+        // the deadline, and would never append an entry for it.
         let overdue_for = clock.now().ahead_of(deadline.time);
         if overdue_for > self.heartbeat_interval && self.pause.fire(self.heartbeat_interval) {
             return Decision::Remind(leader, deadline);
@@ -87,7 +90,8 @@ impl Deadlines {
     }
 }
 
-/// Returns whether this server leads, and no entry in its log will call `on_deadline` anyway.
+/// Returns whether this server is a leader that accepts proposals, and its log has no entry yet that will trigger
+/// `on_deadline` for this deadline.
 fn needs_entry(deadline: Deadline, raft: &Raft) -> bool {
     let log = raft.log();
     let lacks_entry = log.last_time() < deadline.time || log.last().index == deadline.after;

@@ -1,8 +1,9 @@
 //! Finds state machines that respond differently to the same commands.
 //!
-//! Each process sends the checksums of its responses to all members. Only checksums of exactly the same entries are
-//! compared, so restarts and snapshots cause no false alarm. A difference alone does not say which side is wrong, so the
-//! leader marks a session as diverged only if a quorum of the voters agrees on another checksum.
+//! Each process sends the checksums of its responses to all members. Two checksums are compared only if they cover
+//! exactly the same entries, so restarts and snapshots cause no false alarm. A difference between two servers does not
+//! show which of them is wrong. The leader therefore marks a session as diverged only if a quorum of the voters agrees
+//! on a different checksum.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use crate::machine::{Checksum, Checksums, Sessions};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind};
 
-/// How often a server sends its latest checksums. Each window of the log lasts longer.
+/// How often a server sends its latest checksums. This is shorter than the window of log time that one checksum covers.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ pub(super) struct Divergence {
 struct ChecksumHistory {
     /// The checksums, by the first entry of their range.
     checksums: BTreeMap<Index, Checksum>,
-    /// The first checksum of that process that contradicts one of this process.
+    /// The first checksum received from this history's process that contradicts the local checksum of the same entries.
     difference: Option<Checksum>,
 }
 
@@ -81,9 +82,10 @@ impl Divergence {
         (!latest.is_empty()).then_some(latest)
     }
 
-    /// Returns the sessions that a quorum of the voters contradicts.
+    /// Returns the sessions that have a checksum for which a quorum of the voters agrees on a different value.
     ///
-    /// Only programs of the same version count, since a new version may add a field to a response.
+    /// Only voters that run the same program version as the session are counted, because a new version may add a field
+    /// to a response, which changes the checksum.
     pub(super) fn outvoted(&self, sessions: &Sessions, membership: &Membership) -> Vec<SessionId> {
         let is_outvoted = |id: SessionId, checksum: &Checksum| {
             let version = sessions.get(id).map(|session| session.version);
@@ -105,7 +107,8 @@ impl Divergence {
         outvoted
     }
 
-    /// Returns a problem if this server is marked, and otherwise a warning about each member that differs from it.
+    /// Returns a problem if the cluster has marked this server as diverged. Otherwise returns a warning for each other
+    /// member that is marked, or whose checksums differ from this server's.
     pub(super) fn conditions(
         &self,
         sessions: &Sessions,
@@ -145,7 +148,8 @@ impl Divergence {
     }
 }
 
-/// Says which entries a different checksum covers, if it is known.
+/// Returns the part of a message that names the entries of a mismatching checksum, or an empty string if the checksum
+/// is unknown.
 fn location(checksum: Option<Checksum>, membership: &Membership) -> String {
     let Some(checksum) = checksum else { return String::new() };
     let first = membership.origin.entry_index(checksum.first);
@@ -163,7 +167,7 @@ impl ChecksumHistory {
         }
     }
 
-    /// Returns the value for exactly the entries that another checksum covers.
+    /// Returns this history's checksum for exactly the entries that `other` covers, if it has one.
     fn value_of_range(&self, other: &Checksum) -> Option<u64> {
         let own = self.checksums.get(&other.first)?;
         (own.last == other.last).then_some(own.value)

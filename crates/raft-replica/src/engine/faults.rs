@@ -1,4 +1,5 @@
-//! Remembers the faults that keep this server from talking to others, for as long as they last.
+//! Tracks why this server cannot talk to certain peers, for example because a connection is refused or a key is
+//! rejected. The status reports each fault as a warning for as long as it lasts.
 
 mod fault;
 
@@ -15,7 +16,8 @@ use crate::id::{ClusterId, MachineKind, MemberId};
 use crate::machine::{Sessions, TooOld};
 use crate::membership::Membership;
 
-/// A rejected peer connects again after about a second, whatever the election timeout is.
+/// The minimum time for which a rejected connection stays in the status. A rejected peer reconnects after about a
+/// second, whatever the election timeout is, so the warning must last longer than that to stay up between attempts.
 const MIN_REJECTION_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -31,9 +33,9 @@ pub(super) struct Faults {
 #[derive(Debug, Default)]
 struct Peer {
     link: Link,
-    /// Why the last attempt to connect failed, if one has failed since the link was up.
+    /// Why the last connection attempt failed. Cleared when the link comes up.
     connection: Option<PeerFault>,
-    /// The fault of the last packet that arrived since the link was down.
+    /// The fault that the peer's last packet revealed, such as a foreign cluster id. Cleared when the link goes down.
     packet: Option<PeerFault>,
     /// The sender of the last packet.
     member: Option<MemberId>,
@@ -75,7 +77,8 @@ impl Faults {
             }
             TransportFault::ConnectionFailed(pid, fault) => {
                 let peer = self.peers.entry(pid).or_default();
-                // The failure may be older than the connection, or than the goodbye.
+                // Ignore the failure if the link is up, or if the peer has announced its shutdown. The report may be
+                // older than either event, and must not hide it.
                 let is_stale = peer.link == Link::Up || peer.connection == Some(PeerFault::Left);
                 if !is_stale {
                     peer.connection = Some(fault);
@@ -84,7 +87,7 @@ impl Faults {
         }
     }
 
-    /// Records the versions of the protocol that a packet of a peer announces.
+    /// Records a fault if the protocol versions that a peer's packet announces do not overlap with this server's.
     pub(super) fn handle_versions(&mut self, pid: Pid, peer: Versions) {
         let own = Versions::OWN;
         if own.overlaps(peer) {
@@ -122,7 +125,8 @@ impl Faults {
     /// Returns the current faults. It omits removed servers, even if the configuration file still lists them.
     pub(super) fn current(&self, membership: &Membership) -> Vec<ConnectivityFault> {
         let of_peers = self.of_peers(membership);
-        // The transport does not connect to a peer that left, so no handshake with it fails.
+        // A peer that has left may have returned with another key. The transport does not connect to such a peer, so no
+        // failed handshake would reveal that.
         let may_have_other_keys = |fault: &ConnectivityFault| {
             matches!(fault, ConnectivityFault::Peer(_, PeerFault::Handshake | PeerFault::Left))
         };
@@ -132,7 +136,8 @@ impl Faults {
                 ConnectivityFault::Peer(pid, PeerFault::NotListed) => {
                     membership.address(pid).is_none()
                 }
-                // Anyone can cause these, so they only help to explain the fault of a peer.
+                // Any stranger who connects to this server can cause these rejections. Report them only when they may
+                // explain the fault of a listed peer.
                 ConnectivityFault::UnlistedKey | ConnectivityFault::MissingKey => {
                     of_peers.iter().any(may_have_other_keys)
                 }
@@ -165,7 +170,8 @@ impl Peer {
     /// Returns the most specific fault. `member` is the member that the log lists for this peer's
     /// pid.
     fn fault(&self, member: Option<MemberId>) -> Option<PeerFault> {
-        // Followers rarely exchange packets, so only the membership shows that a peer rejoined.
+        // A peer that lost its data has rejoined once the membership lists its new member id. Check that here, because
+        // followers rarely exchange packets, so no newer packet may arrive to clear the fault.
         let has_rejoined = self.packet == Some(PeerFault::LostData) && member == self.member;
         if self.packet.is_some() && !has_rejoined {
             return self.packet;

@@ -1,6 +1,7 @@
-//! Asks all members for their state when an operator needs the status of the cluster.
+//! Answers the questions that concern the whole cluster: `cluster_status`, `ready` and `can_stop`.
 //!
-//! Each inquiry collects its own responses, so no answer rests on evidence from before the question.
+//! Each question begins an *inquiry*, which asks all members for their state. An inquiry uses only the responses to its
+//! own requests, so its answer never depends on information from before the question was asked.
 
 mod evidence;
 
@@ -35,9 +36,10 @@ pub(super) struct Inquiries {
     settings: Settings,
     last_id: InquiryId,
     open: BTreeMap<InquiryId, Inquiry>,
-    /// A response has arrived since the last evaluation. This server responds to each repetition of its requests too.
+    /// Whether a response has arrived since the inquiries were last evaluated. This server also responds to its own
+    /// requests, so the flag is set at least each time that a request is repeated.
     has_news: bool,
-    /// How much longer the last probe of each member counts.
+    /// The members from which a link probe arrived recently, each with the time until that probe expires.
     probes: BTreeMap<MemberId, Timer>,
 }
 
@@ -51,7 +53,8 @@ struct Inquiry {
 }
 
 impl Inquiries {
-    /// The ids begin at a random `nonce`, so a response to an earlier process matches no inquiry.
+    /// Starts the inquiry ids at the random `nonce`, so that a late response to an earlier process of this server
+    /// matches no inquiry of this process.
     pub(super) fn new(settings: Settings, nonce: u64) -> Self {
         let last_id = InquiryId(nonce);
         Self { settings, last_id, open: BTreeMap::new(), has_news: false, probes: BTreeMap::new() }
@@ -81,7 +84,8 @@ impl Inquiries {
         });
     }
 
-    /// Records a large packet that came directly from a member.
+    /// Records that a link probe arrived from a member without a relay, which shows that the direct link carries large
+    /// packets.
     pub(super) fn handle_probe(&mut self, from: MemberId) {
         self.probes.insert(from, Timer::after(self.settings.peer_timeout()));
     }
@@ -113,13 +117,14 @@ impl Inquiries {
         requests
     }
 
-    /// Returns whether an inquiry may be complete. The status for [`poll_answers`](Self::poll_answers) costs too much
-    /// to build in every turn.
+    /// Returns whether any inquiry could be complete. The engine checks this before it calls
+    /// [`poll_answers`](Self::poll_answers), whose arguments are too expensive to build in every turn.
     pub(super) fn may_have_answers(&self) -> bool {
         self.has_news || self.open.values().any(|inquiry| inquiry.age >= inquiry.timeout)
     }
 
-    /// Ends each inquiry whose answer is yes, or that awaits nothing more. Returns their ids and answers.
+    /// Ends each inquiry whose answer is yes, that has timed out, or that expects no further responses. Returns the ids
+    /// and the results of these inquiries.
     pub(super) fn poll_answers(
         &mut self,
         local: &Status,
@@ -137,12 +142,14 @@ impl Inquiries {
             let has_timed_out = *age >= *timeout;
             let verdict = match question {
                 Question::Status => Ok(()),
-                // A backlog that causes no problem is one that the other servers share.
+                // At the timeout, a server counts as ready even if it is still applying a backlog. A server that lags
+                // behind the others reports a problem, so a backlog without a problem is one that the others share.
                 Question::Ready if has_timed_out => evidence.ready(Capability::Write, local, raft),
                 Question::Ready => evidence.ready(Capability::Serve, local, raft),
                 Question::CanStop => evidence.can_stop(local, raft.id(), availability),
             };
-            // A member without a connection gets a moment to respond through others.
+            // Wait one election timeout even for a member that seems unreachable, because it may respond through a
+            // relay.
             let is_young = *age < self.settings.election_timeouts(1);
             let may_respond = |pid| router.reaches(pid) || is_young;
             let is_yes = *question != Question::Status && verdict.is_ok();
@@ -167,7 +174,7 @@ impl Inquiries {
 }
 
 impl Inquiry {
-    /// Returns what the leader should name as the baseline, until there is one.
+    /// Returns which entry the leader should report as the baseline, or `None` if the inquiry already has a baseline.
     fn goal(&self) -> Option<Goal> {
         if self.evidence.has_baseline() {
             return None;

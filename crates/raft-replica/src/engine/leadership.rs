@@ -1,21 +1,24 @@
 //! Decides when a leader hands over, and chooses its successor (Ongaro's thesis, §3.10).
 //!
 //! Each packet carries the [`Fitness`] of its sender, and a leader hands over whenever a voter is fitter than itself.
-//! To add a reason for a handover, return a lower level from `Engine::fitness`. The reason must still apply once the server
-//! follows: two servers that are unfit only while they lead would hand over to each other forever.
+//! To add a reason for a handover, return a lower level from `Engine::fitness`. The reason must still apply after the
+//! server has become a follower. Otherwise two servers that are unfit only while they lead would hand over to each
+//! other forever.
 //!
 //! A handover can fail, for example because the successor lost its connection to the other voters. The leader then
-//! tries each other candidate before it returns to the first. It pauses between the attempts, because it accepts no
-//! commands during one.
+//! tries all other candidates before it asks the first one again. It pauses between the attempts, because it accepts no
+//! commands while an attempt is in progress.
 //!
-//! A *preferred leader* is a fit server with a higher priority. Such a handover is never urgent, so two rules keep a server
-//! that crashes again and again from disturbing the cluster. It announces its priority only after it has been fit for a
-//! while, and each leader doubles its pause after each attempt.
+//! A *preferred leader* is a fit server with a higher priority than the current leader. A handover to it is never
+//! urgent, so two rules keep a preferred leader in a crash loop from disturbing the cluster. A server announces its
+//! priority only after it has been fit for a while, and a leader doubles its pause after each attempt.
 //!
-//! An unhealthy leader doubles its pause too. It usually still commits the commands of the others, and the cause may
-//! move with the leadership: clients send their slow queries to the leader, where these block the state machine. The
-//! handovers end once the pause is longer than such a query. Likewise, slow snapshots fill the log of each leader in
-//! turn, so a lack of space is urgent only if the disk is full or snapshots fail.
+//! An unhealthy leader also doubles its pause. Such a leader can usually still commit the commands of the other
+//! servers, and its problem may move with the leadership. For example, clients may send slow queries to whichever
+//! server leads, and block its state machine. The handovers then end once the pause is longer than such a query.
+//!
+//! Slow snapshots likewise fill the log of each leader in turn. A lack of space therefore makes a handover urgent only
+//! if the disk is almost full or snapshots fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,7 +38,8 @@ const PROBATION: u32 = 20;
 /// The maximum number of times that the pause doubles before a handover that is not urgent.
 const MAX_DOUBLINGS: u32 = 7;
 
-/// How long the leadership must be stable before a server forgets its own attempts, in election timeouts.
+/// How long the leadership must be stable before a server resets its backoff (`patient_attempts`), in election
+/// timeouts.
 const STABLE: u32 = 1_200;
 
 #[derive(Debug)]
@@ -48,11 +52,14 @@ pub(super) struct Leadership {
     asked: BTreeSet<MemberId>,
     /// How long a reason to hand over has existed, counted from the end of this leader's last attempt.
     waited: Duration,
-    /// How long this server has been fit under one leader, which may be itself, without a reason to hand over.
+    /// How long this server has been fit without interruption, has known a leader (possibly itself), and has had no
+    /// reason to hand over.
     stable_for: Duration,
-    /// How many handovers this server attempted without urgency since the cluster was last stable.
+    /// How many non-urgent handovers this server has attempted since the leadership was last stable. Each of them
+    /// doubles the pause before the next.
     patient_attempts: u32,
-    /// The commit index at the last two expiries of `next_sample`, the older one first.
+    /// Two samples of the commit index, taken half an election timeout apart, the older one first. A voter that has not
+    /// reached the older sample counts as lagging.
     commits: [Index; 2],
     next_sample: Timer,
 }
@@ -72,7 +79,8 @@ impl Leadership {
         }
     }
 
-    /// Returns the priority that counts for this server now, provided that it is fit.
+    /// Returns the priority that this server announces while it is fit. A follower announces 0 until it has been fit
+    /// for `PROBATION` election timeouts.
     pub(super) fn priority(&self, raft: &Raft) -> u8 {
         let has_passed_probation = self.stable_for >= self.settings.election_timeouts(PROBATION);
         if raft.is_leader() || has_passed_probation { self.priority } else { 0 }
@@ -138,7 +146,7 @@ impl Leadership {
     fn patient_pause(&self, own: Fitness) -> Duration {
         let first = match own {
             Fitness::Fit { .. } if self.patient_attempts == 0 => return self.urgent_pause(own),
-            // Commands wait meanwhile, or soon will.
+            // Use a shorter pause, because this leader already delays commands for lack of space, or soon will.
             Fitness::LogFull | Fitness::LowOnSpace => self.settings.peer_timeout(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
         };
@@ -149,20 +157,23 @@ impl Leadership {
     fn urgent_pause(&self, own: Fitness) -> Duration {
         match own {
             Fitness::Stopping => Duration::ZERO,
-            // The next snapshot may succeed. If the log stays full, an attempt delays no command further.
+            // Give the next snapshot time to free the log. Retrying this often costs nothing, because commands are
+            // blocked anyway while the log is full.
             Fitness::LogFull => self.settings.peer_timeout(),
-            // The same cause, such as a growing state, often hits the other voters a moment later.
+            // Wait briefly before the first attempt. The same cause, such as a growing state, often affects the other
+            // voters a moment later, and a handover would then be pointless.
             _ if self.asked.is_empty() => 2 * self.settings.heartbeat_interval(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
         }
     }
 
-    /// Ranks the voters that are fitter than this leader: first those that it has not asked yet, then the fittest, and
-    /// then the one with the most entries.
+    /// Returns the best successor among the voters that are fitter than this leader. It prefers voters that were not
+    /// asked yet in this round, then the fittest, and then the one with the most entries.
     fn best_candidate(&self, own: Fitness, raft: &Raft) -> Option<MemberId> {
         let candidates = raft.progress().filter_map(|(id, progress)| {
             let mut fitness = *self.members.get(&id)?;
-            // A voter that is a quarter of a second behind would delay the handover, whatever its priority.
+            // Ignore the priority of a voter that lacks entries which were committed at least half an election timeout
+            // ago. That voter would have to catch up during the handover, while commands wait.
             if progress.matched() < self.commits[0] {
                 fitness = fitness.min(Fitness::Fit { priority: 0 });
             }
@@ -176,7 +187,7 @@ impl Leadership {
     /// Returns whether a follower is a voter that responds, and that can catch up from the log in memory.
     fn is_in_reach(&self, id: MemberId, progress: &Progress, raft: &Raft) -> bool {
         let responds = progress.since_last_contact() < self.settings.election_timeouts(1);
-        // A follower's `matched` stays 0 until it responds in this term.
+        // Require at least index 1, because `matched` stays 0 until the follower has responded in this term.
         let is_close = progress.matched() >= raft.log().start().index.max(Index(1));
         raft.log().membership().is_voter(id) && responds && is_close && !progress.has_lost_entries()
     }

@@ -1,7 +1,7 @@
 //! Decides when and how a server stops.
 //!
-//! A server never returns to an earlier state of [`Lifecycle`]. Once it no longer takes part, the engine ignores packets
-//! and polls no part, so it sends nothing and begins no job.
+//! A server moves through the states of [`Lifecycle`] in one direction only. Once it is retiring or stopped, the engine
+//! ignores incoming packets and no longer polls its parts, so it sends no packets and begins no jobs.
 
 use std::time::Duration;
 
@@ -36,13 +36,15 @@ pub(super) enum Lifecycle {
     Running,
     /// Waits for the leadership transfer before a shutdown.
     Transferring(Timer),
-    /// No longer takes part in the cluster, and waits until the data directory is marked.
+    /// The server was evicted. It no longer takes part in the cluster, and waits until the log thread has marked its
+    /// data directory as retired.
     Retiring(Eviction, Timer),
     Stopped(Stop),
 }
 
 impl Lifecycle {
-    /// Refuses a process that is incompatible with its log. `sessions` are the sessions before the first entry.
+    /// Returns the initial state. That is `Stopped` if the program is older than the cluster's version, or if the
+    /// cluster uses keys and this process has none. `sessions` is the session table before the first entry of `log`.
     pub(super) fn start(setup: &Setup, log: &Log, sessions: Sessions) -> Self {
         let cluster = committed_version(log, sessions);
         let has_keys = log.membership().addresses().any(|(_, address)| !address.keys.is_empty());
@@ -77,10 +79,12 @@ impl Lifecycle {
     }
 }
 
-/// Returns the version that the log itself shows to be committed.
+/// Returns the highest cluster version that the log alone proves to be committed. A starting server does not know the
+/// commit index yet.
 ///
-/// A later leader may replace an uncommitted rise, so that must not lock an old program out. A rise is committed if its
-/// proposer acknowledged the response. After any other rise, the program stops before it applies that entry.
+/// A command that raises the version may still be replaced by a later leader, so an uncommitted one must not keep an
+/// old program from starting. The command is known to be committed if a later entry acknowledges its response. Without
+/// such an entry, the old program starts, and the applier stops it before it would apply that command.
 fn committed_version(log: &Log, mut sessions: Sessions) -> u32 {
     let mut committed = sessions.version().max(log.membership().first_program_version);
     let mut last_rise: Option<&Command> = None;

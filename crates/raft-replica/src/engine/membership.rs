@@ -41,13 +41,13 @@ use crate::status::{Condition, ConditionKind, list};
 /// How long the answer to a challenge counts as fresh, in election timeouts.
 const CHALLENGE_LIFETIME: u32 = 8;
 
-/// Carries out the decisions of the parts in this module.
+/// Coordinates the parts in this module, and turns their decisions into packets, entries and jobs.
 #[derive(Debug)]
 pub(super) struct Members {
     settings: Settings,
-    /// The id of the cluster, if this server bootstraps it.
+    /// The random id that the cluster gets if this server bootstraps it.
     new_cluster: ClusterId,
-    /// The secret of that cluster.
+    /// The secret that the cluster gets if this server bootstraps it.
     new_secret: Secret,
     addresses: AddressBook,
     joining: Joining,
@@ -56,9 +56,10 @@ pub(super) struct Members {
     roll_call: RollCall,
     /// The last committed membership that was handled.
     committed: Arc<Membership>,
-    /// Removed servers stay peers until this expires, so that they learn of their removal.
+    /// Runs after a removal is committed. Until it expires, the transport stays connected to the removed servers, so
+    /// that they can learn of their removal.
     departure: Timer,
-    /// Paces the packets to members that lost entries.
+    /// Limits how often the leader sends `Evict` to members that have lost entries.
     eviction: Timer,
 }
 
@@ -84,7 +85,8 @@ impl Members {
         &self.addresses
     }
 
-    /// Returns why this server is not part of the cluster of the others.
+    /// Returns the problem that keeps this server from forming one cluster with the other listed servers, if there is
+    /// one.
     pub(super) fn problem(&self, raft: &Raft) -> Option<Condition> {
         let foreign = self.roll_call.foreign(raft.log().membership());
         if !foreign.is_empty() {
@@ -98,7 +100,8 @@ impl Members {
         self.joining.problem()
     }
 
-    /// Describes how the members differ from the cluster's list, and that list from this server's configuration.
+    /// Returns notices about an unfinished membership change, about listed voters that cannot vote yet, and about
+    /// differences between this server's configuration file and the cluster's server list.
     pub(super) fn notices(
         &self,
         availability: &Availability,
@@ -130,10 +133,11 @@ impl Members {
         notices
     }
 
-    /// Returns whether this leader may soon take a step that forbids a stop.
+    /// Returns whether this leader may soon take a step of a membership change, which makes it unsafe to stop a server.
     ///
-    /// A stuck change can resume at any moment. It still counts if it leads to or through fewer than three voters, since
-    /// each of those is needed. No rollout could complete in such a cluster anyway.
+    /// A stuck change is normally ignored, although it can resume at any moment. It still counts if the cluster has a
+    /// single voter, or if the target lists fewer than three. The change then passes through a membership whose quorum
+    /// needs every voter, so a rolling restart could not complete in that cluster anyway.
     pub(super) fn are_changing(&self, raft: &Raft) -> bool {
         let current = raft.log().membership();
         let needs_all = current.voters().count() == 1 || listed_voters(&current.target).count() < 3;
@@ -178,7 +182,7 @@ impl Members {
         }
     }
 
-    /// Responds to a join request. `cluster` is that of the sender.
+    /// Responds to a join request. `cluster` is the cluster that the sender belongs to, if any.
     pub(super) fn handle_join_request(
         &mut self,
         from: PeerIdentity,
@@ -217,7 +221,8 @@ impl Members {
         }
     }
 
-    /// Handles the response to a join request. `cluster` is that of the sender. Returns the answer to a challenge.
+    /// Handles the response to a join request. If the response is a challenge, returns the request that answers it.
+    /// `cluster` is the cluster that the sender belongs to, if any.
     pub(super) fn handle_join_response(
         &mut self,
         from: PeerIdentity,
@@ -226,15 +231,16 @@ impl Members {
         raft: &Raft,
     ) -> Option<JoinRequest> {
         self.roll_call.handle_answer(from.pid, cluster, raft.log().membership());
-        // A stray server also rejects the packets of a working cluster, whose members must not treat that as their
-        // problem.
+        // Ignore `ForeignCluster` while this server has a leader. A single stray server from another cluster sends this
+        // rejection too, and must not make the members of a working cluster report a problem.
         if response == JoinResponse::ForeignCluster && raft.leader().is_some() {
             return None;
         }
         self.joining.handle_response(from.pid, response)
     }
 
-    /// Returns the first membership, if this server must bootstrap the cluster now. `cluster` is that of this server.
+    /// Returns the first membership of a new cluster, if this server must bootstrap one now. `cluster` is the cluster
+    /// that this server already belongs to, if any.
     pub(super) fn poll_bootstrap(&mut self, cluster: Option<ClusterId>) -> Option<Membership> {
         self.joining.handle_cluster(cluster);
         let members = self.joining.poll_bootstrap(&self.applicants)?;
@@ -270,7 +276,8 @@ impl Members {
         if !self.roll_call.poll_question(membership) {
             return;
         }
-        // A member's request also serves as its answer, so it must reach even a leader that is no longer listed.
+        // The request also serves as this member's answer to the roll call of the receiver. Send it to the leaving
+        // servers too, because the leader may be one of them.
         for (pid, _) in membership.addresses() {
             if pid != router.pid() {
                 router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
@@ -296,8 +303,8 @@ impl Members {
         }
     }
 
-    /// Stops followers that lost entries, without waiting for their removal. Their votes could elect a leader that
-    /// lacks these entries.
+    /// Tells followers that have lost acknowledged entries to stop at once, without waiting until their removal is
+    /// committed. Otherwise their votes could elect a leader that lacks those entries.
     fn evict_rolled_back(&mut self, raft: &Raft, router: &mut Router) {
         let lost = raft.progress().filter(|(_, peer)| peer.has_lost_entries());
         let lost: Vec<MemberId> = lost.map(|(id, _)| id).collect();
@@ -318,7 +325,8 @@ impl Members {
         router: &Router,
         sessions: &Sessions,
     ) -> Option<Payload> {
-        // A new member must not replay the memberships of a backup. It would take their addresses and keys.
+        // In a restored cluster, change nothing until a snapshot has replaced the entries of the backup. A new member
+        // would otherwise replay the old cluster's memberships, and adopt their addresses and keys.
         if raft.log().begins_before_origin() {
             return None;
         }
@@ -344,7 +352,8 @@ impl Members {
         }
     }
 
-    /// Returns the next membership, if its addresses or keys must change. Such a step needs no canary.
+    /// Returns the next membership if only addresses or keys must change: to revoke dropped keys, to forget departed
+    /// servers, or to adopt the first keys. Such a step leaves the members as they are, so it needs no canary.
     fn next_addresses(&self, current: &Membership, router: &Router) -> Option<Membership> {
         if let Some(next) = target::with_revocations(current) {
             return Some(next);
@@ -368,7 +377,9 @@ impl Members {
     }
 }
 
-/// Returns the entry for a new target, if this server leads. The sender repeats its request until the membership changes.
+/// Returns the entry that sets a new target. Returns `None` if this server cannot change the membership now, if the
+/// request is outdated, or if it lists no voter. No response is needed, because the sender repeats its request until
+/// the membership changes.
 pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
     let current = raft.log().membership();
     let has_voter = listed_voters(&request.servers).next().is_some();
@@ -378,7 +389,8 @@ pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
     Some(entry_of(target::with_target(current, request.servers)))
 }
 
-/// Returns the entry for a membership. A restored cluster stops waiting once a majority of the listed voters can vote.
+/// Returns the entry for a membership. In a restored cluster, this also clears `awaits_voters` once a majority of the
+/// listed voters has been promoted.
 fn entry_of(mut next: Membership) -> Payload {
     if !next.lacks_listed_majority() {
         next.awaits_voters = false;

@@ -22,7 +22,7 @@ use crate::storage::{DiskUsage, Retention, Verified};
 pub(crate) struct Output {
     /// The new peers of the transport, without this server.
     pub peers: Option<Servers>,
-    /// Packets, each with the peer that gets it next.
+    /// The packets to send, each with its next hop, which is either the destination or a relay.
     pub packets: Vec<(Pid, Packet)>,
     pub log: Vec<LogJob>,
     pub apply: Vec<ApplyJob>,
@@ -38,21 +38,23 @@ pub(crate) struct Output {
     pub incidents: Vec<Condition>,
     /// Why a snapshot of this server just failed, for the callers that wait for one.
     pub snapshot_failure: Option<String>,
-    /// The queue of commands must get this before the engine gets another batch.
+    /// Tells the command queue to begin or stop refusing commands. The caller must pass this to the queue before it
+    /// gives the engine another batch.
     pub gate: Option<GateChange>,
 }
 
-/// Counts the calls of an operator.
+/// Identifies an operator's call. The ids are consecutive numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId(pub u64);
 
-/// Calls other than a reconfiguration can only time out.
+/// The error of a call. Only a reconfiguration can fail for another reason than a timeout.
 pub(crate) type CallError = ReconfigureError;
 
 /// The result of an inquiry.
 #[derive(Clone, Debug)]
 pub(crate) struct InquiryResult {
-    /// It is complete only if the question was for the status. The other questions end at the first yes.
+    /// The status of the cluster. It is complete only for `Question::Status`, because the other inquiries end as soon
+    /// as their answer is yes, without waiting for the remaining members.
     pub status: ClusterStatus,
     pub verdict: Result<(), CheckError>,
 }
@@ -62,11 +64,12 @@ pub(crate) enum LogJob {
     Write(LogWrite),
     /// Releases the segments that a durable snapshot replaces.
     Compact(LogId),
-    /// Says how many of the released segments stay.
+    /// Sets how many of the released segments stay on disk for followers that are behind.
     Retain(Retention),
-    /// Deletes the files of former members, since this one reached its listed role in the cluster.
+    /// Deletes the files that earlier members left in this data directory. They are no longer needed once the current
+    /// member has reached its listed role in the cluster.
     DeleteFormerFiles(ClusterId),
-    /// Makes the next process start as a new member.
+    /// Marks the data directory as retired, so that the next process starts as a new member.
     Retire,
 }
 
@@ -78,7 +81,8 @@ pub(crate) struct LogWrite {
     pub entries: Vec<LogEntry>,
     /// Packets to send when the write is durable.
     pub then: Vec<(Pid, Packet)>,
-    /// The engine itself waits for the write, and not only the receivers of the packets.
+    /// Whether the engine needs a turn as soon as the write is durable. A leader or a candidate does, whereas a
+    /// follower only has to send the packets in `then`.
     pub is_awaited: bool,
 }
 
@@ -95,7 +99,7 @@ pub(crate) enum SnapshotJob {
     Verify {
         snapshot: SnapshotId,
         offset: u64,
-        /// A reader failed, so the storage verifies as thoroughly as it can.
+        /// Whether a reader of the snapshot has failed. If so, the storage verifies the file as thoroughly as it can.
         is_suspect: bool,
     },
     /// Returns the space that the latest snapshot no longer needs to the file system.
@@ -116,7 +120,8 @@ pub(crate) enum ReadJob {
     Chunk { to: MemberId, chunk: Chunk, length: u64 },
     /// Closes a snapshot that no follower receives any more.
     Close(SnapshotId),
-    /// Does the work that makes the next capture quick. The snapshot worker may be busy for minutes.
+    /// Prepares a snapshot in advance, so that capturing it is quick. This is a read job because the snapshot worker
+    /// may be busy for minutes.
     PrepareSnapshot,
 }
 
@@ -173,9 +178,9 @@ pub(crate) enum SnapshotReport {
 pub(crate) struct WrittenSnapshot {
     pub id: SnapshotId,
     pub changed: Option<ChangedValue>,
-    /// The writer verified the whole file, so the scrub can start over.
+    /// Whether the writer has read back and verified the whole file, so that the background scrub can start over.
     pub is_read_back: bool,
-    /// There was not enough free memory for the check.
+    /// Whether the check that the snapshot can be decoded was abandoned for lack of free memory.
     pub is_unchecked: bool,
     /// A read of the database began before the previous checkpoint, and is still open.
     pub has_old_reader: bool,
@@ -183,20 +188,22 @@ pub(crate) struct WrittenSnapshot {
 
 #[derive(Debug)]
 pub(crate) enum Receipt {
-    /// There is nothing to install.
+    /// The chunk did not complete a valid snapshot, so the engine only sends this result to the leader.
     Respond(ChunkResult),
     /// The whole snapshot is checked and durable.
     Complete(StoredSnapshot),
 }
 
 impl JobResult {
-    /// Returns whether the engine needs a turn now. `Applied` is urgent too while reads wait.
+    /// Returns whether the engine needs a turn at once to handle this result. The caller must also treat `Applied` as
+    /// urgent while reads are waiting.
     pub(crate) fn is_urgent(&self, settings: &Settings) -> bool {
         match self {
             Self::Written { is_awaited, .. } => *is_awaited,
             Self::Measured(_) => false,
             Self::Applied(applied) if applied.needs_snapshot => true,
-            // The engine wakes up for a heartbeat well before a later deadline.
+            // Only a deadline in the near future is urgent. The engine takes a turn in every heartbeat interval, so it
+            // learns of a later deadline in time anyway.
             Self::Applied(Applied { deadline, time, .. }) => deadline.is_some_and(|deadline| {
                 deadline.time.since_epoch() < time.since_epoch() + settings.election_timeouts(2)
             }),

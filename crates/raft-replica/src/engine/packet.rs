@@ -36,7 +36,8 @@ pub(super) struct Versions {
 impl Versions {
     pub(super) const OWN: Self = Self { oldest: VERSION, newest: VERSION };
 
-    /// Returns the versions that a packet announces. Those before the first release count as version 0.
+    /// Returns the versions that a packet announces. A packet without the prefix, as sent before the first release,
+    /// counts as version 0.
     pub(super) fn of_sender(packet: &[u8]) -> Self {
         match *packet {
             [MAGIC, oldest, newest, ..] => Self { oldest, newest },
@@ -49,7 +50,7 @@ impl Versions {
     }
 }
 
-/// A packet may be lost, late, repeated or out of order.
+/// A message from one server to another. The network may lose, delay, duplicate or reorder packets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Packet {
     /// The cluster of the sender, or `None` if it belongs to none.
@@ -67,9 +68,10 @@ pub(crate) struct Packet {
     pub fitness: Fitness,
     /// The members that the sender is not directly connected to.
     pub unlinked: Vec<MemberId>,
-    /// The servers that received the packet as relays.
+    /// The servers that have received the packet as relays. The packet is never forwarded to any of them again.
     pub relays: Vec<Pid>,
-    /// The keys that the relays accept from the servers that gave them the packet.
+    /// For each relay, the keys that it accepts from the server that handed it the packet. The receiver drops the
+    /// packet if any of them is revoked, so a revoked key is useless even through a relay whose log is behind.
     pub relayed_keys: Vec<Key>,
     pub content: Content,
 }
@@ -100,25 +102,29 @@ impl ClockReading {
 pub(crate) enum Fitness {
     /// The process is shutting down.
     Stopping,
-    /// The log takes no commands until a snapshot succeeds.
+    /// The log is full, and accepts no commands until a snapshot succeeds.
     LogFull,
-    /// The state is probably wrong, and a leader would spread it by its snapshots.
+    /// The state has diverged and is probably wrong. As a leader, the server would spread that state to followers
+    /// through its snapshots.
     Diverged,
     /// The server reports a problem of its own, for example with its disk or its state machine.
     Unhealthy { has_space: bool },
-    /// The server is down to its reserve, which the commands of the other servers would use up.
+    /// The server has only its reserved space left. As a leader, it would use that up for the commands of the other
+    /// servers.
     LowOnSpace,
     /// None of these faults applies. Among such servers, a higher priority is better.
     Fit { priority: u8 },
 }
 
 impl Fitness {
-    /// Returns whether the server could append commands. Otherwise it refuses to take over.
+    /// Returns whether the server could append commands as a leader. A server that could not refuses a leadership
+    /// transfer.
     pub(super) fn can_lead(self) -> bool {
         self > Self::LogFull
     }
 
-    /// Returns whether the level implies a problem. A lack of space alone is only a warning.
+    /// Returns whether a server at this level counts as unhealthy. A lack of space alone does not count, because it is
+    /// only a warning.
     pub(super) fn is_unhealthy(self) -> bool {
         matches!(self, Self::Stopping | Self::Diverged | Self::Unhealthy { .. })
     }
@@ -142,23 +148,25 @@ pub(crate) enum Content {
     SetTarget(SetTarget),
     JoinRequest(JoinRequest),
     JoinResponse(JoinResponse),
-    /// The receiver must give up its member id.
+    /// Tells the receiver that its member id is no longer valid, so it must retire its data directory and stop.
     Evict(Eviction),
     StatusRequest(StatusRequest),
     StatusResponse(Box<StatusResponse>),
-    /// The members repeat this while any of them is down to its reserve.
+    /// The sender's level of free space. All members send this periodically while any of them is low on space.
     FreeSpace(FreeSpace),
     /// Tests whether a link carries large packets. The content is only padding.
     LinkProbe(Slice),
 }
 
-/// Whether a server is down to its reserve, and why. More free space compares as greater.
+/// Whether a server has only its reserved space left, and why. The variants are ordered from the least to the most free
+/// space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum FreeSpace {
     /// The disk is almost full, or the log is full and snapshots fail. That lasts until an operator or a command frees
     /// space.
     Exhausted,
-    /// The log has been full for a while, because a snapshot is slow. That ends by itself.
+    /// The log has been full for a while, because a snapshot is slow. This ends without intervention when the snapshot
+    /// completes.
     Overloaded,
     Enough,
 }
@@ -171,11 +179,13 @@ pub(crate) enum Proposal {
     Acknowledge { session: SessionId, sequence: u64 },
 }
 
-/// Consecutive commands of a session. Without commands, this asks whether the earlier ones arrived.
+/// Consecutive command batches of a session. An empty list is a probe, which makes the leader request a retransmission
+/// if earlier batches are missing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProposedCommands {
     pub session: SessionId,
-    /// How often the proposer retransmitted.
+    /// How many times the proposer has retransmitted. The leader echoes this number, so that the proposer reacts to
+    /// each gap only once.
     pub attempt: u64,
     /// The sequence number before the first command.
     pub previous: u64,
@@ -183,7 +193,8 @@ pub(crate) struct ProposedCommands {
     pub commands: Vec<CommandBatch>,
 }
 
-/// Rejects [`ProposedCommands`], since the leader accepted the commands of the session only up to `last`.
+/// Rejects [`ProposedCommands`] because earlier batches are missing. The leader has the session's batches only up to
+/// the sequence number `last`, so the proposer must retransmit the later ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Retransmit {
     pub session: SessionId,
@@ -191,11 +202,13 @@ pub(crate) struct Retransmit {
     pub last: u64,
 }
 
-/// The position of a chunk in a snapshot. An empty chunk asks whether the earlier ones arrived.
+/// The position of a chunk in a snapshot. A chunk without data is a probe, which makes the follower report how many
+/// bytes it has stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Chunk {
     pub snapshot: SnapshotId,
-    /// How often the sender retransmitted.
+    /// How many times the sender has retransmitted. The follower echoes this number, so that the sender reacts to each
+    /// gap only once.
     pub attempt: u64,
     pub offset: u64,
 }
@@ -210,36 +223,37 @@ pub(crate) enum ChunkResult {
     Corrupt,
 }
 
-/// Asks the leader to replace the target, if the membership is still at this version.
+/// Asks the leader to set the target to `servers`, provided that the membership is still at the version `replaces`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SetTarget {
     pub replaces: u64,
     pub servers: Servers,
 }
 
-/// Asks to become a member, or whether the sender still is one.
+/// Asks to become a member. A member that has no leader sends this too, to find out whether it was removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     /// The challenge that this request answers.
     pub challenge: Option<u64>,
-    /// The sender would bootstrap a cluster of these servers.
+    /// The servers in the sender's configuration, if the sender is willing to bootstrap a new cluster with them.
     pub bootstrap: Option<Vec<Pid>>,
-    /// The `VERSION` of its program.
+    /// The `VERSION` of the sender's program.
     pub version: u32,
     pub machine: MachineKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum JoinResponse {
-    /// Repeat the request with this random number, to show that it is not an old one.
+    /// Asks the applicant to repeat its request with this random number, which proves that the request comes from a
+    /// running process and is not a delayed packet.
     Challenge(u64),
-    /// The leader decides.
+    /// The target lists the applicant, which must now wait until the leader adds it.
     Pending,
     /// The target does not list the pid.
     NotListed,
-    /// The cluster is at this version, and the program is older.
+    /// The applicant's program is older than the cluster, which is at this version.
     TooOld(u32),
-    /// The members run this kind of machine, whereas the program runs the other kind.
+    /// The cluster runs this kind of state machine (in memory or on disk), but the applicant runs the other kind.
     OtherMachine(MachineKind),
     NoLeader,
     ForeignCluster,
@@ -266,7 +280,8 @@ pub(crate) struct InquiryId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StatusRequest {
     pub inquiry: InquiryId,
-    /// The age of the inquiry at this request.
+    /// The age of the inquiry when this request was sent. The response echoes it, so that outdated responses can be
+    /// recognized.
     pub sent: Duration,
     /// Asks the leader for a baseline.
     pub goal: Option<Goal>,
@@ -274,10 +289,10 @@ pub(crate) struct StatusRequest {
     pub probes_links: bool,
 }
 
-/// The entry that a [`Baseline`] names.
+/// Which entry the leader should report as the [`Baseline`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Goal {
-    /// The last committed one.
+    /// The last committed entry.
     Committed,
     /// A new empty entry. In an idle cluster, only a new write reveals a disk that hangs.
     Canary,
@@ -289,7 +304,8 @@ pub(crate) struct StatusResponse {
     pub baseline: Option<Baseline>,
     /// The `VERSION` of the program.
     pub version: u32,
-    /// The state machine applied the opening of the process's session, and the process is not shutting down.
+    /// Whether the state machine has applied the entry that opened the process's session, and the process is not
+    /// shutting down.
     pub is_serving: bool,
     /// The time since the last packet of each peer.
     pub contacts: BTreeMap<Pid, Duration>,
@@ -299,13 +315,14 @@ pub(crate) struct StatusResponse {
     pub report: ServerReport,
 }
 
-/// The entry that a healthy member must reach, and the voters, according to the leader of a term.
+/// The leader's reference point for an inquiry: the entry that a healthy member must have reached, and the current
+/// voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     pub term: Term,
     pub index: Index,
     pub voters: BTreeMap<Pid, MemberId>,
-    /// A membership change may soon take a step that forbids a stop.
+    /// Whether the leader may soon take a step of a membership change, which makes it unsafe to stop a server.
     pub is_changing: bool,
 }
 
@@ -324,8 +341,8 @@ impl Packet {
         }
     }
 
-    /// Returns whether the packet takes the bulk lane. Packets of one lane stay in order, so a gap reveals a loss. The
-    /// other lane overtakes this one.
+    /// Returns whether the packet is sent on the transport's bulk lane. Packets within one lane stay in order, so a gap
+    /// between two bulk packets reveals a loss. Packets on the other lane can overtake them.
     pub(crate) fn is_bulk(&self) -> bool {
         matches!(
             self.content,

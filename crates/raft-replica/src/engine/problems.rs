@@ -1,7 +1,8 @@
 //! Judges the health of this server.
 //!
-//! A server is healthy unless it reports a problem. Its fitness to lead, its capability in an inquiry and its readiness
-//! all follow from that, whatever its role is.
+//! A server is healthy unless it reports a *problem*, the most severe kind of condition. The same rules apply to
+//! leaders, followers and learners. A server's fitness to lead, its capability in an inquiry and its readiness are all
+//! derived from its problems.
 //!
 //! All servers apply the same commands, so slow commands hold them all back. The state machine is therefore compared
 //! with those of the healthy voters in reach, and the voter that is furthest ahead stays healthy as long as it advances.
@@ -26,10 +27,12 @@ use crate::status::{Condition, ConditionKind, list};
 /// How far the state machine may lag behind that of a voter, in election timeouts.
 const MAX_LAG: u32 = 10;
 
-/// How long one command may take if no other member completes it either, in election timeouts.
+/// How long the state machine may spend on one command, in election timeouts. This limit matters when no other server
+/// gets past the command either, so that there is no lag to detect.
 const MAX_COMMAND: u32 = 30;
 
-/// How long one read for a follower may take, in election timeouts. The first one maps all pages of a database.
+/// How long one file read for a follower may take, in election timeouts. The limit is generous because the first read
+/// from a database has to map all of its pages.
 const MAX_READ: u32 = 120;
 
 #[derive(Debug, Default)]
@@ -48,7 +51,7 @@ pub(super) struct Problems {
 /// Measures how long a stage has made no progress although work is waiting.
 #[derive(Debug, Default)]
 struct Stall {
-    /// Where the stage waits, or `None` if it is idle.
+    /// The position, such as a log index, at which the stage is waiting, or `None` if it has no work.
     at: Option<u64>,
     time: Duration,
 }
@@ -69,21 +72,24 @@ impl Stall {
 struct Lag {
     /// The last entry that each other member is known to have applied.
     applied: BTreeMap<MemberId, Index>,
-    /// How far the fastest member was when the current measurement began.
+    /// The index that this server must reach to end the current measurement: the greatest value in `applied` when the
+    /// measurement began.
     goal: Index,
     current: Duration,
-    /// The result of the previous measurement, or zero if the server caught up with it.
+    /// The duration of the previous measurement, or zero if this server had fully caught up when that measurement
+    /// ended.
     previous: Duration,
 }
 
 impl Lag {
     fn tick(&mut self, elapsed: Duration, progress: Index, commit: Index) {
         let furthest = self.applied.values().copied().max().unwrap_or(Index::ZERO);
-        // The member that set the goal may have failed since.
+        // Lower the goal if the member that set it has failed since, and no remaining member is that far.
         self.goal = self.goal.min(furthest);
         self.current += elapsed;
         if progress >= self.goal {
-            // The state machine is not to blame for entries that it did not receive yet.
+            // Cap the goal at the local commit index. The state machine cannot apply later entries yet, so they must
+            // not count as its lag.
             self.goal = furthest.min(commit);
             self.previous = if progress < self.goal { self.current } else { Duration::ZERO };
             self.current = Duration::ZERO;
@@ -100,7 +106,8 @@ impl Problems {
         Self { settings, ..Self::default() }
     }
 
-    /// Lets time pass. `pending` commands of this process are not committed.
+    /// Advances the stall and lag measurements. `pending` is the number of this process's commands that are not
+    /// committed yet.
     pub(super) fn tick(
         &mut self,
         elapsed: Duration,
@@ -196,7 +203,8 @@ impl Problems {
         None
     }
 
-    /// Returns what this member lacks from the others.
+    /// Returns a condition if the cluster cannot serve this member: it has no leader, still awaits its voters after a
+    /// restore, or commits nothing.
     pub(super) fn cluster_condition(
         &self,
         raft: &Raft,
@@ -220,7 +228,8 @@ impl Problems {
         if !self.is_stalled(self.commit.time) {
             return None;
         }
-        // The same load fills the logs of all servers. If the wait lasts, `Space` reports it.
+        // Waiting for a snapshot is only a warning. The same load fills the logs of all servers, so a problem would
+        // make all of them unready at once. If the wait lasts, `Space` reports the full log.
         if space.awaits_snapshot() && !space.is_low_on_space() {
             let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
                            is too slow";
@@ -263,7 +272,8 @@ fn without_leader(
 ) -> Condition {
     let is_lost = |id: &MemberId| {
         faults.iter().any(|fault| match fault {
-            // A program of the other kind cannot have opened the member's directory.
+            // A peer that runs the other kind of state machine cannot have opened the member's data directory, so it
+            // lacks the member's data too.
             ConnectivityFault::Peer(pid, PeerFault::LostData | PeerFault::OtherMachine { .. }) => {
                 *pid == membership.members[id].pid
             }
@@ -291,7 +301,8 @@ fn without_quorum(voters: Vec<Pid>, faults: &[ConnectivityFault]) -> Condition {
     let fails_handshake =
         |pid: &Pid| faults.contains(&ConnectivityFault::Peer(*pid, PeerFault::Handshake));
     let rejected: Vec<Pid> = voters.iter().copied().filter(fails_handshake).collect();
-    // A handshake also fails if the peer rejects the key of this server.
+    // A failed handshake alone is ambiguous, because the peer may be rejecting this server's key. Blame the peer's key
+    // only if this server has also rejected an unlisted key.
     if !rejected.is_empty() && faults.contains(&ConnectivityFault::UnlistedKey) {
         let message = format!(
             "no leader: this server does not know the keys of {}; if they have rotated their keys, restart this \

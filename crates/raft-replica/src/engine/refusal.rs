@@ -3,10 +3,11 @@
 use crate::entry::CommandBatch;
 use crate::machine::SpaceUse;
 
-/// A reason to fail commands that have not left this process. A command that may be in a log is never refused.
+/// A reason to fail commands that this process has not sent to a leader yet. A command that was sent is never refused,
+/// because it may be in a log and could still be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// Too many voters wait for slow snapshots.
+    /// The logs of too many voters are full, and wait for slow snapshots.
     Busy,
     NoSpace,
     /// The cluster marked this process as diverged. It refuses linearizable reads too.
@@ -14,7 +15,8 @@ pub(crate) enum Refusal {
 }
 
 impl Refusal {
-    /// Returns whether such a command fails. Each refusal applies to commands that may grow the state.
+    /// Returns whether this refusal fails a command with the given effect on space. `Busy` and `NoSpace` let commands
+    /// through that free space.
     pub(crate) fn applies_to(self, space_use: SpaceUse) -> bool {
         match self {
             Self::Busy | Self::NoSpace => space_use == SpaceUse::MayGrow,
@@ -27,6 +29,7 @@ impl Refusal {
 #[derive(Debug)]
 pub(crate) struct GateChange {
     pub refusal: Option<Refusal>,
-    /// The last proposed batches. They were never sent, and the engine no longer tracks them.
+    /// The most recently proposed batches, which the engine hands back. They were never sent to a leader, and the
+    /// engine no longer tracks them.
     pub withdrawn: Vec<CommandBatch>,
 }

@@ -19,7 +19,8 @@ use crate::membership::{Key, Membership};
 #[derive(Debug)]
 pub(super) struct Router {
     me: PeerIdentity,
-    /// The cluster in the log. While the log is empty, it is that of the current leader or candidate.
+    /// The cluster that this server belongs to, according to its log. While the log is empty, this is the cluster of
+    /// the leader or candidate that has contacted the server.
     cluster: Option<ClusterId>,
     /// This member stores entries of the cluster, or may be receiving its snapshot. From then on `cluster` never
     /// changes, so one data directory cannot mix two clusters.
@@ -33,7 +34,8 @@ pub(super) struct Router {
     routes: Routes,
     /// The members that this server is not directly connected to.
     unlinked: Vec<MemberId>,
-    /// The same for the other members, according to their last packets. Members with all links are missing.
+    /// For each other member, the members that it last reported as not directly connected. Fully connected members have
+    /// no entry.
     unlinked_of_others: BTreeMap<MemberId, Vec<MemberId>>,
     outgoing: Vec<(Pid, Packet)>,
 }
@@ -196,18 +198,20 @@ impl Router {
         Some(packet)
     }
 
-    /// Returns whether the sender may send this packet. Tells removed members and foreign servers why not.
+    /// Returns whether to accept a packet from this sender. A removed member is told of its eviction, and a server of
+    /// another cluster is told that the clusters differ.
     fn admits_sender(&mut self, packet: &Packet, committed: &Membership) -> bool {
         let is_removed = committed.removed.contains(&packet.from.member);
         let is_same_cluster = self.cluster.zip(packet.cluster).map(|(own, other)| own == other);
         let rejection = match (&packet.content, is_same_cluster) {
             (Content::JoinResponse(_), _) => return !is_removed,
-            // Two removed members must not answer each other forever.
+            // Do not answer an eviction with an eviction, or two removed members would exchange them forever.
             (Content::Evict(_), _) if is_removed => return false,
             _ if is_removed => Content::Evict(Eviction::Removed),
             (_, Some(false)) => Content::JoinResponse(JoinResponse::ForeignCluster),
             (_, Some(true)) | (Content::JoinRequest(_), None) => return true,
-            // An empty server may be the only path between the voters. The receiver checks the sender.
+            // A server without a cluster still relays packets, because it may be the only path between two voters. The
+            // final receiver checks the sender.
             (_, None) => return self.cluster.is_none() && packet.to != self.me.pid,
         };
         self.respond(packet.from, rejection);
@@ -251,7 +255,7 @@ impl Router {
         self.outgoing.extend(self.route(packet));
     }
 
-    /// Returns the packets that [`send`](Self::send) would send.
+    /// Returns the packets that [`send`](Self::send) would send, without sending them.
     pub(super) fn prepare(&self, to: MemberId, content: Content) -> Vec<(Pid, Packet)> {
         match self.pid_of(to) {
             Some(pid) if pid != self.me.pid => self.route(self.packet(pid, Some(to), content)),
@@ -284,7 +288,7 @@ impl Router {
     fn route(&self, mut packet: Packet) -> Vec<(Pid, Packet)> {
         let hops = self.routes.next_hops(&packet);
         if hops.len() > 1 {
-            // None of them needs a copy from another one.
+            // List all hops as relays in advance, so that they do not forward further copies to each other.
             packet.relays.extend(&hops);
         }
         let copies = std::iter::repeat_n(packet, hops.len());
@@ -292,10 +296,11 @@ impl Router {
     }
 }
 
-/// Returns whether a server sends this only to members that its log names.
+/// Returns whether this content proves that the sender's log lists the receiver as a member. A server without a cluster
+/// adopts the cluster of such a packet.
 ///
-/// A vote request counts too. Otherwise a cluster would stop if its first leader failed before all servers had
-/// the first entry.
+/// A vote request counts as proof too. Otherwise, if the first leader failed before all servers had the first entry,
+/// the empty servers would never vote, and the cluster could be left without a leader.
 fn proves_membership(content: &Content) -> bool {
     use Body::{AppendEntries, Heartbeat, RequestVote};
     matches!(

@@ -18,7 +18,8 @@ pub(crate) struct Setup {
     pub key: Option<Key>,
     /// The `VERSION` of the program.
     pub version: u32,
-    /// All members of a cluster run the same kind, since neither kind can load the snapshots of the other.
+    /// Whether the state machine is in memory or on disk. All members of a cluster must run the same kind, because
+    /// neither kind can load the snapshots of the other.
     pub machine: MachineKind,
     /// The servers in the configuration file.
     pub listed: Servers,
@@ -27,14 +28,15 @@ pub(crate) struct Setup {
     /// A leader hands over to a fit voter with a higher priority.
     pub leader_priority: u8,
     pub settings: Settings,
-    /// A random number. All random ids of the process follow from it.
+    /// A random seed, from which the process derives all of its random ids.
     pub seed: u64,
     /// The secret of the cluster, if this process bootstraps it.
     pub new_secret: Secret,
 }
 
 impl Setup {
-    /// Spreads the snapshots of the listed servers over one interval, so that no majority takes them at the same entry.
+    /// Gives this server a head start towards its first snapshot, according to its position in the server list. That
+    /// spreads the servers' snapshots over one interval, so that a majority does not take a snapshot at the same time.
     pub(crate) fn stagger_snapshots(&mut self) {
         let rank = self.listed.range(..=self.pid).count();
         let step = self.settings.snapshot_after_bytes / (self.listed.len() + 1);
@@ -49,7 +51,8 @@ pub(crate) struct Settings {
     /// A server takes a snapshot after this many bytes of entries, or a quarter of its last snapshot if that is
     /// more.
     pub snapshot_after_bytes: usize,
-    /// The first snapshot of a server is due this many bytes early, and so is the first after a snapshot from the leader.
+    /// How many bytes earlier than usual a server takes its first snapshot, and the first one after it has installed a
+    /// snapshot from the leader. This staggers the snapshots of the servers.
     pub head_start_bytes: usize,
     /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly behind.
     pub trailing_bytes: usize,
@@ -77,11 +80,12 @@ pub(crate) struct Settings {
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
     pub requests: RequestLimits,
-    /// The reserve for each member, on the disk and in the limit of the log. It covers the commands that the member
-    /// sends before it learns of a shortage: one window, or one command of the largest size.
+    /// How much space is reserved per member, both on the disk and beyond the size limit of the log. It must hold the
+    /// commands that a member sends before it learns of a shortage: one full window, or one command of the maximum
+    /// size.
     pub reserve_bytes_per_member: usize,
-    /// The further reserve on the disk for a database, or 0 without one. Until the next checkpoint, each changed page
-    /// takes a new one, even for a deletion.
+    /// The additional disk space that is reserved for a database, or 0 for a state machine in memory. Until the next
+    /// checkpoint, the database writes each changed page to a new place, so even a deletion needs space.
     pub database_reserve_bytes: u64,
 }
 
@@ -90,18 +94,20 @@ impl Settings {
         self.raft.heartbeat_interval()
     }
 
-    /// Returns a multiple of the election timeout. All intervals of a server follow from that.
+    /// Returns a multiple of the election timeout. The engine's intervals are defined this way, so that they scale with
+    /// that setting.
     pub(crate) fn election_timeouts(&self, count: u32) -> Duration {
         self.raft.election_timeout * count
     }
 
-    /// Returns the time after which a silent peer counts as down, and work that does not move as stalled.
+    /// Returns the time after which a silent peer counts as down, and work that makes no progress counts as stalled.
     pub(crate) fn peer_timeout(&self) -> Duration {
         self.election_timeouts(2)
     }
 
-    /// Returns the size of the space that a server holds in reserve. The share of one more member is for commands that
-    /// free space, and for the entries of sessions, elections, canaries and membership changes.
+    /// Returns how many bytes a server reserves: one share per member, for at least three members, plus one extra
+    /// share. The extra share is for commands that free space, and for the entries of sessions, elections, canaries and
+    /// membership changes.
     pub(crate) fn reserve_bytes(&self, membership: &Membership) -> usize {
         self.reserve_bytes_per_member * (membership.members.len().max(3) + 1)
     }

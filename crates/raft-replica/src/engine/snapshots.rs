@@ -1,10 +1,12 @@
-//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Where possible, a follower gets old entries from the
-//! history instead.
+//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Where possible, a follower that is behind gets old
+//! entries instead of a snapshot. They come from the *history*, the compacted log segments that are still on disk.
 //!
-//! - Entries leave the log and the disk only after a worker reports a durable snapshot that includes them.
-//! - At most one snapshot of this server is under way. It passes through three workers, which prepare, capture and
-//!   write it, and each job begins with the report of the one before.
-//! - Each part counts its jobs in flight. The counts stay right because a worker reports every job, even a failed one.
+//! - Entries are dropped from memory and from disk only after a worker has reported a durable snapshot that includes
+//!   them.
+//! - This server takes at most one snapshot at a time. Three workers prepare, capture and write it, and the engine
+//!   issues each of these jobs when the previous one has reported its result.
+//! - Each part counts its jobs in flight. The counts stay correct because a worker reports every job, even a failed
+//!   one.
 
 mod compaction;
 mod history;
@@ -38,7 +40,7 @@ use crate::machine::CapturedSnapshot;
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{Retention, Verified};
 
-/// Carries out the decisions of the parts in this module.
+/// Coordinates the parts in this module, and turns their decisions into jobs and packets.
 #[derive(Debug)]
 pub(super) struct SnapshotCoordinator {
     settings: Settings,
@@ -51,7 +53,7 @@ pub(super) struct SnapshotCoordinator {
     history: HistoryReader,
     /// The last snapshot that this process wrote.
     written: Option<WrittenSnapshot>,
-    /// Why the last attempt failed, or `None` if it did not.
+    /// Why the last attempt to take a snapshot failed, or `None` if it succeeded or there was none.
     failure: Option<String>,
     trim: Trim,
 }
@@ -81,12 +83,12 @@ impl SnapshotCoordinator {
         self.failure.is_some()
     }
 
-    /// Returns whether the disk recently refused a snapshot of this server, or one of the leader.
+    /// Returns whether this server recently failed to write either its own snapshot or one received from the leader.
     pub(super) fn have_write_error(&self) -> bool {
         self.are_failing() || self.receiver.is_paused()
     }
 
-    /// Returns why the next process could not read the latest snapshot.
+    /// Returns the cause if the latest snapshot is corrupt. A restarted process could not load that snapshot.
     pub(super) fn corruption(&self) -> Option<&str> {
         self.scrub.corruption()
     }
@@ -116,13 +118,15 @@ impl SnapshotCoordinator {
         conditions
     }
 
-    /// Returns how many reads for followers have ended, if a further one is under way.
+    /// Returns `None` if no file read for a follower is in progress, and otherwise the number of such reads that have
+    /// completed. If that number stops growing, the disk hangs.
     pub(super) fn awaited_read(&self) -> Option<u64> {
         let is_reading = self.sender.is_reading() || self.history.is_reading();
         is_reading.then(|| self.sender.chunks_read() + self.history.completed())
     }
 
-    /// Returns how many old segments to keep. Beyond the size of the state, a snapshot is cheaper.
+    /// Returns how many bytes of old segments to keep for followers. The limit grows with the state, because sending
+    /// old entries is cheaper than sending a snapshot as long as they are smaller than it.
     pub(super) fn retention(&self, reserved_bytes: u64) -> Retention {
         let state_bytes = self.compaction.latest().map_or(0, |latest| latest.size);
         Retention { max_bytes: self.settings.history_bytes.max(state_bytes), reserved_bytes }
@@ -147,8 +151,8 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Takes a snapshot early, since space is scarce. That waits while a follower receives one, because an open file
-    /// keeps its space.
+    /// Requests an early snapshot to free disk space. Does nothing while a follower is receiving a snapshot, because
+    /// the transfer keeps the old file open, so replacing that file would not free its space.
     pub(super) fn hurry(&mut self) {
         if !self.sender.is_advancing() {
             self.compaction.hurry();
@@ -165,7 +169,8 @@ impl SnapshotCoordinator {
         self.replaceable_bytes
     }
 
-    /// Passes a chunk of the leader to the disk, unless too many wait there.
+    /// Queues a chunk of the leader's snapshot for writing. Drops the chunk if too many are queued already, or if a
+    /// write has failed recently.
     pub(super) fn handle_chunk(
         &mut self,
         from: MemberId,
@@ -195,7 +200,8 @@ impl SnapshotCoordinator {
                 let mut message = format!("cannot store the leader's snapshot: {error}");
                 if error.kind() == io::ErrorKind::StorageFull && self.compaction.latest().is_some()
                 {
-                    // Deleting data does not help, because this server applies no commands.
+                    // Do not advise deleting data. This server cannot apply any command, including a deletion, until it
+                    // has the snapshot.
                     message.push_str(
                         "; enlarge the disk, or stop this server and start it with an empty data directory, so that \
                          it needs space for only one copy",
@@ -222,7 +228,8 @@ impl SnapshotCoordinator {
         if self.sender.handle_response(from, chunk, result) == Some(Transferred::Intact) {
             raft.handle_snapshot_sent(from, chunk.snapshot.last.index);
         }
-        // This counts even without a transfer, which the follower's check may have outlasted.
+        // Verify the local file even if the transfer has already ended. The follower's check of the file may have taken
+        // longer than the transfer stayed open.
         if result == ChunkResult::Corrupt && self.compaction.uses_file_of(chunk.snapshot) {
             self.scrub.suspect();
         }
@@ -242,7 +249,8 @@ impl SnapshotCoordinator {
             Err(error) => error,
         };
         let ended = self.sender.handle_response(to, chunk, ChunkResult::Corrupt);
-        // A newer snapshot may have replaced this one before it was opened. The next transfer takes that one.
+        // Do not report an error for an outdated snapshot. A newer one may have replaced the file before it was opened,
+        // and the next transfer will send the newer one.
         let is_replaced = error.kind() == io::ErrorKind::NotFound;
         if is_replaced || self.compaction.latest() != Some(chunk.snapshot) {
             return;
@@ -274,7 +282,8 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Captures the state even after an error, because the snapshot itself shows whether the error lasts.
+    /// Asks the state machine to capture its state, even if the preparation failed. If the error persists, the snapshot
+    /// itself will fail and report it.
     pub(super) fn handle_prepared(&self, result: io::Result<()>, output: &mut Output) {
         debug_assert!(self.compaction.is_writing(), "no snapshot is under way");
         if let Err(error) = result {
@@ -284,7 +293,8 @@ impl SnapshotCoordinator {
         output.apply.push(ApplyJob::Capture);
     }
 
-    /// Frees the space of deleted data, at most once in each interval.
+    /// Begins a trim, which returns the space of deleted data to the file system, if the schedule's interval has
+    /// passed.
     pub(super) fn trim(&mut self, schedule: TrimSchedule, output: &mut Output) {
         if !self.trim.is_due(schedule.interval) || self.compaction.is_writing() {
             return;
@@ -294,9 +304,11 @@ impl SnapshotCoordinator {
                 self.trim.handle_begun(latest);
                 output.snapshots.push(SnapshotJob::Trim);
             }
-            // A few deletions can free much space, so they must not wait until a snapshot is due.
+            // A trim needs a new snapshot first. Take one early, because even a few deletions can free much space, long
+            // before the log has grown enough for a regular snapshot.
             _ if schedule.needs_space => self.hurry(),
-            // A snapshot would gain space that nobody needs, and would remove the latest commands from the next backup.
+            // Space is not needed, so wait for the regular snapshot. An early one would replace the latest commands,
+            // which the next backup would then no longer contain as entries.
             _ => {}
         }
     }
@@ -326,8 +338,8 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Drops the entries that a new snapshot of this server includes. `dispatched` is the last entry that was sent to
-    /// the state machine.
+    /// Handles the result of writing this server's snapshot. On success, compacts the log up to the snapshot's last
+    /// entry. `dispatched` is the last entry that was sent to the state machine.
     pub(super) fn handle_written(
         &mut self,
         result: io::Result<WrittenSnapshot>,
@@ -344,7 +356,7 @@ impl SnapshotCoordinator {
         self.failure = None;
 
         let last = written.id.last;
-        // The log thread deletes the segments up to this entry.
+        // The log thread will delete the segments up to `last`, so a wrong index would lose entries.
         assert!(last.index <= dispatched, "a snapshot claims entries that were never applied");
         let later = raft.log().entries_from(last.index.next());
         let committed: Vec<_> = later.take_while(|entry| entry.id.index <= dispatched).collect();
@@ -377,7 +389,8 @@ impl SnapshotCoordinator {
             return;
         }
         if let Some(cause) = self.corruption() {
-            // A new snapshot ends the problem within moments, but the disk still needs attention.
+            // Also record an incident. A new snapshot will soon replace the corrupt one and clear the problem, but the
+            // operator should still check the disk.
             let message = format!("a snapshot was corrupt; check the disk: {cause}");
             output.incidents.push(Condition::warning(ConditionKind::Corruption, message));
         }
@@ -388,7 +401,7 @@ impl SnapshotCoordinator {
         self.scrub.suspect();
     }
 
-    /// Records a new file, unless a later snapshot overtook it.
+    /// Restarts the scrub with a newly stored snapshot, unless a later snapshot has already replaced that one.
     fn restart_scrub(&mut self, stored: SnapshotId) {
         if self.compaction.latest() == Some(stored) {
             self.scrub.handle_replaced();
@@ -406,7 +419,8 @@ impl SnapshotCoordinator {
         if let Some(job) = self.scrub.poll(self.compaction.latest()) {
             output.snapshots.push(job);
         }
-        // Only a snapshot that is at least as new replaces the corrupt one.
+        // Replace a corrupt snapshot by a new one. Wait until the state machine has been given all entries of the
+        // corrupt snapshot, because a snapshot with a lower index would not replace it.
         let can_replace = dispatched >= self.compaction.latest_index();
         if self.corruption().is_some() && can_replace {
             self.request_unless_writing();
@@ -421,7 +435,8 @@ impl SnapshotCoordinator {
         self.send(raft, router, output);
     }
 
-    /// Replaces the entries of a restored backup by a snapshot of the new cluster.
+    /// Replaces the entries of a restored backup by a snapshot of the new cluster, so that new members never replay the
+    /// old cluster's memberships.
     fn compact_backup(&mut self, dispatched: Index, raft: &mut Raft) {
         let origin = raft.log().membership().origin.index;
         if self.compaction.latest_index() >= origin {
@@ -436,7 +451,8 @@ impl SnapshotCoordinator {
         let behind = raft.progress().filter(|(_, progress)| progress.needs_snapshot());
         let behind: Vec<MemberId> = behind.map(|(id, _)| id).collect();
         self.sender.retain(&behind, self.compaction.latest());
-        // This does not wait for a snapshot that is being written, because under load the next one follows at once.
+        // Send the latest complete snapshot, even while a newer one is being written. Under load, one snapshot follows
+        // the other at once, so waiting might never end.
         if let Some(snapshot) = self.compaction.latest().filter(|_| self.scrub.is_intact()) {
             self.sender.begin(&behind, snapshot);
         }

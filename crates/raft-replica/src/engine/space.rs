@@ -1,8 +1,10 @@
 //! Tracks free space, and reserves some of it for commands that delete data.
 //!
-//! All disks fill up together, and even a deletion must be written to the log. The proposers therefore refuse other
-//! commands before the space is gone. A flag in the log would not help: the leader cannot drop a command that was
-//! already sent, because later ones wait behind it.
+//! All servers store the same data, so their disks tend to fill up together, and even a deletion must first be written
+//! to the log. Each server therefore stops proposing ordinary commands while some space is still left.
+//!
+//! A command must be refused before its proposer sends it. The leader cannot simply drop a command that was already
+//! sent, because a session's commands are applied in order, so all later ones would wait behind it.
 
 mod disk;
 mod pressure;
@@ -25,24 +27,27 @@ use crate::id::MemberId;
 use crate::status::{Condition, ConditionKind, list};
 use crate::storage::DiskUsage;
 
-/// How long a full log only delays commands while its snapshot is under way, in election timeouts.
+/// How long a full log merely delays commands while a snapshot is being written, in election timeouts. After this time,
+/// the server reports itself as `Overloaded`.
 const MAX_LOG_WAIT: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Space {
     settings: Settings,
     disk: Disk,
-    /// Runs while the log is full, and waits for a snapshot.
+    /// Counts down `MAX_LOG_WAIT` while the log is full and waits for a snapshot. It is `None` at all other times.
     log_wait: Option<Timer>,
     log_free_space: FreeSpace,
-    /// Runs during a snapshot and shortly after it, until the measurements show the deletion of the old files.
+    /// Runs during a snapshot, and for a short time after it, because the disk measurements do not show the deletion of
+    /// the old files at once.
     compacting: Timer,
     /// The recent reports of the other members.
     reports: BTreeMap<MemberId, FreeSpaceReport>,
-    /// The last report of this server.
+    /// The level of free space that this server last reported to the others.
     reported: FreeSpace,
     next_report: Timer,
-    /// Runs at the beginning of a shortage, to give each voter time to report.
+    /// Runs at the beginning of a shortage. Until it expires, a voter that has not reported yet is not considered
+    /// unreachable.
     first_reports: Timer,
 }
 
@@ -72,7 +77,8 @@ impl Space {
         Pressure::of(raft.log(), compaction, self.own_free_space(), &self.settings)
     }
 
-    /// Returns whether this server is down to its reserve, on its disk or in the limit of its log.
+    /// Returns whether this server has only its reserved space left, either on its disk or within the size limit of its
+    /// log.
     pub(super) fn is_low_on_space(&self) -> bool {
         self.own_free_space() != FreeSpace::Enough
     }
@@ -122,9 +128,11 @@ impl Space {
         }
         raft.log().membership().quorum_value(|id| match self.free_space_of(id, raft) {
             Some(free_space) => Some(free_space),
-            // A voter with enough free space reports only after it learns of the shortage.
+            // Assume that a reachable voter without a report has enough space. Such a voter begins to report only after
+            // it has learned of the shortage.
             None if router.reaches_member(id) => Some(FreeSpace::Enough),
-            // It may still report through a relay, so clients must not get a final refusal yet.
+            // This voter may still report through a relay. Count it as `Overloaded` for now, so that clients get
+            // `Busy`, which they retry, instead of the final `NoSpace`.
             None if !self.first_reports.has_expired() => Some(FreeSpace::Overloaded),
             None => None,
         })
@@ -203,7 +211,7 @@ impl Space {
         self.disk.handle_measured(usage);
     }
 
-    /// Counts the entries that a turn passes to the log.
+    /// Subtracts the entries that this turn writes to the log from the free disk space.
     pub(super) fn handle_log_jobs(&mut self, jobs: &[LogJob]) {
         for job in jobs {
             if let LogJob::Write(write) = job {
@@ -220,7 +228,8 @@ impl Space {
         }
     }
 
-    /// Reports at once, so that a new process hears of a shortage before its session is open.
+    /// Makes the next report due at once, so that a process that has just connected learns of a shortage before its
+    /// session opens and it can send commands.
     pub(super) fn handle_link_up(&mut self) {
         self.next_report = Timer::default();
     }
@@ -240,7 +249,8 @@ impl Space {
             self.log_free_space = FreeSpace::Enough;
             return;
         }
-        // A burst can outrun a healthy snapshot, which calls for backpressure rather than errors.
+        // A burst of commands can fill the log faster than a healthy server writes its snapshot. At first, only delay
+        // the commands (backpressure) instead of failing them.
         let patience = Timer::after(self.settings.election_timeouts(MAX_LOG_WAIT));
         let wait = self.log_wait.get_or_insert(patience);
         if snapshots.are_failing() {
@@ -264,11 +274,11 @@ impl Space {
         });
     }
 
-    /// When the disk is getting full, an early snapshot deletes entries while it still fits, and reveals the size of the
-    /// state.
+    /// Returns whether to take a snapshot early because space is getting scarce. An early snapshot frees the space of
+    /// the log while there is still enough space to write it, and reveals the current size of the state.
     pub(super) fn wants_snapshot(&self, snapshots: &SnapshotCoordinator) -> bool {
         if self.is_low_on_space() {
-            // In the pause between two attempts, the log can take the space that a failed one released.
+            // Pause between two attempts, so that the log can use the space that a failed snapshot has released.
             return self.compacting.has_expired();
         }
         let compaction = snapshots.compaction();
@@ -279,7 +289,7 @@ impl Space {
     /// Returns this server's level of free space if a report to all members is due. Reports are sent only during a
     /// shortage.
     ///
-    /// A learner reports too, so that the leader knows of its shortage before it replaces a voter by that learner.
+    /// Learners report too, so that the leader does not replace a voter by a learner that is low on space.
     pub(super) fn poll_report(&mut self) -> Option<FreeSpace> {
         let free_space = self.own_free_space();
         let is_due = self.knows_of_shortage() && self.next_report.has_expired();

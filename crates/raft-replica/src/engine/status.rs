@@ -10,7 +10,8 @@ use crate::status::{
     Condition, MemberStatus, PeerStatus, Role, ServerReport, Status, first_problem,
 };
 
-/// A status describes all parts. These methods only read them, so asking for a status changes nothing.
+/// The status, which combines information from all parts. These methods only read the parts, so asking for the status
+/// never changes the engine's behaviour.
 impl Engine {
     pub(crate) fn status(&self) -> Status {
         Status {
@@ -100,7 +101,8 @@ impl Engine {
         let mut all = self.divergence.conditions(sessions, membership);
         all.extend(self.conditions.remembered().cloned());
         all.extend(self.problems.own_problem(raft, applying, snapshots, space));
-        // A problem of this server often causes one with the cluster, which would only distract from it.
+        // Report a problem with the cluster only if this server has no problem of its own. A local problem often causes
+        // a cluster problem too, which would only distract the operator from the cause.
         if first_problem(&all).is_none() {
             let outside = self.members.problem(raft);
             all.extend(

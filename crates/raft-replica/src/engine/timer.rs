@@ -1,8 +1,8 @@
-//! A countdown in the engine's time.
+//! A countdown that advances only with the engine's ticks, so that the engine needs no clock.
 
 use std::time::Duration;
 
-/// A countdown. The default one has expired.
+/// The time that is left. The default timer has already expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timer(Duration);
 

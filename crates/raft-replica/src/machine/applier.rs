@@ -1,8 +1,10 @@
 //! Applies committed entries to the state machine.
 //!
-//! Small commands can change many pages of a database, and only a checkpoint frees the old versions of these pages. A
-//! transaction can therefore end after any command, even inside a batch. The header then still names the entry before the
-//! batch, and holds the outcomes so far. Whichever process applies the batch next skips that many commands.
+//! With a state machine on disk, even small commands can change many pages of the database, and only a checkpoint frees
+//! the old versions of those pages. To bound that space, a transaction can end after any command, even in the middle of
+//! a batch. The snapshot header then still names the entry before the batch as the last applied one, and stores the
+//! outcomes of the commands applied so far. When the batch is applied again, by this process or by one that loads the
+//! checkpoint, the applier skips that many commands.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -31,18 +33,20 @@ pub(crate) struct Applier {
     machine: Arc<dyn DynMachine>,
     header: SnapshotHeader,
     checksums: Checksums,
-    /// The result of `deadline` after the last job.
+    /// What the state machine's `deadline` method last returned.
     deadline: Option<Timestamp>,
-    /// The [`Entry::index`] of the last call or snapshot that changed the state.
+    /// The [`Entry::index`] of the last callback or snapshot that changed the state. If `deadline` fails, the error
+    /// names this index.
     last_change: u64,
     /// The session of this process.
     own: SessionId,
-    /// The limit for the kept responses of a session.
+    /// How many bytes of responses are kept for each session.
     max_response_bytes: usize,
     request_limits: RequestLimits,
-    /// Only the servers of a temporary copy rehearse.
+    /// Records the responses and deadlines during a rehearsal, in which a temporary server replays a backup. It is
+    /// `None` on ordinary servers.
     rehearsal: Option<Rehearsal>,
-    /// The entries before this index come from the backup of a rehearsal.
+    /// During a rehearsal, the entries before this index come from the backup.
     backup_end: Index,
     failed_command: Option<FailedCommand>,
     progress: ApplyProgress,
@@ -50,7 +54,8 @@ pub(crate) struct Applier {
 
 /// The index of the last completed command, which other threads can read in the middle of a transaction.
 ///
-/// It only shows that the state machine advances, so relaxed access is enough.
+/// Readers use the index only to see that the state machine advances, never to access other data, so relaxed ordering
+/// is enough.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApplyProgress(Arc<AtomicU64>);
 
@@ -64,7 +69,7 @@ impl ApplyProgress {
     }
 }
 
-/// A command of this process at which the application's `apply` failed.
+/// Identifies a command that this process proposed, and on which the application's `apply` failed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct FailedCommand {
     /// The sequence number of its batch.
@@ -75,7 +80,7 @@ pub(crate) struct FailedCommand {
     pub index: u64,
 }
 
-/// The deadline of the state machine after the entry with this index.
+/// The deadline that the state machine reported after it had applied the entry `after`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deadline {
     pub time: Timestamp,
@@ -86,7 +91,7 @@ pub(crate) struct Deadline {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     pub index: Index,
-    /// The batches of this process up to this sequence number received their outcomes.
+    /// The sequence number up to which this process's batches have received their outcomes.
     pub answered: u64,
     /// The session of this process is open.
     pub has_session: bool,
@@ -94,7 +99,8 @@ pub(crate) struct Applied {
     pub deadline: Option<Deadline>,
     /// The time of the last entry.
     pub time: Timestamp,
-    /// Many pages of the database changed. Only the worker knows that.
+    /// Whether so many pages of the database have changed that a checkpoint is due. The applier leaves this `false`,
+    /// and the apply worker sets it.
     pub needs_snapshot: bool,
 }
 
@@ -103,12 +109,12 @@ pub(crate) struct Applied {
 pub(crate) struct Transaction {
     /// How many entries are completely applied.
     pub entries: usize,
-    /// The outcomes of those that are batches of this process.
+    /// The outcomes of the completely applied batches that this process proposed.
     pub outcomes: Vec<Arc<Outcomes>>,
 }
 
 impl Applier {
-    /// `machine` must be in its state before the first entry.
+    /// Creates an applier. `machine` must be in its initial state, before the first entry of the log.
     pub(crate) fn new(
         machine: Arc<dyn DynMachine>,
         own: SessionId,
@@ -131,7 +137,8 @@ impl Applier {
         }
     }
 
-    /// Adds the responses and the deadlines before an index to a rehearsal, and runs no deadlines from there on.
+    /// Records the responses and the deadlines of the entries before `backup_end` in a rehearsal. From that index on,
+    /// `on_deadline` is no longer called, so that the passing of time does not change the replayed state.
     pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal, backup_end: Index) {
         self.rehearsal = Some(rehearsal);
         self.backup_end = backup_end;
@@ -168,8 +175,8 @@ impl Applier {
 
     /// Applies the entries that follow the last applied one, in one transaction.
     ///
-    /// The transaction ends early, after the command with which the [changed bytes](Self::changed_bytes) exceed the limit.
-    /// Take a checkpoint then, and pass the remaining entries again.
+    /// The transaction ends early, as soon as a command makes the [changed bytes](Self::changed_bytes) exceed
+    /// `max_changed_bytes`. The caller must then take a checkpoint, and pass the remaining entries again.
     pub(crate) fn transact(
         &mut self,
         entries: &[LogEntry],
@@ -194,7 +201,8 @@ impl Applier {
         Ok(transaction)
     }
 
-    /// Returns the outcomes if this finishes a batch of this process.
+    /// Applies one entry, or only a part of a batch if too many bytes change. Returns the outcomes if this completes a
+    /// batch that this process proposed.
     fn apply_entry(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -207,7 +215,7 @@ impl Applier {
         if let Some(origin) = entry.origin() {
             self.header.requests.raise_floor(origin.request_floor);
         }
-        // The time goes back only at the first entry of a cluster that was started from a backup.
+        // Time goes backwards only at the first entry of a restored cluster, if the operator has reset the time.
         if entry.time < self.header.time {
             self.with_requests(writer, |requests| requests.reset_time(entry.time))?;
         }
@@ -249,8 +257,8 @@ impl Applier {
         Ok((command.session == self.own).then_some(outcomes))
     }
 
-    /// Applies each item that still lacks an outcome as if it were an entry of its own, until too many bytes are
-    /// changed.
+    /// Applies the commands of a batch that have no outcome yet, each as if it were an entry of its own. Stops early
+    /// once more than `max_changed_bytes` have changed.
     fn apply_batch(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -276,7 +284,8 @@ impl Applier {
                     outcomes.push(outcome, max_bytes);
                 }
                 Item::Once(request, command) => match self.answer(writer, request)? {
-                    // Such an outcome stays out of the checksum, since only some servers may still store the response.
+                    // The request table has decided the outcome. Leave it out of the checksum, because some servers may
+                    // still store the original response while others have dropped it.
                     Some(answer) => {
                         outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
                     }
@@ -298,7 +307,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Returns the outcome of a request, unless it is new.
+    /// Looks up a request in the request table. Returns `None` if the request is new, so that its command must be
+    /// applied.
     fn answer(
         &mut self,
         writer: &dyn StateWriter,
@@ -312,7 +322,8 @@ impl Applier {
         })
     }
 
-    /// Opens the table of request ids for one step. It must be closed while the application runs, which may delete it.
+    /// Runs `step` on the request table. With a machine on disk, the table is opened only for this step, because it
+    /// lives in the application's database, and the application's code may delete it.
     fn with_requests<R>(
         &mut self,
         writer: &dyn StateWriter,
@@ -325,7 +336,8 @@ impl Applier {
         }
     }
 
-    /// Applies a command, unless there are `older` servers that do not know it. Adds its response to the checksum.
+    /// Applies a command, and adds its response to the checksum. If `older` is set, it lists the servers whose programs
+    /// are too old for the command, and the command fails with `NotUpgraded` instead.
     fn apply_command<'a>(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -380,7 +392,8 @@ impl Applier {
         self.rehearsal.as_ref().filter(|_| index < self.backup_end)
     }
 
-    /// Describes an index of the current entry to the application.
+    /// Returns the `Entry` that the application sees for the command at `index`, which lies within the current log
+    /// entry.
     fn entry_for(&self, callback: Callback, index: Index) -> Entry {
         let SnapshotHeader { time, membership, sessions, .. } = &self.header;
         let RandomFields { seed, tag } = membership.secret.derive(callback, index, *time);
@@ -405,7 +418,8 @@ impl Applier {
         let on_panic = || MachineError::DeadlinePanicked { index: self.last_change };
         let deadline = MachineError::catch(|| writer.deadline(self.last_change), on_panic)?;
         self.deadline = deadline.map(|time| {
-            // A time before 1970 is due. Entries count whole microseconds, so the time is rounded up.
+            // A deadline before 1970 is due at once. Timestamps have whole microseconds, so round up, or `on_deadline`
+            // could run just before its deadline.
             let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
             Timestamp::after_epoch(since_epoch.saturating_add(Duration::from_nanos(999)))
         });
@@ -417,7 +431,8 @@ impl Applier {
         let Some(unfinished) = &self.header.unfinished else {
             return self.machine.capture(&self.header);
         };
-        // The responses to this process are unlimited in memory, but they must not fill the disk.
+        // This process's own responses have no size limit in memory. Apply the usual limit before they are stored, so
+        // that they cannot fill the disk.
         let outcomes = unfinished.outcomes.limited_to(self.max_response_bytes);
         let unfinished =
             Some(Box::new(UnfinishedBatch { entry: unfinished.entry.clone(), outcomes }));
@@ -430,13 +445,14 @@ impl Applier {
         self.machine.end_reads()
     }
 
-    /// Replaces the state by that of a snapshot. Returns the outcomes of the batches of this process that it includes.
+    /// Replaces the state by that of a snapshot. The snapshot may include batches of this process that were never
+    /// applied here, so this returns their outcomes for the waiting callers.
     pub(crate) fn load_snapshot(
         &mut self,
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let StoredSnapshot { header, state, .. } = snapshot;
-        // Callers have seen the present state, and its batches would be answered a second time.
+        // Going back would undo state that callers have already seen, and would answer their batches a second time.
         assert!(header.last.index >= self.header.last.index, "a snapshot rolls the state back");
         header.sessions.check_version(self.machine.version())?;
         self.machine.load(state)?;
@@ -445,7 +461,8 @@ impl Applier {
         self.header = header;
         self.last_change = self.header.entry_index(self.header.last_applied());
         Arc::clone(&self.machine).write(&mut |writer| self.update_deadline(writer))?;
-        // A batch whose outcomes were dropped gets empty ones, which count as lost.
+        // If the snapshot no longer has the outcomes of a batch, return empty outcomes, in which each response counts
+        // as lost.
         let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
     }

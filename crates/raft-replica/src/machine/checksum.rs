@@ -1,4 +1,5 @@
-//! Checksums of what the state machine responds. The servers compare them.
+//! Computes checksums of the state machine's responses. The servers compare them to detect an `apply` that is not
+//! deterministic.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -6,7 +7,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::id::Index;
 use crate::timestamp::Timestamp;
 
-/// How much time of the log a checksum covers, in microseconds.
+/// The length of a *window*, the span of log time that one checksum covers, in microseconds.
 const WINDOW: u64 = 10_000_000;
 
 /// The checksum of the responses to a range of entries. If two servers compute different ones for the same range,
@@ -20,13 +21,14 @@ pub(crate) struct Checksum {
 
 /// The checksums of the last two windows.
 ///
-/// The times of the entries decide where a window begins, so the servers need not agree about that. After a loaded
-/// snapshot, the first window covers a different range than on other servers, and is not compared.
+/// The timestamps of the entries decide where a window begins, so all servers get the same windows without
+/// coordination. After a server has loaded a snapshot, its first window may be incomplete. That window covers a
+/// different range than on the other servers, so it is not compared.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Checksums {
     /// The window before the current one.
     pub complete: Checksum,
-    /// The current window, as far as the entries are applied.
+    /// The current window, up to the last applied entry.
     pub current: Checksum,
 }
 
@@ -37,12 +39,13 @@ impl Checksum {
 }
 
 impl Checksums {
-    /// Begins after an entry.
+    /// Returns empty checksums that begin with the entry after `index`.
     pub(crate) fn after(index: Index) -> Self {
         Self { complete: Checksum::after(index), current: Checksum::after(index) }
     }
 
-    /// Adds an entry. `before` is the time of the entry before it.
+    /// Extends the current window by an entry, or begins a new window with it. `before` is the time of the previous
+    /// entry.
     pub(crate) fn add_entry(&mut self, index: Index, before: Timestamp, time: Timestamp) {
         if before.0 / WINDOW != time.0 / WINDOW {
             self.complete = self.current;
@@ -51,7 +54,7 @@ impl Checksums {
         self.current.last = index;
     }
 
-    /// Adds the response to the last entry.
+    /// Adds a response of the current entry to the checksum.
     #[inline]
     pub(crate) fn add_response(&mut self, response: &[u8]) {
         self.current.value = xxh3_64_with_seed(response, self.current.value);

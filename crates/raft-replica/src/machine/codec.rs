@@ -1,7 +1,9 @@
-//! The encoding of the user's types: MessagePack with field names, so that the types can grow.
+//! Encodes the application's commands, responses and state as MessagePack with field names, so that later versions can
+//! add fields.
 //!
-//! It is serde's *human-readable* form, so a UUID or an address is the same text as in JSON. Tools can then show a command
-//! without its type. It is also the only form that works under `tag`, `untagged` and `flatten`.
+//! The encoder uses serde's *human-readable* form, in which a UUID or an IP address is the same text as in JSON. Tools
+//! can therefore display a command without knowing its type. It is also the only form that works with serde's `tag`,
+//! `untagged` and `flatten` attributes.
 
 pub(crate) mod fields;
 mod fingerprint;
@@ -88,8 +90,9 @@ pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
     to: &mut Vec<u8>,
 ) -> Result<(), CodecError> {
     let bytes = append(response, to)?;
-    // Without attributes, only a nil can silently decode as another value. The proposer notices all errors, and
-    // `Simulation` finds such attributes.
+    // Checking the round trip costs a decode, so do it only if the response may contain a nil. Apart from serde
+    // attributes, which `Simulation` checks, only a nil can silently decode as another value, as in `Some(None)`. Any
+    // outright decoding error is reported by the proposer when it decodes the response.
     if size_of::<T>() > 0 && bytes.contains(&NIL) {
         compare(response, &decode_response(bytes)?)?;
     }
@@ -102,12 +105,13 @@ pub(crate) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Co
     Ok(T::deserialize(&mut from)?)
 }
 
-/// Writes a state. Returns a value that the encoding changes, if there is one.
+/// Encodes a state into a file. If a value in the state would decode as a different one, such as `Some(None)`, returns
+/// where it is.
 pub(super) fn write_state(
     state: &impl Serialize,
     file: &mut dyn Write,
 ) -> io::Result<Option<ChangedValue>> {
-    // The many tiny writes are faster without dynamic dispatch.
+    // The encoder makes many tiny writes. A local buffer saves a dynamic call for each of them.
     let mut file = BufWriter::new(file);
     let mut to = serializer(&mut file);
     let findings = guard::serialize(state, &mut to).map_err(|error| match error {
@@ -118,7 +122,7 @@ pub(super) fn write_state(
     Ok(findings.changed.get())
 }
 
-/// Reads a state. The limit of depth admits all that [`write_state`] writes.
+/// Decodes a state from a file. The depth limit is high enough for everything that [`write_state`] can write.
 pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
     let mut from = rmp_serde::Deserializer::new(file).with_human_readable();
     // A variant with fields is two levels in MessagePack, and the decoder's limit is exclusive.
@@ -132,7 +136,8 @@ pub(crate) fn append<'a>(
     to: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], CodecError> {
     let start = to.len();
-    // An attribute can make `Some(None)` survive, so only a comparison tells whether this value changes.
+    // Ignore the guard's finding. A serde attribute can make `Some(None)` survive the round trip, so only `compare` can
+    // tell whether the value really changes.
     let _suspect = guard::serialize(value, &mut serializer(&mut *to))?;
     Ok(&to[start..])
 }
@@ -141,7 +146,7 @@ fn serializer<W: Write>(to: W) -> rmp_serde::Serializer<W, Config> {
     rmp_serde::Serializer::new(to).with_struct_map().with_human_readable()
 }
 
-/// Fails unless both values serialize alike, apart from their order.
+/// Fails unless both values serialize to the same data, ignoring the order within sequences and maps.
 pub(crate) fn compare<T: Serialize>(original: &T, decoded: &T) -> Result<(), CodecError> {
     if Fingerprint::of(original)? != Fingerprint::of(decoded)? {
         return Err(CodecError::Changed);

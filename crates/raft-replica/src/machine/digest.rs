@@ -1,4 +1,5 @@
-//! Recognizes a command in another encoding of it.
+//! Computes the digest of a command, which tells a retry of a request from a different command with the same request
+//! id.
 
 use std::fmt;
 
@@ -11,13 +12,14 @@ use super::codec::{self, CodecError};
 
 /// A hash of a command that ignores the order within its maps and sequences, and the fields that are nil.
 ///
-/// An honest retry must produce the same digest, or its client would get `Reused` and send the command under a new id.
-/// But a `HashMap` or a `HashSet` iterates in a different order in each attempt, and an upgraded server adds its new
-/// fields as nil.
+/// A genuine retry must produce the same digest, or its client would get `Reused` and send the command again under a
+/// new id. Hashing the bytes would not achieve that: a `HashMap` or a `HashSet` may iterate in a different order in
+/// each attempt, and an upgraded server encodes its new fields as nil.
 ///
-/// MessagePack tells neither a set from a list, nor a struct from a map or a variant. Some different commands therefore
-/// share a digest, such as `Move(1, 2)` and `Move(2, 1)`, or `Open(None)` and `Close(None)`. That is acceptable, because
-/// this part only catches a client's mistakes. The [owner](Self::owned_by) is what keeps clients apart.
+/// MessagePack cannot distinguish a set from a list, or a struct from a map or an enum variant. Some different commands
+/// therefore share a digest, such as `Move(1, 2)` and `Move(2, 1)`, or `Open(None)` and `Close(None)`. That is
+/// acceptable, because the hash of the command only serves to catch a client's mistakes. Clients are protected from
+/// each other by including the [owner](Self::owned_by) of the id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest(pub [u8; 16]);
 
@@ -30,10 +32,12 @@ impl Digest {
 
     /// Binds the digest to the owner of the request id.
     ///
-    /// Matching the digest of another owner takes a second preimage of 128 bits of SHA-256, even for a client that
-    /// chooses both its name and its command. The cluster's secret is no help here, because ids outlive a restore.
+    /// To match the digest of another owner, a client would have to find a second preimage for 128 bits of SHA-256,
+    /// even if it can choose both its name and its command. A hash keyed with the cluster's secret is not an option,
+    /// because a restore replaces the secret but keeps the request ids.
     pub(super) fn owned_by(self, owner: &str) -> Self {
-        // All callers without a name share this owner. A constant keeps it apart from the others, at no cost.
+        // All callers without a name share the empty owner. Setting a fixed bit distinguishes their digests from those
+        // without an owner, and saves the cost of SHA-256.
         if owner.is_empty() {
             return Self((u128::from_le_bytes(self.0) | 1 << 127).to_le_bytes());
         }

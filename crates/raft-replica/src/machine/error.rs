@@ -56,7 +56,7 @@ pub(crate) enum MachineError {
 }
 
 impl MachineError {
-    /// Returns the index of the command, if the application's `apply` is to blame.
+    /// Returns the index of the command if the error came from the application's `apply`.
     pub(super) fn failed_apply(&self) -> Option<u64> {
         match *self {
             Self::ApplyPanicked { index, .. } => Some(index),

@@ -1,4 +1,4 @@
-//! Quotes a client's data in a message.
+//! Shortens and escapes a client's data, so that it can be quoted safely in an error message.
 
 use std::fmt::{self, Display};
 

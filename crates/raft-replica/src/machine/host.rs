@@ -1,7 +1,8 @@
 //! The interface that both kinds of state machine share.
 //!
-//! The applier sees a state machine only as a [`DynMachine`], whose commands and responses are bytes. The library can
-//! therefore compile the applier, and an application compiles little more than its own `apply` and its encodings.
+//! The applier sees a state machine only as a [`DynMachine`], whose commands and responses are bytes. The applier is
+//! therefore not generic, and is compiled once with the library. An application compiles little more than its own
+//! `apply` and the encodings of its types.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -50,7 +51,8 @@ pub(crate) trait Host<M: Machine>: DynMachine + Sized {
 
     fn frees_space(command: &M::Command) -> bool;
 
-    /// Takes the machine that the application passed to a start. The reserve on the disk limits the cache of a database.
+    /// Wraps the machine that the application passed when it started the server. For a machine on disk,
+    /// `database_reserve_bytes` limits the size of the database's cache.
     fn open(
         machine: M,
         snapshots: &SharedStore<impl Files>,
@@ -61,7 +63,7 @@ pub(crate) trait Host<M: Machine>: DynMachine + Sized {
     -> Result<R, Unreadable>;
 }
 
-/// The part of a [`Host`] that the applier uses. It names no type of the application.
+/// The part of a [`Host`] that the applier uses. It is independent of the application's types.
 pub(crate) trait DynMachine: Send + Sync + 'static {
     /// Returns [`Host::VERSION`].
     fn version(&self) -> u32;
@@ -72,11 +74,11 @@ pub(crate) trait DynMachine: Send + Sync + 'static {
     /// Returns how many bytes on the disk changed since the last checkpoint, including those of an open transaction.
     fn changed_bytes(&self) -> u64;
 
-    /// Begins a snapshot of the present state, which belongs to this header.
+    /// Captures the current state for a snapshot. `header` is the library's part of that same state.
     fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError>;
 
-    /// Makes the open reads of a database fail, so that they no longer hold its old pages. Nothing may have changed since
-    /// the last checkpoint.
+    /// Makes the open reads of a database fail, so that they no longer keep its old pages from being freed. The
+    /// database must be unchanged since its last checkpoint.
     #[cfg(feature = "redb")]
     fn end_reads(&self) -> Result<(), MachineError> {
         Ok(())
@@ -91,7 +93,7 @@ pub(crate) trait DynMachine: Send + Sync + 'static {
 
 pub(crate) type Change<'a> = dyn FnMut(&mut dyn StateWriter) -> Result<(), MachineError> + 'a;
 
-/// The state during a change. Its methods run code of the application, which may panic.
+/// Write access to the state during a transaction. The methods run the application's code, which may panic.
 pub(crate) trait StateWriter {
     /// Applies an encoded command, and replaces the content of the buffer by the encoded response.
     fn apply<'a>(
@@ -101,12 +103,13 @@ pub(crate) trait StateWriter {
         buffer: &'a mut Vec<u8>,
     ) -> Result<EncodedResponse<'a>, MachineError>;
 
-    /// `last_change` is the `Entry::index` that an error names.
+    /// Calls the application's `deadline`. If that fails, the error names `last_change` as the `Entry::index`.
     fn deadline(&self, last_change: u64) -> Result<Option<SystemTime>, MachineError>;
 
     fn on_deadline(&mut self, entry: &Entry) -> Result<(), MachineError>;
 
-    /// Opens the maps of the request ids, unless they are part of the header.
+    /// Opens the request table in the database of a machine on disk. Returns `None` for a machine in memory, whose
+    /// table is part of the snapshot header.
     fn stored_requests(&self) -> Result<Option<StoredRequests<'_>>, MachineError>;
 }
 
@@ -131,10 +134,11 @@ pub(crate) fn apply_encoded<'a, C: DeserializeOwned, R: Serialize + DeserializeO
     }
 }
 
-/// The beginning of a snapshot.
+/// The result of capturing the state for a snapshot.
 #[derive(Debug)]
 pub(crate) enum Captured {
-    /// The state of a machine in memory. Another thread writes it. An error does not stop the server.
+    /// The captured state of a machine in memory, which another thread then writes to a file. An error fails only this
+    /// snapshot, and does not stop the server.
     State(io::Result<CapturedSnapshot>),
     /// A checkpoint, which is already durable.
     #[cfg(feature = "redb")]
@@ -192,7 +196,8 @@ impl<M: StateMachine> DynMachine for SharedMachine<M> {
             let result =
                 catch_panic(|| machine.restore(&mut file)).map_err(MachineError::LoadSnapshot)?;
             result.map_err(MachineError::LoadSnapshot)?;
-            // The reader repeats an error that the application ignored.
+            // Read the rest of the file. If `restore` ignored a read error, the reader returns that error again here,
+            // so a partly loaded state is never accepted.
             io::copy(&mut file, &mut io::sink()).map_err(MachineError::LoadSnapshot)?;
             Ok(())
         })

@@ -25,7 +25,8 @@ pub(crate) enum Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    /// Malformed bytes count as a command, which then cannot be decoded.
+    /// Parses an item. Malformed bytes are treated as a plain command, so the error surfaces when that command is
+    /// decoded.
     #[inline]
     pub(crate) fn parse(bytes: &'a [u8]) -> Self {
         match bytes {

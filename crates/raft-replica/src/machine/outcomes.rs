@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// The memory that an outcome takes apart from its response, in bytes.
 const OVERHEAD: usize = 40;
 
-/// The encoded response to a command.
+/// The encoded response to a command, or the reason why there is none.
 pub(crate) type Outcome<'a> = Result<&'a [u8], &'a NoResponse>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,13 +19,13 @@ pub(crate) enum NoResponse {
     Lost,
     /// The command was not applied, since these servers run an older version.
     NotUpgraded(Vec<Pid>),
-    /// The request id belongs to another command.
+    /// The request id was already used for a different command.
     Reused,
-    /// The request id is at or below the floor of the table.
+    /// The request id is too old: it is at or below the floor of the request table, so it may have been forgotten.
     Expired,
-    /// The request id is too far ahead of its entry.
+    /// The timestamp in the request id is too far ahead of the time of its entry.
     WrongClock,
-    /// An earlier attempt with the request id was applied, and the table dropped its response.
+    /// An earlier attempt with this request id was applied, but the request table has dropped its response since.
     AlreadyApplied,
 }
 
@@ -45,7 +45,8 @@ impl Outcomes {
         Self { ranges: Vec::with_capacity(count.into()), ..Self::default() }
     }
 
-    /// Adds the next outcome. A response is lost if the whole batch would exceed `max_bytes`.
+    /// Adds the next outcome. If the response would make the batch's outcomes exceed `max_bytes`, it is recorded as
+    /// lost instead.
     #[inline]
     pub(super) fn push(&mut self, outcome: Result<&[u8], NoResponse>, max_bytes: usize) {
         let available_bytes = max_bytes.saturating_sub(OVERHEAD * self.ranges.capacity());

@@ -1,4 +1,5 @@
-//! Repeats the decisions of the table of request ids without a state machine, for tools that read a log.
+//! Reproduces the decisions of the request table without a state machine, so that tools that read a log can tell which
+//! commands were applied.
 
 use uuid::Uuid;
 
@@ -25,7 +26,8 @@ pub enum CommandOutcome {
     Refused,
 }
 
-/// Takes the same steps on the table as the applier. It records empty responses, since no decision depends on them.
+/// Performs the same operations on the request table as the applier does. It records empty responses, because whether a
+/// command is applied never depends on a response.
 #[derive(Debug)]
 pub(crate) struct RequestReplay {
     requests: Requests,
@@ -35,7 +37,8 @@ pub(crate) struct RequestReplay {
 }
 
 impl RequestReplay {
-    /// Begins with the table of a snapshot. A machine on disk keeps its rows outside the header.
+    /// Starts from the request table of a snapshot. For a machine on disk, the table is not in the header, so `rows`
+    /// must hold its rows from the database.
     ///
     /// Returns `None` if a row is malformed.
     pub(crate) fn new(
@@ -62,7 +65,8 @@ impl RequestReplay {
         self.now = entry.time;
     }
 
-    /// Decides about the next command of the entry. `if_new` is its outcome unless the table objects.
+    /// Returns what the servers do with the next command of the current entry. That is `if_new`, unless the request
+    /// table finds a retry or refuses the id.
     pub(crate) fn decide(&mut self, item: Item<'_>, if_new: CommandOutcome) -> CommandOutcome {
         match item {
             Item::Command(_) => if_new,

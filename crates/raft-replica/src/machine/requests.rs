@@ -1,16 +1,19 @@
 //! The table of request ids. It makes retries of a command idempotent, on any server.
 //!
-//! **Each id that was ever recorded is in the table, or is at or below its floor.** Only the other ids count as new,
-//! so no id is applied twice. An expiry alone would not do: a server that was cut off proposes its copy of a
-//! command when it returns, however late that is. Only [`RequestTable::reset_time`] gives this up, for the ids that it drops.
+//! The table is bounded, so it must forget ids. Its *floor* is the greatest id that it has forgotten.
 //!
-//! The table evicts ids only when it contains too many, never because of their age. The log's time may be far ahead of
-//! correct clocks. Ids from those clocks then still work, until other clients fill the table with ids from the log's
-//! time.
+//! **Each id that was ever recorded is either in the table, or at or below the floor.** Only other ids count as new, so
+//! no id is applied twice. Simply letting ids expire would not be safe, because a server that was partitioned proposes
+//! its copy of a command when it returns, however late that is. The only exception is [`RequestTable::reset_time`],
+//! which gives up this guarantee for the ids that it drops.
 //!
-//! The ids and the floor follow from the log alone, so all servers decide alike. The responses do not: their sizes
-//! differ between versions of a program. Responses are therefore limited separately and never affect which commands are
-//! applied.
+//! The table evicts ids only when it contains too many, never because of their age. This matters if the log's time is
+//! far ahead of the true time, which makes ids from correct clocks look old. Such ids keep working until other clients
+//! fill the table with ids that are based on the log's time.
+//!
+//! The ids and the floor depend only on the log, so all servers make the same decisions. The stored responses can
+//! differ between servers, because their sizes depend on the version of the program. Responses therefore have a
+//! separate limit, and never affect which commands are applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,16 +29,20 @@ use super::outcomes::NoResponse;
 use crate::request_id::RequestId;
 use crate::timestamp::Timestamp;
 
-/// For how long after its entry a response is kept. Only later commands with ids drop it, so an idle cluster keeps it.
+/// How long a response is kept, in log time. Expired responses are dropped only when a later command with a request id
+/// is applied, so an idle cluster keeps them for longer.
 const RESPONSE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
-/// How far an id may be ahead of its entry. A busy client with later ids would lift the floor above all other clients.
+/// How far the timestamp in an id may be ahead of the time of its entry. Without this limit, one busy client with a
+/// fast clock could raise the floor above the ids of all other clients.
 const MAX_AHEAD: Duration = Duration::from_secs(2);
 
-/// How many old responses one command drops at most. After an idle day, it would otherwise drop all of them at once.
+/// The most expired responses that one command drops. Without this limit, the first command after an idle day would
+/// have to drop all of them at once.
 const MAX_EXPIRED: usize = 8;
 
-/// The size of the table. The defaults are part of the format. Only simulations choose others, for all their servers.
+/// The size limits of the table. The defaults are part of the format, because all servers must forget the same ids.
+/// Only simulations use other limits, and then the same ones on all their servers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestLimits {
     pub max_ids: usize,
@@ -49,7 +56,7 @@ impl Default for RequestLimits {
     }
 }
 
-/// An attempt to apply a command once.
+/// Identifies an attempt to apply a command at most once: the request id, and the digest of the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub id: RequestId,
@@ -70,7 +77,8 @@ pub(crate) struct Requests {
     summary: Summary,
 }
 
-/// A forged backup may contain any numbers here. They never cause a panic.
+/// The floor and the counters of the table. A forged backup may contain any numbers here, so no value may cause a
+/// panic.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Summary {
     /// The greatest id that the table evicted, or that a restore dropped.
@@ -87,12 +95,13 @@ struct Summary {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RequestRecord {
     digest: Digest,
-    /// If the command was not applied: the servers that had an older version.
+    /// If the command was rejected with `NotUpgraded`, the servers that ran an older version.
     not_upgraded: Option<Arc<[Pid]>>,
     response: ResponseKey,
 }
 
-/// Sorts the responses in the order of the log. The time in an id would not do, because it comes from the client.
+/// The key of a stored response, which sorts the responses in log order. The timestamp in the request id would not do
+/// for that, because it comes from the client's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ResponseKey {
     /// How many ids were recorded before.
@@ -155,29 +164,33 @@ impl Requests {
         }
     }
 
-    /// Adds a record of a machine that stores them itself, so that [`table`](Self::table) decides as that machine does.
+    /// Adds a record from the database of a machine on disk, so that [`table`](Self::table) makes the same decisions as
+    /// that machine.
     pub(super) fn add_record(&mut self, id: RequestId, record: RequestRecord) {
         self.records.insert(id, record);
     }
 
-    /// Refuses the unknown ids up to this one. The ids in the table keep their outcomes.
+    /// Raises the floor, so that unknown ids up to `floor` are refused. Ids that are still in the table keep their
+    /// outcomes.
     pub(super) fn raise_floor(&mut self, floor: Option<RequestId>) {
         self.summary.floor = self.summary.floor.max(floor);
     }
 
-    /// Returns the greatest id that is known or refused.
+    /// Returns the greatest id that was recorded, or the floor if that is greater.
     pub(super) fn greatest(&self) -> Option<RequestId> {
         self.summary.floor.max(self.summary.greatest)
     }
 }
 
-/// Returns whether an entry with this time refuses an id, because the clock of its client must be wrong.
+/// Returns whether an id is so far ahead of the entry time `now` that the client's clock must be wrong. The table
+/// refuses such ids.
 pub(crate) fn is_from_the_future(id: RequestId, now: Timestamp) -> bool {
     id.time().ahead_of(now) > MAX_AHEAD
 }
 
 impl RequestTable<'_> {
-    /// Forgets the smallest ids while they are too many, and raises the floor. Drops some of the old responses.
+    /// Evicts the smallest ids until the table is within its limit, and raises the floor to the last evicted id. Also
+    /// drops a few expired responses.
     pub(super) fn forget_old(
         &mut self,
         now: Timestamp,
@@ -191,7 +204,8 @@ impl RequestTable<'_> {
         }
         for _ in 0..MAX_EXPIRED {
             let Some(oldest) = self.responses.smallest()? else { break };
-            // After a reset of the time, the oldest response may be from the far future.
+            // Use the absolute difference, because after a reset of the time, the oldest response may be stamped with a
+            // time in the far future.
             let age = now.since_epoch().abs_diff(oldest.time.since_epoch());
             if age <= RESPONSE_RETENTION {
                 break;
@@ -201,8 +215,9 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Keeps the summary correct if a command deleted the maps. A machine on disk can do that, since they are tables in
-    /// its database. All servers then forget the same ids.
+    /// Updates the summary if the application has deleted the maps, which it can do with a machine on disk, where they
+    /// are tables in its database. The floor then rises to the greatest recorded id, so that no forgotten id is applied
+    /// again. All servers apply the same deletion, so they still agree.
     fn forget_deleted(&mut self) -> Result<(), MachineError> {
         if self.records.count()? == 0 {
             self.summary.floor = self.summary.floor.max(self.summary.greatest);
@@ -241,7 +256,8 @@ impl RequestTable<'_> {
         Ok(answer)
     }
 
-    /// Records the outcome of a new request. That includes `NotUpgraded`, which promises that the command is not applied.
+    /// Records the outcome of a new request. `NotUpgraded` is recorded too: it promises the client that the command was
+    /// not applied, so a late copy of the request must not be applied after the upgrade.
     pub(super) fn record(
         &mut self,
         request: Request,
@@ -287,9 +303,11 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Continues at an earlier time, after an operator resets it. The later ids lose their protection.
+    /// Adjusts the table after an operator has reset the log's time to the earlier time `now`. Lowers the floor to that
+    /// time and drops all later ids, so a retry with such an id could be applied again.
     ///
-    /// Otherwise a floor in the future would refuse all new ids, and the later ids would fill the table for as long.
+    /// Without this, a floor in the future would refuse all new ids, and the ids from the future would occupy the table
+    /// until the time had caught up with them.
     pub(super) fn reset_time(&mut self, now: Timestamp) -> Result<(), MachineError> {
         self.forget_deleted()?;
         let present = RequestId::first_at(now);
@@ -352,7 +370,8 @@ impl<K: Copy + Ord, V: Clone> SortedMap<K, V> for OrdMap<K, V> {
     }
 }
 
-/// The decoder of `OrdMap` allocates whatever length the input claims, so a forged backup could abort the process.
+/// Decodes an `OrdMap` by way of a `BTreeMap`. The decoder of `OrdMap` itself allocates whatever length the input
+/// claims, so a forged backup could abort the process.
 fn decode_map<'de, D, K, V>(from: D) -> Result<OrdMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,

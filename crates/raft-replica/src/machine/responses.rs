@@ -1,11 +1,11 @@
-//! The responses that their proposers may still need.
+//! Keeps each response until the process that proposed its command has acknowledged it.
 //!
 //! A proposer normally gets a response from its own copy of the state machine. A proposer that
 //! catches up from a snapshot never applies the command, which is why snapshots include these
 //! responses.
 //!
-//! A response stores no sequence number. Its position implies that, because each batch of a session adds exactly one
-//! response, and only the oldest ones are dropped.
+//! The responses are stored per batch, without sequence numbers. The position in the queue implies the number, because
+//! each batch of a session adds exactly one element, and only the oldest elements are dropped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -46,7 +46,8 @@ impl Responses {
         }
     }
 
-    /// Returns whether the counters fit the responses.
+    /// Returns whether the byte counts match the stored responses, and no count of dropped batches exceeds
+    /// `max_sequence`.
     pub(super) fn is_consistent(&self, max_sequence: u64) -> bool {
         self.0.values().all(|kept| {
             let bytes: usize = kept.responses.iter().map(|outcomes| outcomes.size()).sum();

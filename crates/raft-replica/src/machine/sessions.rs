@@ -9,12 +9,13 @@ use crate::entry::{Command, OpenSession, Payload};
 use crate::id::{MemberId, SessionId};
 use crate::membership::{Key, Member, Membership, Suffrage};
 
-/// The latest session of each member, and the version of the cluster. They follow from the log alone, so all servers
-/// decide alike.
+/// The latest session of each member, and the version of the cluster. Both depend only on the log, so all servers make
+/// the same decisions from them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     by_member: BTreeMap<MemberId, Seat>,
-    /// The listed servers that are no members, since they join or rejoin. Their programs are unknown.
+    /// The servers in the target that are not members yet, because they are joining or rejoining. The versions of their
+    /// programs are unknown.
     joining: Vec<Pid>,
     version: u32,
 }
@@ -47,15 +48,17 @@ pub(crate) struct Session {
     pub protocol: u8,
     /// The sequence number of the last batch.
     pub last: u64,
-    /// The process received the responses up to this sequence number. It never exceeds `last`, whatever an entry claims.
+    /// The sequence number up to which the process has received its responses. It never exceeds `last`, even if an
+    /// entry claims more.
     pub acknowledged: u64,
-    /// A quorum responded differently from the process, so its state is probably wrong.
+    /// Whether a quorum of the voters computed different responses than this process, whose state is then probably
+    /// wrong.
     pub has_diverged: bool,
 }
 
 impl Sessions {
-    /// Applies the next entry of the log. Returns `false` if it is a copy, is out of order, or belongs to no
-    /// current session. Such an entry changes nothing.
+    /// Applies the next entry of the log. Returns `false` if the entry has no effect, for example because it is a
+    /// duplicate, is out of order, or belongs to no current session.
     pub(crate) fn apply(&mut self, payload: &Payload) -> bool {
         match payload {
             Payload::Noop => true,
@@ -73,7 +76,8 @@ impl Sessions {
         }
     }
 
-    /// Lets the last batch of a session take effect again, since it was not applied to its end.
+    /// Rewinds a session by one batch, because that batch was applied only in part. Otherwise the rest of the batch
+    /// would be skipped as a duplicate.
     pub(super) fn reopen_last_batch(&mut self, id: SessionId) {
         let Some(session) = self.get_mut(id) else {
             unreachable!("the batch has just taken effect")
@@ -81,7 +85,8 @@ impl Sessions {
         session.last -= 1;
     }
 
-    /// Returns the version of the cluster. A command that requires a later one is not applied.
+    /// Returns the version of the cluster. A command that requires a later version raises it if all servers run that
+    /// version, and is rejected otherwise.
     pub(crate) fn version(&self) -> u32 {
         self.version
     }
@@ -91,7 +96,7 @@ impl Sessions {
         if program < self.version { Err(TooOld { cluster: self.version, program }) } else { Ok(()) }
     }
 
-    /// Returns the members and the listed servers that are not known to run this version, in order.
+    /// Returns the members and the joining servers that are not known to run at least this version, sorted by pid.
     pub(super) fn older_than(&self, version: u32) -> Vec<Pid> {
         let mut older = self.joining.clone();
         for Seat { member, session } in self.by_member.values() {
@@ -143,8 +148,8 @@ impl Sessions {
         self.version = self.version.max(membership.first_program_version);
     }
 
-    /// Marks a session only if a quorum of the voters stays unmarked. A response that differs everywhere, such as a
-    /// `HashMap`, would otherwise stop one server after the other.
+    /// Marks a session as diverged, but only if a quorum of the voters stays unmarked. Otherwise a response that
+    /// differs from server to server, such as a `HashMap`, could stop one server after the other.
     fn mark_diverged(&mut self, id: SessionId) -> bool {
         let mut voters = 0;
         let mut unmarked = 0;

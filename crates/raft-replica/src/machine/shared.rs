@@ -50,7 +50,8 @@ impl<M> SharedMachine<M> {
     }
 }
 
-/// Panics if the state machine, or a closure that reads it, calls the replica. That call would block forever.
+/// Panics if the current thread is running the state machine, or a closure that reads it. Such code must not call the
+/// replica, because the call would wait for that same code to return, and deadlock.
 pub(crate) fn assert_outside() {
     assert!(
         !IS_INSIDE.get(),
@@ -63,7 +64,7 @@ thread_local! {
     static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Marks the thread until it is dropped.
+/// A guard that sets `IS_INSIDE` for the current thread, and clears it when the guard is dropped.
 pub(crate) struct Inside;
 
 impl Inside {

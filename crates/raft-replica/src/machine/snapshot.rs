@@ -95,25 +95,26 @@ impl Write for HashingWriter {
     }
 }
 
-/// The rest of a [`Snapshot`] after its state was written.
+/// What remains of a [`Snapshot`] after its state was written: any value that the encoding changed, and the check that
+/// has yet to run.
 pub(crate) struct WrittenState {
     pub changed: Option<ChangedValue>,
     pub check: Option<SnapshotCheck>,
 }
 
-/// The application's check of a file.
+/// The application's check that a snapshot file can be restored.
 pub(crate) struct SnapshotCheck(Box<CheckState>);
 
 impl SnapshotCheck {
-    /// Checks the content of a snapshot, from its header on.
+    /// Runs the check on the content of a snapshot. `content` must begin with the header, which this function skips.
     pub(crate) fn run(self, content: &mut dyn Read) -> io::Result<()> {
         SnapshotHeader::read(content)?;
         catch_panic(|| (self.0)(content))?
     }
 }
 
-/// Turns a panic of the application into an error. A snapshot only reads the state, so the server can continue.
-/// A stop would hit all servers at about the same entry.
+/// Runs the application's code, and turns a panic into an error. Taking a snapshot only reads the state, so the server
+/// can continue after such a panic. If it stopped instead, the same bug would stop all servers at about the same entry.
 pub(super) fn catch_panic<R>(run: impl FnOnce() -> R) -> io::Result<R> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
         let formatted = payload.downcast_ref::<String>().map(String::as_str);
@@ -138,19 +139,23 @@ pub(crate) struct SnapshotHeader {
     pub time: Timestamp,
     pub membership: Arc<Membership>,
     pub sessions: Sessions,
-    /// Tells the committed entries in old segments from the overwritten ones.
+    /// The terms of the committed entries. Old log segments may also contain entries that were later overwritten, and
+    /// their terms tell the two apart.
     pub terms: Terms,
     pub(super) responses: Responses,
-    /// Only the applier advances this and the responses. Tools without a state machine leave them as they are.
+    /// The request table. Only the applier updates this field and `responses`. Tools that advance a header without a
+    /// state machine leave both unchanged.
     pub(super) requests: Requests,
-    /// The next entry, if the state already includes some of its commands. Only a database is captured inside a batch.
+    /// The batch after `last`, if the state already includes some of its commands. This happens only with a machine on
+    /// disk, whose checkpoint can be taken in the middle of a batch.
     pub(super) unfinished: Option<Box<UnfinishedBatch>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct UnfinishedBatch {
-    /// The commands that were applied. A server applies a committed entry even before its own log stores it, so a
-    /// backup may need this copy. It omits the other commands, because a restore may drop those.
+    /// The batch's entry, cut down to the commands that were applied. A backup may need this copy, because a server can
+    /// apply a committed entry before its own log has stored it. The remaining commands are omitted, because a restore
+    /// may drop them.
     pub entry: LogEntry,
     /// The outcomes of the commands that were applied.
     pub outcomes: Outcomes,
@@ -169,19 +174,21 @@ impl SnapshotHeader {
         self.sessions.apply(&entry.payload)
     }
 
-    /// Returns the `Entry::index` of an index in the current cluster's log.
+    /// Converts an index in the log to the `Entry::index` that the application sees. The two differ in a restored
+    /// cluster.
     pub(crate) fn entry_index(&self, index: Index) -> u64 {
         self.membership.origin.entry_index(index)
     }
 
-    /// Returns the greatest request id that is known or refused.
+    /// Returns the greatest request id that was recorded, or the floor of the request table if that is greater.
     pub(crate) fn greatest_request_id(&self) -> Option<RequestId> {
         self.requests.greatest()
     }
 
     /// Rewinds to the entry before a partly applied batch.
     ///
-    /// The time and the version stay those of the batch, because its commands already saw them.
+    /// The time and the cluster version are not rewound, because the commands that were applied have already seen the
+    /// batch's values.
     pub(super) fn interrupt(
         &mut self,
         previous: LogId,
@@ -224,9 +231,10 @@ impl SnapshotHeader {
         rest.len() as u64 >= u64::from_le_bytes(*length)
     }
 
-    /// Returns whether further entries can be applied without an overflow. A decoded header may contain any numbers.
+    /// Returns whether the header's counters are plausible, so that applying further entries cannot overflow them. A
+    /// header that was decoded from a file may contain any numbers.
     pub(crate) fn is_consistent(&self) -> bool {
-        // Each batch takes at least one index.
+        // Each batch takes at least one index, so no sequence number can exceed the last index.
         let max_sequence = self.last.index.0;
         self.sessions.greatest_sequence() <= max_sequence
             && self.responses.is_consistent(max_sequence)
@@ -268,7 +276,8 @@ impl StoredSnapshot {
     pub(crate) fn open(snapshots: &SharedStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut state = snapshots.open(id)?;
         let header = SnapshotHeader::read(&mut state.bytes)?;
-        // The engine decides by the id, but continues from the header. The sender of a snapshot chooses both.
+        // The engine decides by the id whether to install a snapshot, but then continues from its header. Both come
+        // from the sender of the snapshot, so check that they agree.
         if header.last != id.last {
             let message = "the header of the snapshot names another entry than its file";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));

@@ -24,7 +24,7 @@ pub(crate) fn compact<F: Files>(
     let files = MemberFiles::new(directory, identity.member);
     let snapshots = new_store(&files, identity.machine);
     let found = Found::read_all(&files, &snapshots)?;
-    // A backup may need to salvage such a directory, so it stays as it is.
+    // Leave a corrupt directory untouched, because a backup may still have to salvage its data.
     if let Some(corruption) = members.corruption.or(found.corruption) {
         return Err(io::Error::from(corruption).into());
     }

@@ -2,8 +2,9 @@
 //!
 //! # Invariant
 //!
-//! **Only one process changes a directory, and none reads it meanwhile.** The lock belongs to the open directory, and
-//! all files are opened relative to it, so a process never reaches another directory that took over its path.
+//! **Only one process changes a directory, and no other process reads it meanwhile.** The lock is held on the open
+//! directory handle, and all files are opened relative to that handle. So even if the directory is moved and another
+//! one takes its path, the process never touches files that it has not locked.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
@@ -21,7 +22,8 @@ use rustix::io::{Errno, retry_on_intr};
 use super::error::{OpenError, if_found, with_path};
 use super::files::{DiskSpace, File, Files};
 
-/// A process that was just killed still holds its lock for a moment, and `flock` has no timeout.
+/// The pause between attempts to lock the directory. A process that was just killed still holds its lock for a moment,
+/// and `flock` has no timeout, so the lock is polled.
 const LOCK_INTERVAL: Duration = Duration::from_millis(100);
 const LOCK_ATTEMPTS: u32 = 20;
 
@@ -63,9 +65,10 @@ impl Directory {
 
     /// Fails if the directory belongs to an untrusted user, who could replace its files whatever their modes are.
     ///
-    /// The server trusts its own user and root. The owner decides who else may write: Kubernetes, for example, gives that
-    /// right to the `fsGroup` of a volume. But root also owns places such as `/tmp`, where anyone could have prepared a log
-    /// or a link. In a directory of root, the entries must therefore belong to trusted users too.
+    /// The server trusts its own user and root. It does not check the directory's mode, because the owner decides who
+    /// else may write: Kubernetes, for example, grants that right to the `fsGroup` of a volume. But root also owns
+    /// shared places such as `/tmp`, where anyone could have planted a log or a link. If root owns the directory, each
+    /// file in it must therefore belong to a trusted user too.
     pub(crate) fn check_owner(&self, user: u32) -> Result<(), OpenError> {
         let check = |path: PathBuf, owner: u32| {
             if owner == user || owner == ROOT {
@@ -111,7 +114,7 @@ impl Directory {
 /// Returns how many bytes of the disk a file takes.
 #[cfg(any(feature = "prometheus", feature = "redb"))]
 pub(crate) fn allocated_size(file: &fs::Metadata) -> u64 {
-    // This unit is the same for all file systems. Blocks beyond the end of the file do not count.
+    // `blocks` counts units of 512 bytes on every file system. Blocks beyond the end of the file are left out.
     file.blocks().saturating_mul(512).min(file.len())
 }
 
@@ -169,7 +172,8 @@ impl Files for Directory {
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
-        // Some file systems fail this call, or report no size. A broken disk fails its writes too.
+        // Some file systems fail this call, or report a size of zero. Ignoring the error is safe, because a broken disk
+        // is noticed when a write fails.
         let stats = fstatvfs(&self.handle).ok().filter(|stats| stats.f_blocks > 0)?;
         Some(DiskSpace {
             total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
@@ -184,7 +188,7 @@ impl DirectoryFile {
     #[cfg(target_os = "linux")]
     fn read_without_neighbors(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         use rustix::fs::{Advice, fadvise};
-        // The advice only improves the chances of the read, whose result counts.
+        // Errors of `fadvise` are ignored: the advice only improves the chances of the read, which reports its own.
         let _ = fadvise(&self.file, 0, None, Advice::Random);
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
         let result = self.file.read_exact_at(buffer, offset);
@@ -251,7 +255,8 @@ impl File for DirectoryFile {
     fn drop_cache(&self, bytes: std::ops::Range<u64>) {
         use rustix::fs::{Advice, fadvise};
         let length = std::num::NonZero::new(bytes.end - bytes.start);
-        // If this fails, the kernel frees the pages when it needs them. Until then, a scrub checks them instead of the device.
+        // A failure is tolerable, since the kernel evicts the pages when it needs the memory. Until then, however, a
+        // scrub verifies the cached pages instead of the device.
         let _ = fadvise(&self.file, bytes.start, length, Advice::DontNeed);
     }
 

@@ -166,7 +166,7 @@ pub(super) struct StickyError {
 
 impl StickyError {
     pub(super) fn set(&mut self, error: &io::Error) {
-        // `read_exact` and `write_all` would retry an interrupted call forever.
+        // Do not repeat `Interrupted`: `read_exact` and `write_all` retry on that kind, and would loop forever.
         let kind = match error.kind() {
             ErrorKind::Interrupted => ErrorKind::Other,
             kind => kind,

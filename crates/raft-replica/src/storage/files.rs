@@ -92,8 +92,10 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     /// Frees the page cache of the synced bytes in a range, if the system can.
     fn drop_cache(&self, _bytes: Range<u64>) {}
 
-    /// Makes everything durable that was written to the file. After an error, write the bytes again:
-    /// the page cache may still show them, and a later call can succeed, although the disk never gets them.
+    /// Makes all data that was written to the file durable.
+    ///
+    /// After an error, write the bytes again before retrying. The page cache may still show them, and a second sync may
+    /// succeed, although they never reach the disk.
     fn sync(&self) -> io::Result<()>;
 
     /// Returns whether the file is still at the path where it was opened.

@@ -5,8 +5,9 @@
 //!
 //! # Invariant
 //!
-//! **A former member never runs again.** Each identity lists the members before it, and a rename replaces the file
-//! atomically. An old identity therefore does not know the files of its successor, and counts as corrupt.
+//! **A former member never runs again.** Each identity lists the members that came before it, and a rename replaces the
+//! file atomically. If an old `identity` is put back, the directory contains files of a member that it does not list,
+//! and it is treated as corrupt.
 
 use std::collections::BTreeSet;
 
@@ -41,7 +42,8 @@ pub(super) struct Identity {
 #[derive(Debug)]
 pub(super) struct StoredMembers {
     pub identity: Option<Identity>,
-    /// The identity is missing, unreadable, or older than other files.
+    /// Set if the identity is corrupt, or if the directory has files of a member that the identity does not list,
+    /// because the identity is missing or outdated.
     pub corruption: Option<Corruption>,
     /// The current member, and the former ones whose files still exist.
     pub all: BTreeSet<MemberId>,

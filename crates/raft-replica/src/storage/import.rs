@@ -2,8 +2,8 @@
 //!
 //! # Invariant
 //!
-//! **The directory counts as empty until it is complete.** The file that marks the member as unfinished is synced first.
-//! The last step renames it to `identity`.
+//! **The directory counts as empty until the import is complete.** The new identity is synced first, under a temporary
+//! name that marks the member as unfinished. The last step renames that file to `identity`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -74,12 +74,14 @@ impl<F: Files> Import<F> {
     /// Gives the directory to the member.
     pub(crate) fn commit(self) -> io::Result<()> {
         let files = &self.unfinished.files;
-        // Without the note, a last batch that turns into zeros would look like a torn write.
+        // Record the last batch in the note. Otherwise, if that batch later turned into zeros, recovery would take it
+        // for a torn write and silently drop it.
         let note = self.wal.shared().progress.lock().note;
         notes::create(files, note)?;
         let new = Name::NewIdentity.of(files.member);
         if let Err(error) = files.directory.rename(&new, IDENTITY) {
-            // Perhaps only the sync failed.
+            // The rename may have succeeded, and only the sync after it failed. Undo the rename, so that a failed
+            // import leaves the member unfinished.
             if_found(files.directory.rename(IDENTITY, &new))?;
             return Err(error);
         }

@@ -2,8 +2,9 @@
 //!
 //! # Invariant
 //!
-//! **The logs of different clusters are never compared.** A directory keeps the files of a former cluster, whose terms
-//! may be greater, so the inspection first chooses the cluster, and then the best of its members.
+//! **The logs of different clusters are never compared.** A directory may still contain the files of a former cluster,
+//! whose terms may be higher without being newer. The inspection therefore first chooses the cluster, and then the
+//! member of that cluster with the most up-to-date log.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,7 +28,8 @@ pub(crate) struct Inspection<F: Files> {
     /// `None` if the identity is unreadable.
     pub pid: Option<Pid>,
     pub recovered: Recovered,
-    /// If the latest snapshot is lost, these entries come between the recovered snapshot and the recovered entries.
+    /// If the latest snapshot is lost, the old entries that it covered. They come after the snapshot in `recovered`,
+    /// and before the entries in `recovered`.
     pub replaced: ReplacedEntries<F>,
     pub standing: Standing,
     /// The first error that the disk reported.
@@ -43,7 +45,7 @@ pub(crate) enum Standing {
     Current,
     /// The cluster removed or evicted it.
     Retired,
-    /// Another member certainly or possibly took its place.
+    /// Another member has taken its place, or the directory does not show which member ran last.
     Former,
 }
 
@@ -95,7 +97,7 @@ pub(crate) fn inspect<F: Files>(
     };
     found.corruption = found.corruption.or(own_corruption).or(members.corruption);
     let machine = match (snapshots.machine(), found.snapshot, &members.identity) {
-        // The files of a member that never ran do not show its kind.
+        // Without a snapshot or a database, the files do not show the kind of machine, so ask the identity.
         (MachineKind::InMemory, None, Some(identity)) => identity.machine,
         (machine, ..) => machine,
     };
@@ -111,7 +113,7 @@ pub(crate) fn inspect<F: Files>(
     })
 }
 
-/// Tells the kind of a member's machine from its files, because the identity may be lost or describe another member.
+/// Infers the kind of a member's machine from its files, because the identity may be lost or describe another member.
 fn kind_of_files(files: &MemberFiles<impl Files>) -> io::Result<MachineKind> {
     let has_database = files.list()?.into_iter().any(Name::is_database);
     Ok(if has_database { MachineKind::OnDisk } else { MachineKind::InMemory })

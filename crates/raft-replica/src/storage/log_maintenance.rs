@@ -1,12 +1,13 @@
-//! Does the background work that must not delay the log.
+//! Background work for the log, which runs on its own thread so that it never delays a write.
 //!
 //! # Invariants
 //!
-//! - **Only segments that a durable snapshot replaces are deleted.** The log raises [`LogProgress::oldest`] after the
-//!   snapshot gets its name, and never beyond the segment with its last synced batch. They are deleted oldest first, as
-//!   far as the [`Retention`] demands.
-//! - **The files of a former member stay while they may be the last copy.** They are deleted when the cluster promotes
-//!   its successor, which then stores all committed entries. The files of another cluster are never deleted.
+//! - **A segment is deleted only if a durable snapshot covers its entries.** The log raises [`LogProgress::oldest`]
+//!   only after the snapshot has its final name, and never beyond the segment with the last synced batch. Segments are
+//!   deleted oldest first, and only as many as the [`Retention`] demands.
+//! - **The files of a former member are kept as long as they may hold the last copy of an entry.** They are deleted
+//!   once the cluster has promoted the new member, which by then stores all committed entries. Files that belong to
+//!   another cluster are never deleted.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -25,7 +26,8 @@ use super::recovery;
 use super::snapshots::SharedStore;
 use crate::id::{ClusterId, MemberId};
 
-/// Writes the notes, notices deleted files, deletes obsolete ones, and allocates the next segment.
+/// Writes the notes, detects files that were deleted from outside, deletes obsolete files, and preallocates the next
+/// segment.
 #[derive(Debug)]
 pub(crate) struct LogMaintenance<F: Files> {
     files: MemberFiles<F>,
@@ -35,9 +37,9 @@ pub(crate) struct LogMaintenance<F: Files> {
     snapshots: SharedStore<F>,
     /// The segments that the log no longer needs, the oldest first.
     released: VecDeque<Released>,
-    /// The segment after them.
+    /// The number of the first segment after the released ones.
     oldest_needed: u64,
-    /// The former members whose files wait for the promotion.
+    /// The former members whose files are kept until the current member is promoted.
     former: BTreeSet<MemberId>,
     unreadable: UnreadableMembers,
 }
@@ -49,7 +51,7 @@ pub(crate) struct LogMaintenance<F: Files> {
 #[derive(Debug, Default)]
 struct UnreadableMembers {
     members: BTreeSet<MemberId>,
-    /// How many runs of the maintenance found such members waiting.
+    /// How many runs of the maintenance have found `members` non-empty. A retry is due at each power of two.
     runs: u64,
 }
 
@@ -87,7 +89,8 @@ struct Released {
 /// The state that the log shares with its maintenance.
 #[derive(Debug)]
 pub(crate) struct SharedLog<F: Files> {
-    /// Locked during the allocation. The log needs it only when a segment is full.
+    /// Stays locked while a segment is allocated. That rarely blocks the log, which takes this lock only when its
+    /// current segment is full.
     pub spare: Mutex<Spare<F>>,
     /// Never locked during I/O.
     pub progress: Mutex<LogProgress<F>>,
@@ -142,13 +145,14 @@ impl<F: Files> LogMaintenance<F> {
     /// Call this within 100 ms after a write, and each second.
     pub(crate) fn run(&mut self) -> Result<bool, WriteError> {
         let progress = self.shared.progress.lock().clone();
-        // The note comes first: it tells the next process that a deleted segment had batches.
+        // Write the note before the checks below can fail. If a segment was deleted from outside, the note is what
+        // tells the next process that batches are missing.
         let noted = self.write_note().map_err(WriteError::from);
         self.check_in_place(&self.identity, IDENTITY)?;
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
         self.snapshots.maintain()?;
-        // Deleting files can free space for a note that must be retried.
+        // Delete files even if the note failed for lack of space, because deleting may free the space that it needs.
         if !matches!(noted, Err(WriteError::Failed(_))) {
             let has_deleted = self.delete_next(&progress)?;
             if has_deleted {
@@ -228,7 +232,8 @@ impl<F: Files> LogMaintenance<F> {
 impl Released {
     fn measure(files: &MemberFiles<impl Files>, number: u64) -> Self {
         let size = files.open(Name::Segment(number)).and_then(|file| file.size());
-        // A lack of file descriptors must not prevent the deletion. Even an empty file must count.
+        // If the size cannot be read, for example for lack of file descriptors, assume the usual size, so that the
+        // segment can still be deleted. Count at least one byte, or a limit of 0 would not remove an empty file.
         let bytes = size.unwrap_or(files.directory.segment_size()).max(1);
         Self { number, bytes }
     }

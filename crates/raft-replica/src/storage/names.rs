@@ -2,8 +2,8 @@
 //!
 //! # Invariant
 //!
-//! **The storage never touches a foreign file.** A name counts only if it exactly matches the result of [`Name::of`] for
-//! its parts.
+//! **The storage never touches a file that it did not create.** It recognizes a file name only if parsing the name and
+//! formatting it again with [`Name::of`] gives exactly the same text.
 
 use std::io;
 use std::path::PathBuf;
@@ -83,7 +83,7 @@ impl Name {
             ("cluster", []) => Self::Cluster,
             ("retired", []) => Self::Retired,
             ("allocating", []) => Self::NewSegment,
-            // The limit leaves room to count further segments.
+            // The limit ensures that counting further segments cannot overflow.
             ("log", &[number]) if number < u64::MAX / 2 => Self::Segment(number),
             ("snapshot", &[index, term]) => Self::Snapshot(log_id(index, term)),
             ("new", &[number]) => Self::NewSnapshot(number),
@@ -168,7 +168,7 @@ impl<F: Files> MemberFiles<F> {
         Corruption { path: self.path(name), offset }
     }
 
-    /// Returns the error for an open file that is no longer in its place.
+    /// Returns the error for an open file that was deleted or replaced from outside.
     pub(crate) fn displaced(&self, name: &str) -> io::Error {
         let text = "or its directory was deleted or replaced while the server was running";
         let text = format!("{} {text}", self.directory.path(name).display());

@@ -4,8 +4,8 @@
 //!
 //! - **A member runs only if everything that it synced is intact.** If recovery finds corruption, a new member takes
 //!   the directory.
-//! - **Only a read error that repeats on a working disk replaces a member.** An outage is temporary, and can hit all
-//!   servers at once.
+//! - **A read error replaces a member only if it repeats while the disk otherwise works.** An outage of the disk is
+//!   temporary and can hit all servers at once, so it must not make them all abandon their data.
 //! - **All files of a member exist before `identity` names it.** A missing file thus cannot be the result of a crash.
 
 use std::io;
@@ -30,7 +30,7 @@ use super::snapshots::{Depth, NewStore, SharedStore};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{MachineKind, MemberId, SnapshotId};
 
-/// The first segment is small, since the start reads all of it.
+/// The first segment is small, because it is read in full at startup.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// The server that opens a data directory.
@@ -59,7 +59,8 @@ pub(crate) struct Opened<F: Files> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recovered {
     pub member: MemberId,
-    /// The directory had another member before, so this one must never bootstrap a cluster.
+    /// Whether this member may only join a cluster, and never bootstrap one. That is the case if the directory has had
+    /// another member before, or was filled by a restore.
     pub is_join_only: bool,
     /// The corruption that this process found.
     pub corruption: Option<Corruption>,
@@ -121,8 +122,11 @@ pub(crate) fn open<F: Files>(
     Ok(resume(files, snapshots, &identity, owner, found)?)
 }
 
-/// Reads the files of a member. A file counts as corrupt if it keeps failing although the disk works, since btrfs and ZFS
-/// report a flipped bit in that way.
+/// Reads the files of a member, and retries after a read error.
+///
+/// btrfs and ZFS report a flipped bit as a read error, so a file counts as corrupt if it fails `READ_ATTEMPTS` times in
+/// the same way, while a probe shows each time that the disk works. Any other read error does not prove corruption, so
+/// the server refuses to start and keeps its data.
 fn read_member<F: Files>(
     files: &MemberFiles<F>,
     snapshots: &SharedStore<F>,
@@ -145,7 +149,8 @@ fn read_member<F: Files>(
 
 /// Checks that the disk can write a file and read it back. After a crash, the next start removes that file.
 fn probe(files: &MemberFiles<impl Files>) -> io::Result<()> {
-    // A file system may keep a smaller file within its metadata, which stays in the cache.
+    // Write a whole block. A file system may store a smaller file inside its metadata, which stays cached, so reading
+    // it back would not touch the disk.
     const CONTENT: [u8; 4096] = [1; 4096];
     let name = Name::NewSnapshot(0);
     let file = files.create(name)?;
@@ -183,8 +188,8 @@ fn check_owner(
     }
 }
 
-/// Decodes the name of the cluster, if it is intact. It only guards against mistakes, so losing it does not count as
-/// corruption.
+/// Decodes the name of the cluster, if it is intact. The name only guards against starting a server with the wrong data
+/// directory, so losing it does not count as corruption.
 fn cluster_name(content: &[u8]) -> Option<String> {
     record::read(content, 0)
 }
@@ -207,7 +212,7 @@ pub(super) fn create_member(
     notes::create(files, Note { checksum, ..Note::default() })?;
     let usual_size = files.directory.segment_size().min(FIRST_SEGMENT_BYTES);
     let size = usual_size.max(segment::START + bytes.len() as u64);
-    // This also syncs the name of the notes.
+    // Creating the segment syncs the directory, which also makes the name of the notes file durable.
     let segment = Segment::create(files, 1, size)?;
     segment.file.write_and_sync(&bytes, segment::START)
 }
@@ -229,7 +234,8 @@ fn resume<F: Files>(
 ) -> io::Result<Opened<F>> {
     // The previous process may have ended between a rename and its sync.
     files.directory.sync()?;
-    // On a full disk, the removals free space for the writes after them. On btrfs, even rewriting a block needs some.
+    // Remove unfinished files first, so that the writes below find free space on a full disk. On btrfs, even
+    // overwriting a block needs free space.
     files.remove_if(|name| matches!(name, Name::NewSegment | Name::NewSnapshot(_)))?;
     found.snapshot = snapshots.resume(found.snapshot, owner.new_member.0)?;
     // Only now is the snapshot certain to be durable, so the files that it replaces can go.
@@ -241,8 +247,8 @@ fn resume<F: Files>(
     let former = identity.former.clone();
     let mut maintenance =
         LogMaintenance::open(files.clone(), wal.shared(), Arc::clone(&snapshots), former)?;
-    // The server starts without these writes. The log maintenance retries the note, and the next
-    // start writes the name again.
+    // A lack of space or file descriptors must not keep the server from starting, and these two writes can wait. The
+    // log maintenance retries the note, and the next start writes the cluster name.
     ignore_shortage(maintenance.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found);

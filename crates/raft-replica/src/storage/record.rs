@@ -8,7 +8,8 @@
 //!
 //! # Invariant
 //!
-//! **Only verified bytes are decoded.** No value is empty, so zeros are never a record, whatever the seed is.
+//! **Only bytes with a correct checksum are decoded.** An encoded value is never empty, so a run of zeros is never a
+//! valid record, whatever the seed is.
 
 use std::io::{self, Read};
 
@@ -59,7 +60,8 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<
         return None;
     }
     *bytes = rest;
-    // The copy prevents entries from keeping the memory of a whole segment.
+    // Decode from a copy. Decoded entries share the buffer that they came from, and must not keep a whole segment in
+    // memory.
     let copy = Bytes::copy_from_slice(value);
     let value = encoding::decode(&copy).ok()?;
     Some(Record { value, checksum })
@@ -71,7 +73,8 @@ pub(crate) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T
     Some(record.value)
 }
 
-/// Appends the next record of a stream to a buffer, unverified. Cuts its value off after `max_bytes`.
+/// Appends the next record of a stream to a buffer, without verifying it. Reads at most `max_bytes` of the value, since
+/// the size field may be corrupt.
 pub(crate) fn fetch(from: &mut impl Read, max_bytes: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
     from.take(PREFIX as u64).read_to_end(buffer)?;
     let size = buffer.last_chunk().map_or(0, |size| u64::from_le_bytes(*size));

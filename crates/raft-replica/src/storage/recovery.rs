@@ -2,15 +2,17 @@
 //!
 //! # Invariants
 //!
-//! - **No crash looks like corruption.** A batch is written only after the one before was synced, so a crash can tear only
-//!   the last one. [`batch`] explains how recovery recognizes that. Segments and snapshots get their names when they are synced.
-//! - **The entries are a log that the member once had, or a prefix of one.** Replay stops at the first break in the chain.
-//! - **Recovery holds at most as many entries in memory as the member once held.** If a snapshot is
-//!   lost, the old segments may replace it. They can be as large as the state, so recovery reads
-//!   them one by one, and leaves their entries on the disk.
+//! - **A crash never looks like corruption.** A batch is written only after the previous one was synced, so a crash can
+//!   tear only the last one. [`batch`] explains how recovery recognizes a torn batch. Segments and snapshots get their
+//!   final names only after they are synced.
+//! - **The recovered entries are a log that the member once had, or a prefix of one.** Replay stops at the first break
+//!   in the chain of checksums.
+//! - **Recovery holds at most as many entries in memory as the member once held.** If a snapshot is lost, the entries
+//!   in the old segments may stand in for it. These can be as large as the state, so recovery reads the segments one at
+//!   a time, and remembers only ids of those entries (`Found::replaced`).
 //!
-//! A last batch that lost whole sectors looks torn. It counts as corrupt if a later batch or the [note](super::notes)
-//! shows that it was synced.
+//! A last batch that lost whole sectors looks torn. It counts as corrupt if a later batch or the
+//! [note](super::log::notes) shows that it was synced.
 
 use std::io;
 use std::ops::Range;
@@ -32,8 +34,8 @@ pub(crate) struct Found {
     pub is_retired: bool,
     pub note: Option<Note>,
     pub snapshot: Option<SnapshotId>,
-    /// If a later snapshot is lost: the last entry of each term among the entries that it replaced, as far as the
-    /// segments still contain them.
+    /// Empty unless a snapshot later than `snapshot` is lost. In that case, it describes the entries that the lost
+    /// snapshot covered and that the segments still contain, by the id of the last entry of each term.
     pub replaced: Vec<LogId>,
     /// The entries after the snapshot, or after the replaced ones.
     pub entries: Vec<LogEntry>,
@@ -81,13 +83,14 @@ impl Found {
             found.report(corruption);
         }
         if depth == Depth::Header && found.corruption.is_some() {
-            // A starting server abandons this member, whatever its log contains.
+            // A starting server abandons a corrupt member whatever its log contains, so skip reading the log.
             return Ok(found);
         }
         let numbers = found.find_segments(files, &names, salvage)?;
         let log_corruption = found.read_log(files, &numbers, salvage)?;
 
-        // A missing snapshot also breaks the log, so it is reported first.
+        // The last batch and the note both say which snapshot must exist. A missing snapshot also makes the log look
+        // broken, so report it first, as the real cause.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
             let name = snapshot.reused_file.unwrap_or(Name::Snapshot(expected));
@@ -181,8 +184,8 @@ impl Found {
         Ok(self.check_tails(files, segments))
     }
 
-    /// Finds the remains of a torn batch. Returns the corruption if the segments contain anything else after their
-    /// batches.
+    /// Examines the bytes after the last intact batch of each segment, and records the remains of a torn batch in
+    /// `torn`. Returns the corruption if a crash cannot explain these bytes, or if a segment has the wrong size.
     fn check_tails(
         &mut self,
         files: &MemberFiles<impl Files>,
@@ -190,7 +193,8 @@ impl Found {
     ) -> Option<Corruption> {
         let last_segment = self.last_segment();
         for segment in segments {
-            // The chain shows that no batch follows in an earlier segment, so its tail does not matter.
+            // The tail of an earlier segment does not matter. The chain of checksums continues in the next segment,
+            // which proves that no batch is hidden in that tail.
             let may_hide_batch = segment.is_tail_corrupt && segment.number >= last_segment;
             if may_hide_batch || !segment.has_recorded_size {
                 return Some(
@@ -204,7 +208,8 @@ impl Found {
         None
     }
 
-    /// Returns the number of the last batch that the note or the header of a later batch shows as synced.
+    /// Returns the number of the last batch that is known to have been synced. The note is one source. The other is a
+    /// batch header in a segment's tail, because a batch is written only after the previous one was synced.
     fn last_synced_batch(&self, segments: &[SegmentContent]) -> u64 {
         let noted = self.note.map_or(0, |note| note.batch);
         let begun = segments.iter().filter_map(|segment| segment.last_in_tail).max();
@@ -214,6 +219,7 @@ impl Found {
     /// Takes the batches out of a segment, and replays them. Returns whether they all continue the chain.
     fn replay(&mut self, log: &mut Replay, segment: &mut SegmentContent) -> bool {
         for (batch, entries) in std::mem::take(&mut segment.batches) {
+            // The note records the checksum of one batch. A different batch with that number is not from this log.
             let is_fork = self.note.is_some_and(|note| {
                 note.batch == batch.header.number && note.checksum != batch.checksum
             });
@@ -247,7 +253,8 @@ impl Found {
         }
         self.batch = batch;
         if header.snapshot.index > self.before_entries().index {
-            // This snapshot is lost. The log ends here, unless it contains all entries of the snapshot.
+            // The batch refers to a later snapshot than the recovered one, so that snapshot is lost. Replay can
+            // continue only if the log still contains all entries that the lost snapshot covered.
             let Some(replaced) = log.take(self.before_entries(), header.snapshot) else {
                 return false;
             };
@@ -268,9 +275,10 @@ impl Found {
     }
 }
 
-/// Returns the last cluster that a note or a batch names. A member can change its cluster while its log is empty.
+/// Returns the cluster id in the member's most recent note or batch. Only the most recent one counts, because a member
+/// can move to another cluster while its log is empty.
 pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option<ClusterId>> {
-    // The member may have been replaced because one of these files is unreadable.
+    // Tolerate read errors, since an unreadable file may be the very reason why the member was replaced.
     let mut salvage = Salvage::default();
     let mut read = |name: Name| -> io::Result<Vec<u8>> {
         Ok(salvage.read(&files.directory, &name.of(files.member))?.unwrap_or_default())
@@ -282,7 +290,8 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
         let last = batch::find_headers(&content, files.member).rfind(|it| it.cluster.is_some());
         free_segment(content);
         let Some(last) = last else { continue };
-        // The note lags behind the log, but it is newer if the end of the log is lost.
+        // The note normally lags behind the log, so prefer the batch. The note is newer only if the end of the log is
+        // lost.
         if note.is_none_or(|note| note.batch <= last.number) {
             return Ok(last.cluster);
         }
@@ -294,10 +303,11 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
     salvage.into_error().map_or(Ok(None), Err)
 }
 
-/// Frees the bytes of a segment without changing the limits of the allocator.
+/// Frees the buffer of a segment without making the allocator hold on to more memory afterwards.
 ///
-/// Once a process frees a block of 16 MiB, glibc keeps up to 32 MiB of free memory in the heap of each thread
-/// (`M_MMAP_THRESHOLD` in mallopt(3)). Shrinking the block returns its memory without that effect.
+/// When a process frees a block of 16 MiB, glibc raises its thresholds, and from then on keeps up to 32 MiB of free
+/// memory in the heap of each thread (`M_MMAP_THRESHOLD` in mallopt(3)). Shrinking the block first returns its memory
+/// without that side effect.
 fn free_segment(mut bytes: Vec<u8>) {
     bytes.clear();
     bytes.shrink_to(1);
@@ -305,7 +315,7 @@ fn free_segment(mut bytes: Vec<u8>) {
     std::hint::black_box(bytes);
 }
 
-/// The log after some of its batches.
+/// The log as it is rebuilt during recovery, batch by batch.
 #[derive(Debug, Default)]
 struct Replay {
     /// The index before the first entry, and its term if it is known.
@@ -319,11 +329,11 @@ impl Replay {
         Self { base: id.index, base_term: Some(id.term), entries: Vec::new() }
     }
 
-    /// Returns `None` if the entry would leave a gap.
+    /// Appends an entry, replacing any entries from its index on. Returns `None` if the entry would leave a gap.
     fn push(&mut self, entry: LogEntry) -> Option<()> {
         let before = entry.id.index.checked_sub(entry.payload.width())?;
         if before < self.base {
-            // The entry replaces entries of an older segment.
+            // The entry overwrites entries from before the replayed segments, so everything replayed so far is void.
             *self = Self { base: before, ..Self::default() };
         }
         let kept = self.count_to(before)?;
@@ -332,7 +342,8 @@ impl Replay {
         Some(())
     }
 
-    /// Returns how many entries it takes to reach an index, or `None` if none of them ends there.
+    /// Returns the number of entries up to and including `index`, or `None` if `index` is neither `base` nor the end of
+    /// an entry.
     fn count_to(&self, index: Index) -> Option<usize> {
         let count = self.entries.partition_point(|entry| entry.id.index <= index);
         let end = self.entries[..count].last().map_or(self.base, |entry| entry.id.index);

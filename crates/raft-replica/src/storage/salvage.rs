@@ -2,8 +2,8 @@
 //!
 //! # Invariant
 //!
-//! **No read error is lost.** An unreadable file looks like a truncated one, but [`Salvage`] keeps the error. A start
-//! then tests whether it repeats, and an inspection reports it.
+//! **No read error is lost.** To the caller, a file with an unreadable sector looks truncated, but [`Salvage`]
+//! remembers the error. A starting server then checks whether the error repeats, and an inspection reports it.
 
 use std::io;
 
@@ -57,8 +57,8 @@ impl Salvage {
         }
     }
 
-    /// Takes the result of verifying a file, and separates its corruption from other errors. An unreadable file counts as
-    /// corrupt.
+    /// Classifies the result of verifying a file. The inner error means that the file is corrupt or unreadable. The
+    /// outer error is any other failure, such as a missing permission.
     pub(crate) fn find_corruption<T>(
         &mut self,
         files: &MemberFiles<impl Files>,

@@ -51,7 +51,8 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         salvage: &mut Salvage,
     ) -> io::Result<FoundSnapshot>;
 
-    /// Hands the store to a server, and returns the id of the recovered snapshot in that process. `seed` is random.
+    /// Prepares the store for use by a running server, and returns the id that the recovered snapshot has in this
+    /// process. `seed` must be random.
     fn resume(&self, recovered: Option<SnapshotId>, seed: u64) -> io::Result<Option<SnapshotId>>;
 
     /// Returns the latest snapshot that the directory contains now.
@@ -72,12 +73,12 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// Verifies a part of a snapshot. `offset` is 0, or the end of the previous part.
     fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified;
 
-    /// Verifies a part of a snapshot on which a reader failed.
+    /// Verifies a part of a snapshot that is suspected to be corrupt, because reading the snapshot has failed.
     fn verify_suspect(&self, id: SnapshotId, offset: u64) -> Verified {
         self.verify_part(id, offset)
     }
 
-    /// Does the work that shortens the pause of the state machine for the next snapshot.
+    /// Does work in advance, so that the state machine pauses for a shorter time when it takes the next snapshot.
     fn prepare(&self) -> io::Result<()> {
         Ok(())
     }
@@ -96,8 +97,8 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         self.begin_trim()?()
     }
 
-    /// Trims although a backup, a transfer or another trim still reads an earlier snapshot. These fail, which is better
-    /// than a full disk that stops the server. Only the apply thread may call this.
+    /// Trims even if a backup, a transfer or another trim is still reading an earlier snapshot. Those readers then
+    /// fail, which is better than a full disk that stops the server. Only the apply thread may call this.
     fn force_trim(&self) -> io::Result<()> {
         Ok(())
     }
@@ -136,7 +137,8 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct FoundSnapshot {
     pub id: Option<SnapshotId>,
-    /// The file that would also contain any later snapshot. It is corrupt if the log names such a snapshot.
+    /// Set if the store writes each new snapshot into the same file, as a database does. If the log refers to a later
+    /// snapshot than the recovered one, this file is reported as corrupt.
     pub reused_file: Option<Name>,
     /// The first corruption that was found.
     pub corruption: Option<Corruption>,
@@ -158,8 +160,8 @@ pub(crate) struct SnapshotContent {
 
 /// The state of a machine on disk, as a file with the [size](SnapshotId::size) of its snapshot.
 pub(crate) trait Pieces: Any + Send {
-    /// Returns the pieces of the whole file in order. One of them is an error unless the pages fit together, which a restore
-    /// demands.
+    /// Returns the pieces of the whole file in order. Yields an error if the pages of the database are inconsistent,
+    /// because a restore would reject such a file.
     fn read_all(&self) -> Box<dyn Iterator<Item = io::Result<Piece>> + '_>;
 }
 
@@ -204,7 +206,7 @@ pub(crate) enum Verified {
 }
 
 impl Verified {
-    /// Takes the end of a verified part, which is `None` for the last one.
+    /// Converts the result of verifying a part: the offset at which the part ends, or `None` for the last part.
     pub(crate) fn of(result: io::Result<Option<u64>>) -> Self {
         match result {
             Ok(Some(end)) => Self::UpTo(end),
@@ -219,7 +221,7 @@ impl Verified {
 /// How much recovery reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
-    /// Skips the state of a machine on disk, so that a start does not take longer with a larger state.
+    /// Skips the state of a machine on disk, so that the startup time does not grow with the size of the state.
     Header,
     Everything,
 }

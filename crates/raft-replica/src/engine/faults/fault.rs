@@ -12,8 +12,8 @@ use crate::status::{Condition, ConditionKind};
 pub(crate) enum ConnectivityFault {
     /// The fault concerns this peer.
     Peer(Pid, PeerFault),
-    /// The server rejects connections with a key that it does not list. Anyone can cause that, so it is reported only
-    /// while a peer fails the handshake or has left.
+    /// The server has rejected a connection whose key it does not list. Any stranger can cause that, so it is reported
+    /// only while a listed peer fails the handshake or has left.
     UnlistedKey,
     /// A peer proved its identity, but rejects the key of the server.
     OwnKeyRejected,
@@ -28,7 +28,7 @@ pub(crate) enum ConnectivityFault {
 /// Why a server cannot talk to a certain peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PeerFault {
-    /// The peer said goodbye and did not reconnect.
+    /// The peer announced that it is leaving, and has not reconnected since.
     Left,
     /// The peer's host name does not resolve.
     UnknownHost,
@@ -36,9 +36,9 @@ pub(crate) enum PeerFault {
     Refused,
     /// The peer's url cannot be reached, or does not answer.
     Unreachable,
-    /// The peer accepts connections, but answers nothing. A server treats unlisted servers like that.
+    /// The peer accepts connections, but never responds. One cause is that the peer does not list this server.
     Silent,
-    /// The peer is heard, but does not hear the server.
+    /// This server receives the peer's messages, but the peer does not receive this server's.
     OneWay,
     /// The handshake fails, mostly because one side rejects the key of the other.
     Handshake,
@@ -57,7 +57,7 @@ pub(crate) enum PeerFault {
     Cloned,
     /// The peer's data directory belongs to another cluster.
     ForeignCluster,
-    /// The peer runs without the data of the member at its pid.
+    /// The peer has a different member id than the one that the log records for its pid, so it has lost its data.
     LostData,
     /// The peer connects, but the server does not list it.
     NotListed,

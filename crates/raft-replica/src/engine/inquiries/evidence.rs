@@ -1,4 +1,4 @@
-//! Draws conclusions from the responses to one inquiry.
+//! Derives the health of each member, and the answers to `ready` and `can_stop`, from the responses to one inquiry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::status::{Capability, CheckError, ServerStatus, Status};
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    /// The first baseline of the latest leader. It stays fixed, because under load no follower would reach a moving one.
+    /// The entry that a healthy member must have reached, as first reported by the leader of the latest term. It stays
+    /// fixed within that term, because under load no follower would ever catch up with a moving baseline.
     baseline: Option<Baseline>,
     responses: BTreeMap<MemberId, StatusResponse>,
 }
@@ -33,7 +34,8 @@ impl Evidence {
         }
     }
 
-    /// Drops the responses of disconnected members, and those to requests before `oldest`: this process may have paused.
+    /// Drops the responses of members that are no longer reachable, and the responses to requests that were sent before
+    /// the inquiry reached the age `oldest`. Responses can be that old if this process was paused.
     pub(super) fn drop_stale(&mut self, oldest: Duration, router: &Router) {
         self.responses
             .retain(|&id, response| response.request.sent >= oldest && router.reaches_member(id));
@@ -43,7 +45,8 @@ impl Evidence {
         self.baseline.is_some()
     }
 
-    /// Returns whether each member is healthy, reported its problem, or will not respond.
+    /// Returns whether there is nothing left to wait for: each member is healthy, has reported a problem, or is not
+    /// expected to respond.
     pub(super) fn is_complete(
         &self,
         membership: &Membership,
@@ -55,7 +58,8 @@ impl Evidence {
         })
     }
 
-    /// Checks that this server is healthy in its listed role, and showed the `needed` capability.
+    /// Checks that this server reports no problem, has shown the `needed` capability, and has the role (voter or
+    /// learner) that the target lists for it.
     pub(super) fn ready(
         &self,
         needed: Capability,
@@ -83,7 +87,8 @@ impl Evidence {
     ) -> Result<(), CheckError> {
         let Baseline { voters, is_changing, .. } =
             self.confirmed().ok_or_else(|| unconfirmed(local))?;
-        // The leader could take the next step before it notices the stop.
+        // Refuse during a membership change. The leader could take the next step before it notices that this server has
+        // stopped, and the new quorum might depend on this server.
         if *is_changing {
             return Err(CheckError::MembershipChange);
         }
@@ -124,7 +129,8 @@ impl Evidence {
         self.responses.keys().copied().collect()
     }
 
-    /// Describes the latest membership in the log. After a restart, only a leader can say whether it is committed.
+    /// Returns the status of each server, based on the latest membership in the log. The committed membership would not
+    /// do, because a restarted server learns the commit index only from a leader.
     pub(super) fn servers(
         &self,
         me: PeerIdentity,
@@ -173,8 +179,8 @@ impl Evidence {
         }
     }
 
-    /// Returns the baseline if a quorum is still in its term. Then no later leader had committed anything when the
-    /// inquiry began (Ongaro's thesis, §6.4).
+    /// Returns the baseline if a quorum of the voters has responded in the baseline's term. As with a linearizable
+    /// read, that proves that no later leader had committed anything when the inquiry began (Ongaro's thesis, §6.4).
     fn confirmed(&self) -> Option<&Baseline> {
         let baseline = self.baseline.as_ref()?;
         let is_in_term = |id| {
@@ -193,7 +199,8 @@ impl Evidence {
         let baseline = self.confirmed()?;
         let response = self.responses.get(&id)?;
         let report = &response.report;
-        // In another term, the same index may be another entry.
+        // Compare indices only within the baseline's term. In another term, the member may have a different entry at
+        // the same index.
         if Term(report.term) != baseline.term {
             return None;
         }

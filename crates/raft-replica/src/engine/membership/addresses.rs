@@ -12,12 +12,14 @@ use crate::membership::{Address, Key, Membership, Servers};
 /// How many keys the transport accepts for one peer.
 const MAX_KEYS: usize = 2;
 
-/// How long a url is tried if the peer is heard, and if it is not, in election timeouts. The first time is shorter, so
-/// the server with the wrong url changes it before its peer gives up the right one.
+/// How long a server tries one url of a peer before it switches to the other, in election timeouts. `ONE_WAY_TRIAL`
+/// applies while the peer's messages arrive, and `SILENT_TRIAL` while nothing arrives. A server that hears its peer but
+/// is not heard is the one with the wrong url. Its timeout is shorter, so that it switches before the peer gives up a
+/// correct url.
 const ONE_WAY_TRIAL: u32 = 3;
 const SILENT_TRIAL: u32 = 8;
 
-/// How often both times double. A connection to a distant peer can take longer than the first trial.
+/// How many times both timeouts can double. Connecting to a distant peer can take longer than the initial timeout.
 const MAX_BACKOFF: u32 = 2;
 
 /// The state of the connections with a peer.
@@ -30,17 +32,18 @@ pub(crate) enum Link {
     Down,
 }
 
-/// Combines the configuration file and the log. Either can be out of date.
+/// Combines the addresses in the configuration file with those in the log, because either source can be out of date.
 ///
-/// Both urls of a peer are tried in turn, until one works. For keys the log is the authority.
+/// If the two sources give different urls for a peer, the server tries them in turn until one works. For keys, the log
+/// is the authority.
 #[derive(Debug)]
 pub(in crate::engine) struct AddressBook {
     settings: Settings,
     me: Pid,
     file: Servers,
     log: Arc<Membership>,
-    /// Whether this process has caught up with the committed entries at least once. From then on, the file adds no
-    /// keys.
+    /// Whether this process has caught up with the committed entries at least once. From then on, keys from the file
+    /// are accepted only for servers that the log lists without keys.
     has_caught_up: bool,
     peers: BTreeMap<Pid, Peer>,
     /// The list that was last given to the transport, or `None` before the first one.
@@ -59,17 +62,18 @@ pub(in crate::engine) struct PeerChange {
 struct Peer {
     candidates: Vec<String>,
     keys: Vec<Key>,
-    /// The url in use. It is `None` while other peers use all the candidates, because the transport allows no
-    /// duplicates.
+    /// The url that the transport uses for this peer. It is `None` while all candidates are in use for other peers,
+    /// because the transport does not allow two peers with the same url.
     url: Option<String>,
     link: Link,
     /// The time since the url was chosen, or since the link went down.
     tried_for: Duration,
-    /// How long the link has been one-way with this url. Time before the start of the peer must not count, since a
-    /// distant peer is heard well before the connection to it is made.
+    /// How long the link has been one-way with this url. This is separate from `tried_for`, which includes the time
+    /// before the peer started. A distant peer is heard well before the connection to it is established, so counting
+    /// that time would abandon a correct url too early.
     one_way_for: Duration,
-    /// How many trials have failed although the peer was heard, since the link was up. A peer that does not run causes
-    /// no backoff, so it is found quickly when it returns.
+    /// How many times a url has timed out while the peer was heard, since the link was last up. Each such failure
+    /// doubles the timeouts. A peer that is not running causes no backoff, so it is found quickly when it returns.
     backoff: u32,
 }
 
@@ -132,7 +136,7 @@ impl AddressBook {
         }
     }
 
-    /// Takes the latest membership in the log, committed or not.
+    /// Updates the peers from the latest membership in the log, whether or not it is committed.
     pub(super) fn handle_membership(&mut self, log: &Arc<Membership>) {
         if !Arc::ptr_eq(&self.log, log) {
             self.log = Arc::clone(log);
@@ -189,7 +193,8 @@ impl AddressBook {
 
     fn urls_of(&self, pid: Pid, own: &Address) -> Vec<String> {
         let in_log = self.log.address(pid);
-        // An old file may name a former server whose url now belongs to a member.
+        // Ignore the file's url for a server that the log no longer lists, if the log gives that url to another server.
+        // The file is then outdated.
         let is_replaced = |file: &&Address| {
             let is_taken = self.log.addresses().any(|(_, other)| other.url == file.url);
             self.has_caught_up && in_log.is_none() && is_taken
@@ -217,8 +222,8 @@ impl AddressBook {
         keys.into_iter().collect()
     }
 
-    /// Switches each peer to its next candidate if its url failed, unless another peer still tries or uses that
-    /// candidate.
+    /// Switches each peer whose url has timed out to its next candidate. A candidate is skipped while another peer is
+    /// connected through it, or is still trying it.
     fn try_other_urls(&mut self) {
         let mut due: Vec<(bool, Pid)> = (self.peers.iter())
             .filter(|(_, peer)| self.has_failed(peer))
@@ -236,7 +241,7 @@ impl AddressBook {
                         peer.backoff = MAX_BACKOFF.min(peer.backoff + 1);
                     }
                     peer.one_way_for = Duration::ZERO;
-                    // The other candidate comes first next time.
+                    // Move the chosen url to the end, so that the next switch tries the other candidate.
                     peer.candidates.sort_by_key(|candidate| *candidate == url);
                 } else if peer.url.as_ref() == Some(&url) {
                     peer.url = None;

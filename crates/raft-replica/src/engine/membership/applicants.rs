@@ -9,7 +9,8 @@ use raft_cluster::Pid;
 use crate::engine::packet::PeerIdentity;
 use crate::id::MemberId;
 
-/// Challenges each server that asks to join, so that a delayed request from an ended process never passes.
+/// Sends a random challenge to each server that asks to join. Only a running process can answer it, so a delayed
+/// request from a process that has exited is never accepted.
 #[derive(Debug)]
 pub(super) struct Applicants {
     by_pid: BTreeMap<Pid, Applicant>,
@@ -35,7 +36,7 @@ impl Applicants {
         self.by_pid.is_empty()
     }
 
-    /// Returns the server that recently answered a challenge as this pid.
+    /// Returns the applicant with this pid, if it has answered a recent challenge.
     pub(super) fn verified(&self, pid: Pid) -> Option<Applicant> {
         self.by_pid.get(&pid).copied().filter(|applicant| applicant.challenge.is_none())
     }

@@ -1,4 +1,4 @@
-//! Runs the planner on a copy of the membership.
+//! Predicts the steps of a membership change, by running the planner on a copy of the membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,8 @@ use crate::machine::Sessions;
 use crate::membership::{Membership, Servers, listed_voters};
 use crate::status::{Capability, ClusterStatus, Plan, ReconfigureError, Step};
 
-/// Returns the steps towards a target, if all new servers start and the members stay as healthy as they are.
+/// Returns the steps that the leader would take towards a target, assuming that all new servers start and that the
+/// health of the current members does not change.
 pub(in crate::engine) fn dry_run(
     servers: Servers,
     status: &ClusterStatus,

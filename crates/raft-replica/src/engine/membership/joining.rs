@@ -1,4 +1,5 @@
-//! A server without a leader asks the others to let it join, or to bootstrap a cluster with it.
+//! Gets a server into a cluster. A server without a leader asks the others to let it join their cluster, or to
+//! bootstrap a new one together.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,16 +20,16 @@ pub(in crate::engine) struct Joining {
     me: PeerIdentity,
     version: u32,
     machine: MachineKind,
-    /// The versions of the programs that would bootstrap a cluster with this one.
+    /// The program version of each server that has agreed to bootstrap a cluster with this server.
     versions: BTreeMap<Pid, u32>,
-    /// The pids in the configuration file: first the voters, then the permanent learners. Servers with the same list thus
-    /// agree on which of them bootstraps.
+    /// The pids in the configuration file: first the voters, then the permanent learners. The first pid is the server
+    /// that bootstraps, so servers with equal lists also agree on that server.
     listed: Vec<Pid>,
     voters: Vec<Pid>,
     state: State,
-    /// The state while the server belongs to no cluster.
+    /// The state that this server starts in, and returns to whenever it belongs to no cluster.
     initial: State,
-    /// The last message from each listed server, since this one had a leader.
+    /// What the last join request or response of each listed server said. Cleared whenever this server has a leader.
     heard: BTreeMap<Pid, Heard>,
     timer: Timer,
 }
@@ -89,8 +90,8 @@ impl Joining {
         self.heard.remove(&pid);
     }
 
-    /// Handles the request of another server without a cluster. Returns whether this server would bootstrap a
-    /// cluster with it.
+    /// Handles the join request of a server that belongs to no cluster. Returns whether this server is the one that
+    /// bootstraps, and would include the sender in the new cluster.
     pub(super) fn handle_request(&mut self, from: Pid, request: &JoinRequest) -> bool {
         let heard = match &request.bootstrap {
             _ if request.machine != self.machine => Heard::OtherMachine(request.machine),
@@ -106,7 +107,7 @@ impl Joining {
         agrees
     }
 
-    /// Returns the answer if the response is a challenge.
+    /// Handles the response to a join request. If the response is a challenge, returns the request that answers it.
     pub(super) fn handle_response(
         &mut self,
         from: Pid,
@@ -153,12 +154,14 @@ impl Joining {
         self.machine
     }
 
-    /// Returns the version of a new cluster.
+    /// Returns the lowest program version among the bootstrapping servers, which becomes the version of the new
+    /// cluster.
     pub(super) fn lowest_version(&self) -> u32 {
         self.versions.values().copied().fold(self.version, u32::min)
     }
 
-    /// Returns why this server is not part of the cluster of the others.
+    /// Returns the problem that keeps this server from forming one cluster with the other listed servers, if there is
+    /// one.
     pub(in crate::engine) fn problem(&self) -> Option<Condition> {
         if self.state != State::Joined {
             return Some(self.refusal().unwrap_or_else(|| self.bootstrap_problem()));

@@ -1,4 +1,5 @@
-//! Chooses the next step towards the target, one server at a time (Ongaro's thesis, §4.1).
+//! Chooses the next step of a membership change. The *target* is the list of servers that the cluster should have, and
+//! each step towards it adds, promotes, demotes or removes one server (Ongaro's thesis, §4.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +10,15 @@ use crate::id::MemberId;
 use crate::membership::{Member, Membership, Suffrage};
 use crate::status::{Capability, Condition, ConditionKind, list};
 
-/// The leader's view of the servers.
+/// What the leader knows about the servers when it plans a step.
 #[derive(Debug)]
 pub(super) struct Survey {
     pub leader: MemberId,
-    /// Whether each member only wrote the leader's canary, or also applied it. The map omits a member that did not
-    /// write it or is now silent.
+    /// Whether each member has only written the *canary*, a recent entry of the leader, or has also applied it. The map
+    /// omits members that have not written the canary or are now silent.
     pub capabilities: BTreeMap<MemberId, Capability>,
-    /// The members that are silent, or did not write the canary in time. The others may still write it.
+    /// The members that are silent, or did not write the canary in time. A member that is missing both here and in
+    /// `capabilities` may still have time to write it.
     pub unfit: BTreeSet<MemberId>,
     /// The members that lost entries, or whose pid a new server took over.
     pub lost: BTreeSet<MemberId>,
@@ -26,8 +28,8 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Counts diverged members only as writers, since their state is probably wrong. As a result, they are not promoted,
-    /// and no working voter is removed in their favour.
+    /// Lowers the capability of diverged members to `Write`, because their state is probably wrong. As a result, they
+    /// are not promoted, and the planner does not rely on them when it removes a working voter.
     pub(super) fn distrust(&mut self, diverged: impl Iterator<Item = MemberId>) {
         for id in diverged {
             if let Some(capability) = self.capabilities.get_mut(&id) {
@@ -54,9 +56,10 @@ pub(super) enum Waiting {
     ToLeave(Vec<Pid>),
     /// The step would leave no working majority, since these servers do not write the leader's entries.
     ForQuorum(Vec<Pid>),
-    /// The step would take away a working voter, but these servers either diverged or did not apply a recent entry.
+    /// The step would remove or demote a working voter, but these remaining voters have diverged or have not applied a
+    /// recent entry.
     ToApply(Vec<Pid>),
-    /// The next voters reach each other only through these servers, which the step would take away.
+    /// The remaining voters reach each other only through these servers, which the step would remove.
     ForLinks(Vec<Pid>),
     /// After the step, each quorum would need one of these servers, which are low on space.
     ForSpace(Vec<Pid>),
@@ -95,10 +98,16 @@ pub(super) fn next_step(
     Ok(Some(next))
 }
 
-/// Unfit servers are removed first. Then new servers catch up as learners (§4.2.1), and are promoted once their state
-/// is complete. Then the other unlisted servers are removed, the leader and the relays last.
+/// Chooses the most urgent step, in this order:
 ///
-/// A voter that is listed as a permanent learner is demoted when an unlisted one would be removed.
+/// 1. Remove members that have lost their data.
+/// 2. Remove unlisted members that are unfit or are only learners, unless they are needed as relays.
+/// 3. Add new servers as learners, so that they can catch up without affecting the quorum (§4.2.1).
+/// 4. Promote the learners that have applied the canary.
+/// 5. Remove the other unlisted members, the leader and the relays last.
+///
+/// A voter that the target lists as a permanent learner is treated like an unlisted member, except that it is demoted
+/// instead of removed.
 fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membership>, Waiting> {
     if let Some(&id) = survey.lost.first() {
         return Ok(Some(without(current, id)));
@@ -122,7 +131,8 @@ fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membershi
         return Ok(Some(with(current, id, learner)));
     }
 
-    // A learner needs no session for this, and may report a problem, as all servers of a restored cluster do.
+    // A promotion needs only `Apply`, not `Serve`. In a restored cluster, no server has a session and all report a
+    // problem until enough voters are promoted, so requiring `Serve` would block the restore forever.
     let caught_up = to_promote(current).filter(|id| survey.can(*id, Capability::Apply));
     if let Some(id) = caught_up.min_by_key(|id| !survey.availability.has_space(*id)) {
         let voter = Member { suffrage: Suffrage::Voter, ..current.members[&id] };
@@ -146,11 +156,12 @@ fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Re
     }
 
     let is_promoted = |id| !current.is_voter(id) && next.is_voter(id);
-    // A restored cluster accepts no commands anyway, not even those that would free space.
+    // Skip this check in a restored cluster that awaits its voters. It accepts no commands yet, not even those that
+    // free space, so waiting for free space would not help.
     if next.voters().any(is_promoted) && !current.awaits_voters {
         return match check_availability(next, survey, |_| true) {
             Err(Obstacle::LowOnSpace(voters)) => Err(Waiting::ForSpace(voters)),
-            // The learner lost its relay after it applied the canary.
+            // The new voters would not be connected: the learner has lost its relay since it applied the canary.
             Err(_) => Err(Waiting::ToCatchUp(current.pids(to_promote(current)))),
             Ok(()) => Ok(()),
         };
@@ -163,21 +174,23 @@ fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Re
     }
 }
 
-/// Checks that the cluster can do without a member, or without its vote.
+/// Checks that the cluster keeps working after the member `taken` is removed or demoted.
 fn check_removal(
     taken: MemberId,
     current: &Membership,
     next: &Membership,
     survey: &Survey,
 ) -> Result<(), Waiting> {
-    // A wiped relay could otherwise never rejoin.
+    // Always allow the removal of a member that has lost its data, even if it is needed as a relay. Its server can
+    // rejoin only after the old member is removed.
     if survey.lost.contains(&taken) {
         return Ok(());
     }
     if is_needed_as_relay(current, taken, survey) {
         return Err(Waiting::ForLinks(current.pids([taken])));
     }
-    // The removal of a broken member loses nothing else, so a slow state machine must not block that repair.
+    // An unfit member contributes nothing except as a relay, so removing it needs no further evidence. In particular, a
+    // slow state machine on another server must not block this repair.
     if survey.unfit.contains(&taken) {
         return Ok(());
     }
@@ -192,7 +205,8 @@ fn check_removal(
     })
 }
 
-/// Returns whether a quorum is connected with this member, but not without it. A server with a hanging disk still relays.
+/// Returns whether the remaining voters have a connected quorum with this member as a relay, but not without it. Even
+/// an unfit member can be needed, because a server whose disk hangs still relays packets.
 fn is_needed_as_relay(current: &Membership, id: MemberId, survey: &Survey) -> bool {
     let writes = |id| survey.can(id, Capability::Write);
     let next = demote_or_remove(current, id);
@@ -213,7 +227,8 @@ fn check_availability(
     survey.availability.check(&next.voters_by_pid(), &present, works)
 }
 
-/// Returns what a change waits for, as far as the membership itself shows that.
+/// Returns what a membership change is waiting for, judging only by the membership and not by the health of the
+/// servers.
 pub(super) fn waiting(current: &Membership) -> Option<Waiting> {
     let any = |pids: Vec<Pid>| (!pids.is_empty()).then_some(pids);
     (any(current.joining().collect()).map(Waiting::ToJoin))

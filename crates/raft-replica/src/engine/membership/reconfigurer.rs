@@ -13,19 +13,21 @@ use crate::machine::Sessions;
 use crate::membership::Membership;
 use crate::status::Capability;
 
-/// How long a canary counts as recent, in election timeouts: initially, and at most.
+/// The initial and the maximum time for which a canary counts as recent, in election timeouts.
 const MIN_LIFETIME: u32 = 4;
 const MAX_LIFETIME: u32 = 128;
 
-/// Finds the [`Capability`] of each member with a *canary*: a recent entry of this leader. Heartbeats prove nothing,
-/// because a server whose disk or state machine hangs answers them too.
+/// Determines the [`Capability`] of each member with a *canary*: a recent entry of this leader, which a working member
+/// writes and applies. Heartbeats would not do, because a server still answers them while its disk or its state machine
+/// hangs.
 #[derive(Debug)]
 pub(super) struct Reconfigurer {
     settings: Settings,
-    /// It names its entry before the engine appends that. It may be left over from an earlier term, and then counts for
-    /// no step.
+    /// The current canary. It is recorded just before the engine appends its entry. A canary that is left over from an
+    /// earlier term does not count as evidence.
     canary: Option<Canary>,
-    /// The applied index that each member last reported since the canary. It falls if the member restarts.
+    /// The applied index that each member last reported since the canary was appended. The index can decrease, because
+    /// a restarted member applies its log again.
     applied: BTreeMap<MemberId, Index>,
 }
 
@@ -64,7 +66,8 @@ impl Reconfigurer {
         }
     }
 
-    /// Records a new canary. It lives twice as long as an expired one, so slow servers pass in the end.
+    /// Records a new canary. If the previous canary has expired, the new one gets twice its lifetime, so that even slow
+    /// servers eventually pass.
     pub(super) fn handle_canary(&mut self, entry: LogId) {
         let min = self.settings.election_timeouts(MIN_LIFETIME);
         let max = self.settings.election_timeouts(MAX_LIFETIME);
@@ -75,18 +78,19 @@ impl Reconfigurer {
         self.applied.clear();
     }
 
-    /// Records a step. Its entry is the canary for the next step.
+    /// Records that the leader appends a step. The entry of that step serves as the canary for the next step.
     pub(super) fn handle_step(&mut self, entry: LogId) {
         self.canary = self.canary.map(|canary| Canary { entry, age: Duration::ZERO, ..canary });
     }
 
-    /// Forgets the canary, since there is nothing to do.
+    /// Discards the canary, because the membership needs no further change.
     pub(super) fn handle_done(&mut self) {
         self.canary = None;
         self.applied.clear();
     }
 
-    /// Returns whether this leader's canary expired without a step. Any further step then needs new evidence.
+    /// Returns whether this leader's canary has expired without leading to a step. The leader must then append a new
+    /// canary before it can take any step.
     pub(super) fn is_stuck(&self, raft: &Raft) -> bool {
         self.canary.is_some_and(|it| it.entry.term == raft.term() && it.age >= it.lifetime)
     }
@@ -147,7 +151,8 @@ impl Reconfigurer {
         for (id, progress) in raft.progress() {
             let silent_for = progress.since_last_contact();
             let is_silent = silent_for >= self.settings.peer_timeout();
-            // The new server answered a challenge that was made after the old one fell silent.
+            // Replace a silent member only if a new process at its pid has answered a challenge that was issued after
+            // the member fell silent. A delayed join request can therefore never evict a healthy member.
             let successor = current.members.get(&id).and_then(|member| applicant(member.pid));
             let is_replaced = is_silent && successor.is_some_and(|new| new.age <= silent_for);
             if is_replaced || progress.has_lost_entries() {

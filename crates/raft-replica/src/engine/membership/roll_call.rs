@@ -1,7 +1,8 @@
 //! Checks that no listed server belongs to another cluster before a restored cluster admits any server.
 //!
-//! An operator may restore a backup on one server of a working cluster, or begin a restore twice. An empty server that
-//! joined such a stray cluster could complete its majority, and the cluster would then answer from an old state.
+//! An operator may restore a backup on one server of a working cluster by mistake, or begin a restore twice. If empty
+//! servers joined such a stray cluster, they could give it a majority, and it would then serve clients from an old
+//! state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,16 +17,19 @@ use crate::membership::Membership;
 /// How long the roll call waits for silent servers, in election timeouts.
 const PATIENCE: u32 = 4;
 
-/// Runs on every member while the cluster awaits its voters, so that each can report and a new leader knows the answers.
+/// Asks all listed servers which cluster they belong to. Every member does this while the restored cluster awaits its
+/// voters, so that each member can report a conflict, and a new leader already has the answers.
 ///
-/// The question is a join request. A server of another cluster rejects it, and an empty server sends its own.
+/// A join request serves as the question. A server of another cluster answers with a rejection, and an empty server
+/// sends join requests of its own.
 #[derive(Debug)]
 pub(super) struct RollCall {
     settings: Settings,
     /// The listed servers that answered recently.
     answers: BTreeMap<Pid, RollCallReply>,
-    /// Until this expires, silent servers may still answer. It begins again whenever a server appears or falls silent.
-    /// A partition does not begin or end for all links at once, and the first answer must not decide.
+    /// Until this timer expires, the leader waits for silent servers to answer. The timer restarts whenever a server
+    /// begins or ceases to answer. A partition does not begin or heal on all links at once, so the leader must not
+    /// decide based on the first server that it hears.
     wait: Timer,
     next_question: Timer,
 }
@@ -33,8 +37,8 @@ pub(super) struct RollCall {
 #[derive(Debug, Default)]
 struct RollCallReply {
     lifetime: Timer,
-    /// Until this expires, the server counts as part of another cluster. Other packets do not end that: they may be
-    /// late, or come from a second process with this pid.
+    /// Until this timer expires, the server counts as part of another cluster. A packet that says otherwise does not
+    /// reset the timer, because it may be delayed, or come from a second process with the same pid.
     foreign: Timer,
 }
 
@@ -62,7 +66,8 @@ impl RollCall {
         }
     }
 
-    /// Records the sender of a join request or of its response. `cluster` is that of the sender.
+    /// Records a join request or a join response as an answer to the roll call. `cluster` is the cluster that the
+    /// sender belongs to, if any.
     pub(super) fn handle_answer(
         &mut self,
         from: Pid,
@@ -88,8 +93,8 @@ impl RollCall {
         own.awaits_voters && self.next_question.fire(self.settings.heartbeat_interval())
     }
 
-    /// Returns the listed servers that keep the cluster from admitting any, since they store the data of another
-    /// cluster.
+    /// Returns the listed servers that belong to another cluster. While there are any, the restored cluster admits no
+    /// server.
     pub(super) fn foreign(&self, own: &Membership) -> Vec<Pid> {
         if !own.awaits_voters {
             return Vec::new();
@@ -99,13 +104,14 @@ impl RollCall {
         own.target.keys().copied().filter(is_foreign).collect()
     }
 
-    /// Returns whether the leader may take a step. Only new members and promotions have to wait.
+    /// Returns whether the leader may take a step. The roll call delays only steps that add or promote a member.
     pub(super) fn allows(&self, current: &Membership, next: &Membership) -> bool {
         if !current.awaits_voters {
             return true;
         }
         let Some(pid) = admitted(current, next) else { return true };
-        // An applicant outlives its answers. A leader that is cut off from all servers must not add it.
+        // Require a recent answer from the admitted server itself. A server stays an applicant for longer than its
+        // answer is valid, so a leader that is cut off from all servers could otherwise still add it.
         if !self.answers.contains_key(&pid) {
             return false;
         }

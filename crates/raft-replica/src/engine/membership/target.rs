@@ -1,7 +1,9 @@
-//! Checks and sets the target, and revokes the keys that it drops.
+//! Validates and sets the *target*, which is the list of servers that the cluster should have, and revokes the keys
+//! that a new target drops.
 //!
-//! A revocation takes effect as soon as it is in a log, which is why an entry revokes only keys that an earlier,
-//! committed membership gave up for good. Otherwise an entry that is never committed could lock a server out.
+//! A revocation takes effect on a server as soon as the entry is in its log, even before it is committed. An entry
+//! therefore revokes only keys that an earlier, committed membership has already dropped. Otherwise an entry that is
+//! never committed could lock a server out.
 
 use raft_cluster::Pid;
 
@@ -9,7 +11,8 @@ use crate::machine::Sessions;
 use crate::membership::{Address, Key, Membership, Servers, listed_voters};
 use crate::status::ReconfigureError;
 
-/// Checks a new target. The caller does this before it sends anything, so a refused change leaves no trace.
+/// Validates a new target. The server that received the call does this before it sends anything to the leader, so a
+/// refused change has no effect.
 pub(in crate::engine) fn check(
     current: &Membership,
     sessions: &Sessions,
@@ -62,9 +65,11 @@ pub(super) fn with_revocations(current: &Membership) -> Option<Membership> {
     (!current.former_keys.is_empty()).then(|| successor(current))
 }
 
-/// Returns the membership without the leaving servers that are not members, if there are any.
+/// Returns the next membership, which forgets the leaving servers that are no longer members and revokes their keys.
+/// Returns `None` if there are no such servers.
 ///
-/// This is a step of its own. The others must hear a member until its removal is committed, since it may lead.
+/// This is a separate step after the removal. The other servers must keep accepting a member's packets until its
+/// removal is committed, because that member may be the leader.
 pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
     departed(current).next()?;
     let mut next = successor(current);
@@ -75,7 +80,8 @@ pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
     Some(next)
 }
 
-/// Returns the membership with keys from a file for the servers that lack keys, if there are any.
+/// Returns the next membership, in which the servers without keys get their keys from the configuration file. Returns
+/// `None` if no server gets a key.
 pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Membership> {
     let mut changed = Servers::new();
     for (&pid, address) in &current.target {
@@ -93,7 +99,7 @@ pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Me
     Some(with_target(current, target))
 }
 
-/// Returns the next version of a committed membership. It revokes the keys that this one dropped.
+/// Returns the next version of the committed membership `current`, with the keys that `current` dropped now revoked.
 fn successor(current: &Membership) -> Membership {
     let mut next = current.clone();
     next.version = current.version.wrapping_add(1);
@@ -111,7 +117,9 @@ fn departed(current: &Membership) -> impl Iterator<Item = (&Pid, &Address)> {
     current.leaving.iter().filter(|(pid, _)| current.member_at(**pid).is_none())
 }
 
-/// Returns whether a target may list a key for a server. Some log may already revoke a dropped or departed key.
+/// Returns whether a new target may list this key for this server. Keys that were dropped, or that belong to a departed
+/// server, are refused even before their revocation is committed, because some server's log may already contain the
+/// revocation.
 fn is_usable(current: &Membership, pid: Pid, key: &Key) -> bool {
     let is_dropped = dropped_keys(current).any(|dropped| dropped == key);
     let is_departed = departed(current).any(|(_, address)| address.keys.contains(key));

@@ -1,7 +1,8 @@
-//! The leader's side of proposals.
+//! Decides which proposals the leader appends to its log.
 //!
-//! Within one term, `sessions` is the result of the log up to `index`, because a leader never removes an entry, and the
-//! engine appends each admitted one at once. Another leader may replace entries, so each term starts over.
+//! The filter keeps its own session table, which includes the uncommitted entries up to `index`. That table stays valid
+//! throughout a term, because a leader never removes an entry, and the engine appends each admitted entry at once.
+//! Another leader may replace uncommitted entries, so the filter rebuilds the table in each new term.
 
 use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
@@ -13,7 +14,7 @@ use crate::machine::Sessions;
 /// Admits only entries that will take effect, so that duplicates never fill the log and proposers can retransmit freely.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct ProposalFilter {
-    /// The term that this server leads.
+    /// The term in which `sessions` was computed.
     term: Term,
     /// The last entry that `sessions` includes.
     index: Index,
@@ -24,14 +25,15 @@ pub(in crate::engine) struct ProposalFilter {
 #[derive(Debug, Default)]
 #[must_use]
 pub(in crate::engine) struct Admitted {
-    /// The new part of the proposal.
+    /// The entries to append: the parts of the proposal that are not in the log yet.
     pub entries: Vec<Payload>,
-    /// The response, if earlier commands are missing.
+    /// A request to retransmit, if earlier commands of the session are missing.
     pub gap: Option<Retransmit>,
 }
 
 impl ProposalFilter {
-    /// Decides about a proposal to this leader. The caller must append the entries before anything else.
+    /// Decides which parts of a proposal this leader appends. The caller must append the returned entries before any
+    /// other entry, because the filter already counts them as part of the log.
     pub(in crate::engine) fn admit(
         &mut self,
         proposal: Proposal,
@@ -72,7 +74,8 @@ impl ProposalFilter {
         admitted
     }
 
-    /// Returns the mark of a diverged session, if it will take effect. The caller must append it before anything else.
+    /// Returns the entry that marks a session as diverged, or `None` if that entry would have no effect. The caller
+    /// must append it before any other entry.
     pub(in crate::engine) fn admit_mark(
         &mut self,
         session: SessionId,
@@ -85,7 +88,7 @@ impl ProposalFilter {
         takes_effect.then_some(mark)
     }
 
-    /// Computes the sessions at the end of the log.
+    /// Brings `sessions` up to date with the end of the log.
     fn catch_up(&mut self, raft: &Raft, committed: &ApplyQueue) {
         if self.term != raft.term() || self.index < committed.dispatched() {
             let sessions = committed.sessions().clone();

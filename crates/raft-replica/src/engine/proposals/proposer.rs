@@ -1,7 +1,8 @@
 //! Opens the session of this process, and tracks its commands until they are committed.
 //!
-//! - The batch at position `n` of `pending` has the sequence number `committed + n + 1`. A batch leaves at the front when
-//!   it is committed, or at the back if it was never sent, so no number that a leader saw changes its batch.
+//! - The batch at position `n` of `pending` has the sequence number `committed + n + 1`. A batch is removed from the
+//!   front when it is committed, and from the back only if it was never sent. A sequence number that a leader has seen
+//!   therefore always refers to the same batch.
 //! - `sent <= ever_sent <= pending.len()`, because a retransmission lowers only `sent`.
 //! - `answered <= committed`, because the state machine applies only committed batches.
 
@@ -27,14 +28,14 @@ pub(in crate::engine) struct Proposer {
     state: State,
     /// The sequence number of the last committed batch.
     committed: u64,
-    /// The batches after it, and the number of their commands.
+    /// The batches that are not committed yet, oldest first. `pending_commands` is the number of commands in them.
     pending: VecDeque<CommandBatch>,
     pending_commands: usize,
-    /// How many of the batches were sent.
+    /// How many of the pending batches are in flight. A retransmission lowers this number.
     sent: usize,
-    /// How many were sent in any attempt. Only these can be in a log.
+    /// How many of the pending batches were ever sent, in any attempt. Only these can be in some server's log.
     ever_sent: usize,
-    /// The refusal that the queue of commands knows.
+    /// The refusal that was last reported to the command queue.
     refusal: Option<Refusal>,
     in_flight_bytes: usize,
     attempt: u64,
@@ -42,18 +43,21 @@ pub(in crate::engine) struct Proposer {
     answered: u64,
     /// The term of the leader that got the last proposal.
     term: Term,
-    /// Expires if nothing is committed for a while.
+    /// Expires if nothing was sent or committed for a while. The proposer then repeats its `OpenSession`, probes for
+    /// lost batches, or acknowledges its responses.
     timer: Timer,
 }
 
 #[derive(Debug)]
 enum State {
     Opening(OpenSession),
-    /// The log says that this process received the responses up to `acknowledged`.
+    /// The session is open. According to the committed log, this process has received the responses up to the sequence
+    /// number `acknowledged`.
     Open {
         acknowledged: u64,
     },
-    /// Commands never change their session, since they may have been applied.
+    /// The session was replaced or removed. The pending commands cannot be retried in a new session, because they may
+    /// already have been applied.
     Ended,
 }
 
@@ -104,7 +108,9 @@ impl Proposer {
         self.pending.push_back(batch);
     }
 
-    /// Takes the current reason to refuse commands. If it is new, gives back the batches that were never sent.
+    /// Returns a change for the command queue if `refusal` differs from the last call. When a refusal begins, the
+    /// change also hands back the batches that were never sent, so that the queue can apply the refusal to their
+    /// commands.
     pub(in crate::engine) fn poll_gate(&mut self, refusal: Option<Refusal>) -> Option<GateChange> {
         if self.refusal == refusal {
             return None;
@@ -129,7 +135,8 @@ impl Proposer {
         self.answered = sequence;
     }
 
-    /// Takes the sessions after the last committed entry.
+    /// Drops the batches that are now committed, and notices when the session opens or ends. `sessions` is the session
+    /// table as of the last committed entry.
     pub(in crate::engine) fn handle_committed(&mut self, sessions: &Sessions) {
         let proposed = self.committed + self.pending.len() as u64;
         match (sessions.get(self.session), &mut self.state) {
@@ -159,7 +166,8 @@ impl Proposer {
             self.sent -= 1;
             self.in_flight_bytes -= batch.size();
         }
-        // The next command usually acknowledges the responses, which saves an entry.
+        // With nothing in flight, wait longer before sending a separate `Acknowledge`. The next command usually carries
+        // the acknowledgement, which saves a log entry.
         self.timer = Timer::after(match self.sent {
             0 => self.settings.peer_timeout(),
             _ => self.settings.heartbeat_interval(),
@@ -198,7 +206,8 @@ impl Proposer {
         Some(proposal)
     }
 
-    /// Takes the unsent batches that fit into one packet and into the window. A larger batch travels alone.
+    /// Returns the next unsent batches that fit into one packet and into the window, and counts them as sent. A batch
+    /// that exceeds a limit by itself is sent alone.
     fn next_commands(&mut self) -> ProposedCommands {
         let previous = self.committed + self.sent as u64;
         let mut commands = Vec::new();

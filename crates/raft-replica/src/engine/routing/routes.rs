@@ -14,7 +14,7 @@ use crate::engine::settings::Settings;
 #[derive(Debug)]
 pub(super) struct Routes {
     settings: Settings,
-    /// Whether each peer and this server hear each other. Peers that were never connected are missing.
+    /// Whether the direct link to each peer works in both directions. Peers that were never connected have no entry.
     connected: BTreeMap<Pid, bool>,
     detours: BTreeMap<Pid, Detour>,
 }
@@ -22,11 +22,12 @@ pub(super) struct Routes {
 /// A route to a server through other servers.
 #[derive(Clone, Copy, Debug)]
 struct Detour {
-    /// The server that forwards packets. It is always connected, because a disconnection removes its detours.
+    /// The first relay on the route. This server is always connected to it, because `disconnect` removes all detours
+    /// through a peer.
     neighbor: Pid,
-    /// How many servers forward a packet.
+    /// The number of relays on the route.
     length: usize,
-    /// How much longer the detour is used.
+    /// The time until the detour expires.
     left: Duration,
     since_last_packet: Duration,
 }
@@ -36,8 +37,9 @@ impl Routes {
         Self { settings, connected: BTreeMap::new(), detours: BTreeMap::new() }
     }
 
-    /// Records a connection. After a reconnect, packets also take the detour for a while. The peer may not hear this
-    /// server yet, and the transport needs the peer timeout to notice that.
+    /// Records that the direct link to a peer is up. After a reconnect, packets take both the direct link and the
+    /// detour for a while, because the link may work in only one direction, and the transport needs a peer timeout to
+    /// notice that.
     pub(super) fn connect(&mut self, pid: Pid) {
         let is_new = self.connected.insert(pid, true).is_none();
         if let Some(detour) = self.detours.get_mut(&pid) {
@@ -72,7 +74,8 @@ impl Routes {
         });
     }
 
-    /// Learns from a packet how to reach its sender. The shortest detour counts.
+    /// Learns a detour to the sender of a relayed packet. A known detour is replaced only by one that is at most as
+    /// long.
     pub(super) fn learn(&mut self, packet: &Packet, neighbor: Pid) {
         let origin = packet.from.pid;
         let length = packet.relays.len();
@@ -88,10 +91,11 @@ impl Routes {
         }
     }
 
-    /// Returns the next hops of a packet, which visits no server twice.
+    /// Returns the servers to send a packet to next. A packet is never forwarded to a server that it has already
+    /// visited.
     ///
-    /// If the detour is unknown, the packet goes to every connected server. Large packets wait instead, until the answer
-    /// to a small one reveals the detour.
+    /// If there is neither a direct link nor a known detour, the packet is flooded to all connected servers. Bulk
+    /// packets are not flooded, so they get through only after the response to a small packet has revealed a detour.
     pub(super) fn next_hops(&self, packet: &Packet) -> Vec<Pid> {
         let to = packet.to;
         let detour = self.detours.get(&to).map(|detour| detour.neighbor);
@@ -112,7 +116,7 @@ impl Routes {
             hops.clear();
         }
         if packet.relays.is_empty() {
-            // The state of a new connection is not known yet.
+            // Also try the direct link, which may be up although the transport has not reported that yet.
             hops.push(to);
         }
         hops

@@ -13,15 +13,16 @@ const RETRY: u32 = 10;
 pub(in crate::engine) struct Compaction {
     settings: Settings,
     state: State,
-    /// The only snapshot that the disk keeps. Its index never falls, because the disk deletes only older ones.
+    /// The latest snapshot, which is the only one that the disk keeps. Its index never decreases, because the storage
+    /// only ever deletes the older of two snapshots.
     latest: Option<SnapshotId>,
-    /// The next snapshot does not wait for more entries.
+    /// Whether a snapshot was requested, so that the next one begins even if the log has not grown enough.
     is_requested: bool,
     /// The size of the committed entries that the next snapshot would replace.
     committed_bytes: usize,
-    /// Their size when the last snapshot began.
+    /// The value of `committed_bytes` when the last attempt to take a snapshot began.
     attempted_bytes: usize,
-    /// The next snapshot is due so many bytes early.
+    /// How many bytes earlier than usual the next snapshot is due. This staggers the snapshots of the servers.
     head_start_bytes: usize,
 }
 
@@ -35,7 +36,8 @@ enum State {
 impl Compaction {
     pub(in crate::engine) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        // A server that restarts with a snapshot has usually used its head start already.
+        // The head start is needed only once to stagger the servers. A server that restarts with a snapshot has usually
+        // had its head start already.
         let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,
@@ -65,8 +67,8 @@ impl Compaction {
         self.is_requested = true;
     }
 
-    /// Requests a snapshot if it would replace any entry. New entries end the pause after a failure, since they may
-    /// have removed its cause.
+    /// Requests a snapshot if it would replace at least one entry. If entries were committed since a failed attempt,
+    /// this also ends the pause before the retry, because one of them may have removed the cause of the failure.
     pub(super) fn hurry(&mut self) {
         if self.is_writing() || self.committed_bytes == 0 {
             return;
@@ -77,7 +79,7 @@ impl Compaction {
         }
     }
 
-    /// Returns whether the file of this snapshot is that of the latest one.
+    /// Returns whether `snapshot` is stored in the same file as the latest snapshot.
     pub(super) fn uses_file_of(&self, snapshot: SnapshotId) -> bool {
         self.latest.is_some_and(|latest| latest.shares_file_with(snapshot))
     }
@@ -113,7 +115,7 @@ impl Compaction {
         begins
     }
 
-    /// Records a snapshot of this server, and the size of the committed entries after it.
+    /// Records that this server has written a snapshot. `later_bytes` is the size of the committed entries after it.
     pub(super) fn handle_written(&mut self, snapshot: SnapshotId, later_bytes: usize) {
         self.state = State::Idle(Timer::default());
         self.committed_bytes = later_bytes;
@@ -121,13 +123,15 @@ impl Compaction {
         self.handle_stored(snapshot);
     }
 
-    /// Plans the next attempt, even if no snapshot is due. Only a good snapshot ends the warning.
+    /// Schedules a retry after a failed snapshot. The retry happens even if no snapshot is due, because only a
+    /// successful snapshot clears the warning.
     pub(super) fn handle_failed(&mut self) {
         self.is_requested = true;
         self.state = State::Idle(Timer::after(self.settings.election_timeouts(RETRY)));
     }
 
-    /// Records a durable snapshot. A snapshot of this server may end after a newer one from the leader.
+    /// Records a durable snapshot, unless a newer one is known. This server may finish writing its own snapshot after
+    /// it has received a newer one from the leader.
     pub(super) fn handle_stored(&mut self, snapshot: SnapshotId) {
         if self.latest.is_none_or(|latest| latest.last.index <= snapshot.last.index) {
             self.latest = Some(snapshot);
@@ -139,7 +143,8 @@ impl Compaction {
         self.head_start_bytes = self.settings.head_start_bytes;
     }
 
-    /// When a snapshot is due, the log can still grow by one more interval.
+    /// Returns the size limit of the log. Besides the trailing entries, it allows one interval until a snapshot is due,
+    /// and a second one so that commands can continue while that snapshot is written.
     pub(in crate::engine) fn max_log_bytes(&self) -> usize {
         let intervals = self.interval_bytes().saturating_mul(2);
         intervals.saturating_add(self.settings.trailing_bytes)

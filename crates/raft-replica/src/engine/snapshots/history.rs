@@ -1,7 +1,8 @@
-//! Serves followers from the old segments of the log.
+//! Reads entries for lagging followers from the *history*: the log segments that a snapshot has replaced, but that are
+//! still on disk.
 //!
-//! Without them, a follower that misses one snapshot would need the whole state. Under load, it might never catch up,
-//! since the next snapshot could come before the end of each transfer.
+//! Without the history, a follower that is slightly behind the latest snapshot would need a copy of the whole state.
+//! Under load it might never catch up, because the leader could take its next snapshot before each transfer ends.
 
 use std::collections::BTreeSet;
 

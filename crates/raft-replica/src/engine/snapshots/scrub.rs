@@ -11,7 +11,8 @@ use crate::storage::Verified;
 /// How many election timeouts pass between two parts of the file.
 const INTERVAL: u32 = 10;
 
-/// Reads the file piece by piece in an endless loop. The scrub alone decides whether the file is corrupt.
+/// Reads the snapshot file piece by piece, in an endless loop. Only the scrub declares the file corrupt. Other readers
+/// that fail merely make it suspect.
 #[derive(Debug)]
 pub(super) struct Scrub {
     interval: Duration,
@@ -25,7 +26,8 @@ pub(super) struct Scrub {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Integrity {
     Intact,
-    /// A reader of the file failed. The cause may be elsewhere, such as on the disk of a follower.
+    /// Another reader of the file has failed. The file may still be intact, because the cause can be elsewhere, such as
+    /// the disk of the follower that received it.
     Suspect,
     Corrupt(String),
 }
@@ -52,14 +54,14 @@ impl Scrub {
         self.pause.tick(elapsed);
     }
 
-    /// Begins with a new file, which its writer just verified.
+    /// Starts over with a file that was just verified completely, and therefore counts as intact.
     pub(super) fn handle_replaced(&mut self) {
         self.integrity = Integrity::Intact;
         self.offset = 0;
         self.pause = Timer::after(self.interval);
     }
 
-    /// Verifies the whole file without pauses.
+    /// Marks the file as suspect, which makes the scrub verify all of it without pausing between the pieces.
     pub(super) fn suspect(&mut self) {
         if self.is_intact() {
             self.integrity = Integrity::Suspect;
@@ -100,7 +102,8 @@ impl Scrub {
                     self.pause = Timer::default();
                 }
             }
-            // This also clears a report of corruption that came from a transient read error.
+            // A successful pass also clears an earlier report of corruption, which may have come from a transient read
+            // error.
             Verified::ToEnd => self.handle_replaced(),
             Verified::Corrupt(cause) => self.integrity = Integrity::Corrupt(cause),
             Verified::Postponed => {}

@@ -1,8 +1,10 @@
 //! Sends snapshots to followers.
 //!
-//! - After each turn, transfers exist only for followers that need a snapshot, so none outlives the leadership.
-//! - A file stays open only while a transfer uses it, because it keeps its space even after it is deleted.
-//! - `received <= next.offset <= size` holds for each transfer, whatever its follower claims.
+//! - After each turn, transfers exist only for followers that need a snapshot, so all transfers end when this server
+//!   stops being the leader.
+//! - A file stays open only while a transfer uses it, because an open file occupies disk space even after it is
+//!   deleted.
+//! - `received <= next.offset <= size` holds for each transfer, whatever the follower claims in its responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,13 +23,14 @@ const MAX_STALLED_TIMEOUTS: u32 = 1_200;
 
 /// Sends chunks with a sliding window. It retransmits only when the follower reports a gap (go-back-N).
 ///
-/// A transfer continues when a newer snapshot replaces its own, since the file stays open. The follower then catches up
-/// from the old segments.
+/// If the leader takes a newer snapshot during a transfer, the transfer continues with the old file, which stays
+/// readable while it is open. The follower then gets the remaining entries from the old log segments.
 #[derive(Debug)]
 pub(super) struct SnapshotSender {
     settings: Settings,
     transfers: BTreeMap<MemberId, SnapshotTransfer>,
-    /// The snapshots from which chunks were requested, until they are closed.
+    /// The snapshots whose files the read worker has open. The first read of a chunk opens a file, and `ReadJob::Close`
+    /// closes it.
     open: Vec<SnapshotId>,
     chunks_requested: u64,
     chunks_read: u64,
@@ -36,7 +39,8 @@ pub(super) struct SnapshotSender {
 #[derive(Debug)]
 struct SnapshotTransfer {
     next: Chunk,
-    /// The number of bytes that the follower stores. The first probe asks for that, so an interrupted transfer resumes.
+    /// How many bytes the follower has stored, or `None` before its first response. Each transfer begins with a probe
+    /// that asks for this number, so an interrupted transfer resumes where it stopped.
     received: Option<u64>,
     probe: Timer,
     /// The time since the follower last stored further bytes, or `None` before its first response.
@@ -98,8 +102,8 @@ impl SnapshotSender {
         }
     }
 
-    /// Ends the transfers to other followers. A replaced snapshot takes space while it is open, so its transfers also
-    /// end if they stall.
+    /// Ends the transfers to all servers except `followers`. Also ends a stalled transfer of an outdated snapshot,
+    /// because that file occupies disk space for as long as it is open.
     pub(super) fn retain(&mut self, followers: &[MemberId], latest: Option<SnapshotId>) {
         self.transfers.retain(|id, transfer| {
             let is_latest = Some(transfer.next.snapshot) == latest;
@@ -134,7 +138,8 @@ impl SnapshotSender {
         };
         self.transfers.remove(&from);
         if end == Transferred::Corrupt {
-            // This closes the file. Its repair may have the same id, and the other followers resume with that.
+            // End all other transfers of this snapshot too, so that the suspect file is closed. The snapshot that
+            // replaces it may have the same id, and the other followers must resume with that new file.
             self.transfers.retain(|_, transfer| transfer.next.snapshot != chunk.snapshot);
         }
         Some(end)
@@ -169,7 +174,8 @@ impl SnapshotSender {
         jobs
     }
 
-    /// Returns the empty chunks to send. They must not overtake chunks that are being read.
+    /// Returns the probes to send. A probe is an empty chunk that asks the follower how many bytes it has stored.
+    /// Probes wait while chunks are being read from disk, because a probe that overtook them would make them look lost.
     pub(super) fn poll_probes(&mut self) -> Vec<(MemberId, Chunk)> {
         let is_reading = self.is_reading();
         let mut probes = Vec::new();

@@ -1,4 +1,4 @@
-//! Paces the trims, which return the space of deleted data to the file system.
+//! Schedules the *trims* of a database, which return the space of deleted data to the file system.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::id::SnapshotId;
 /// The minimum number of election timeouts that a server waits after a failed trim.
 const RETRY: u32 = 10;
 
-/// How many election timeouts a trim waits for an old read before it tries again.
+/// How many election timeouts to wait before retrying a trim that was blocked by an open read of older data.
 const POSTPONEMENT: u32 = 2;
 
 /// How urgently a server trims its database.
@@ -17,11 +17,13 @@ const POSTPONEMENT: u32 = 2;
 pub(in crate::engine) struct TrimSchedule {
     /// The time between two trims.
     pub interval: Duration,
-    /// The server warns about its free space, so a trim is worth an early snapshot.
+    /// Whether the server is warning about its free space. It then takes an early snapshot, so that a trim can free
+    /// more.
     pub needs_space: bool,
 }
 
-/// Allows one trim for each snapshot, since only a snapshot frees the space of deleted data.
+/// Allows one trim per snapshot. The space of deleted data becomes free only with the next snapshot, so a second trim
+/// would gain nothing.
 #[derive(Debug, Default)]
 pub(super) struct Trim {
     /// The snapshot of the last trim, unless that trim failed.
@@ -57,7 +59,7 @@ impl Trim {
         self.idle_for = Duration::ZERO;
     }
 
-    /// Records that the trim did not begin, so it stays due.
+    /// Records that the trim could not begin. It stays due, and is retried after a short pause.
     pub(super) fn handle_postponed(&mut self, settings: &Settings) {
         self.last = None;
         self.is_running = false;

@@ -8,16 +8,18 @@ const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
 /// A server at `Level::Low` trims this many times as often.
 const LOW_TRIM_FACTOR: u32 = 120;
 
-/// How many election timeouts pass between two trims of a server that is down to its reserve.
+/// How many election timeouts pass between two trims while the server has only its reserved space left.
 const ALMOST_FULL_TRIM_INTERVAL: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    /// The last measurement, less the entries that were logged since.
+    /// The last measurement of the disk. The size of the entries that were logged since then is subtracted from its
+    /// free space.
     usage: DiskUsage,
-    /// The space for the latest snapshot and the entries after it, as measured before the current compaction.
+    /// The free space plus the size of the latest snapshot and of the entries after it. This is not updated during a
+    /// compaction, whose temporary files would distort it.
     capacity_bytes: u64,
-    /// The server is down to its reserve when the free space falls to this.
+    /// The level is `AlmostFull` when the free space falls to this many bytes.
     reserved_bytes: u64,
     level: Level,
     lacks_space_for_transfer: bool,
@@ -29,7 +31,7 @@ pub(super) enum Level {
     Ample,
     /// The server will soon reach its reserve if its state grows.
     Low,
-    /// The server is down to its reserve.
+    /// The server has only its reserved space left.
     AlmostFull,
 }
 
@@ -38,13 +40,15 @@ pub(super) enum Level {
 pub(super) struct Needs {
     /// The reserve for the log.
     pub reserve: u64,
-    /// The latest snapshot. The next one must fit beside it.
+    /// The size of the latest snapshot. The next snapshot is written before this one is deleted, so it needs about as
+    /// much free space.
     pub snapshot: u64,
-    /// The entries after that snapshot. The state may have grown by the same amount.
+    /// The size of the entries after the latest snapshot. The state may have grown by the same amount.
     pub entries: u64,
     /// The reserve for the growth of a database.
     pub growth: u64,
-    /// The disk may currently contain two snapshots, or obsolete files.
+    /// Whether a snapshot is being written or has just been written, so that the disk may temporarily hold two
+    /// snapshots or obsolete log segments.
     pub is_compacting: bool,
 }
 
@@ -57,7 +61,8 @@ impl Disk {
         self.usage.space.map(|space| space.free_bytes)
     }
 
-    /// Returns whether the leader's database would not fit beside this server's own, or soon will not.
+    /// Returns whether the disk lacks space for a second copy of the database, or soon will. The server needs that
+    /// space to receive the leader's database if it falls far behind.
     pub(super) fn lacks_space_for_transfer(&self) -> bool {
         self.lacks_space_for_transfer
     }
@@ -85,7 +90,8 @@ impl Disk {
         self.usage = usage;
     }
 
-    /// Counts entries immediately, because a fast disk writes more than the reserve between two measurements.
+    /// Subtracts logged entries from the free space immediately, because a fast disk can write more than the whole
+    /// reserve between two measurements.
     pub(super) fn handle_logged(&mut self, bytes: u64) {
         if let Some(space) = &mut self.usage.space {
             space.free_bytes = space.free_bytes.saturating_sub(bytes);
@@ -97,9 +103,10 @@ impl Disk {
             *self = Self { usage: self.usage, ..Self::default() };
             return;
         };
-        // The log maintenance deletes old segments before their space is needed.
+        // Count old log segments as free space, because the log maintenance deletes them before their space is needed.
         let free_bytes = free_bytes.saturating_add(self.usage.history_bytes);
-        // A small disk must not be at its reserve from the start.
+        // Limit each reserve to a quarter of the disk, so that a small disk does not count as almost full while it is
+        // still empty.
         let reserve = needs.reserve.min(total_bytes / 4);
         let growth = needs.growth.min(total_bytes / 4);
         let needs = Needs { reserve, growth, ..needs };
@@ -107,14 +114,16 @@ impl Disk {
         if !needs.is_compacting {
             self.capacity_bytes = free_bytes.saturating_add(needs.snapshot + needs.entries);
         }
-        // The files of a compaction may use the space for the next snapshot, but not the reserves.
+        // During a compaction, the new snapshot temporarily takes the space that was set aside for it. Judge the level
+        // by the space that will be free afterwards, unless the files already reach into the reserves.
         let lasting_bytes = self.capacity_bytes.saturating_sub(needs.snapshot + needs.entries);
         let reached = if free_bytes <= needs.reserve + needs.growth {
             Level::AlmostFull
         } else {
             needs.level_at(lasting_bytes.max(free_bytes))
         };
-        // The level improves only after a measurement, and only with a margin.
+        // The level gets worse at once, but improves only when the actual free space exceeds the threshold by a margin.
+        // That keeps it from flapping.
         let margin = needs.reserve / 4;
         let kept = self.level.min(needs.level_at(free_bytes.saturating_sub(margin)));
         self.level = reached.max(kept);
@@ -123,7 +132,7 @@ impl Disk {
 
     fn check_space_for_transfer(&mut self, free_bytes: u64, reserve: u64) {
         let database_bytes = self.usage.database_bytes;
-        // The leader's database may have grown meanwhile.
+        // Add a quarter, because the leader's database may have grown by the time of a transfer.
         let copy_bytes = database_bytes + database_bytes / 4;
         // The margin keeps the warning from flapping with the size of the log.
         let margin = if self.lacks_space_for_transfer { reserve } else { 0 };

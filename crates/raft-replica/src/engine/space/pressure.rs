@@ -1,4 +1,4 @@
-//! Compares the size of the log with its limits, and says which work each level admits.
+//! Compares the size of the log with its limits, and decides which kinds of entries the log still accepts at each size:
 //!
 //! ```text
 //! 0 ─────────── limit ─────────── limit + reserve ─────────── limit + 1.5 reserves
@@ -13,16 +13,18 @@ use crate::engine::snapshots::Compaction;
 /// How full the log of a server is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Pressure {
-    /// The log is within its limit, or within its reserve during a shortage, when the proposers refuse ordinary commands.
+    /// The log is within its limit. During a shortage of space, it may also extend into its reserve, because the
+    /// proposers then send only commands that free space.
     Normal,
-    /// The log is full, but too few of its entries are committed for a snapshot. Another leader could commit them,
-    /// whereas a new entry would only wait behind them.
+    /// The log is full, but too few of its entries are committed for a snapshot to be due. The leader appends nothing,
+    /// because new entries would only wait behind the uncommitted ones. The server may still take over as leader,
+    /// because a new leader could commit them.
     AwaitingCommit,
     /// Only a snapshot can free space for further commands.
     AwaitingSnapshot,
-    /// The log also used up the part of the reserve that commands cannot take.
+    /// The log has also used up the last part of the reserve, which is only for the library's own entries.
     Exhausted,
-    /// The committed entries alone exceed the whole reserve.
+    /// The committed entries alone exceed the limit and the whole reserve, so even a follower stops accepting entries.
     Overflowing,
 }
 
@@ -50,7 +52,8 @@ impl Pressure {
     ) -> Self {
         let limit = compaction.max_log_bytes();
         let reserve = settings.reserve_bytes(log.membership());
-        // Removed members may have used their share of the reserve, so this limit falls only with a snapshot.
+        // Base the hard limit on the largest membership in the log. Removed members may have used their share of the
+        // reserve, and their entries stay in the log until the next snapshot.
         let largest_reserve = settings.reserve_bytes(log.largest_membership());
         let hard_limit = limit.saturating_add(largest_reserve + largest_reserve / 2);
         let has_shortage = free_space != FreeSpace::Enough;

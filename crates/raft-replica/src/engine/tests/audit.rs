@@ -1,7 +1,8 @@
 //! Checks the invariants of an engine after each turn of a simulated server.
 //!
-//! The audit keeps its own books, from the jobs that leave the engine and the reports that return. A part that miscounts
-//! therefore fails in the same turn, and not when a snapshot is overdue or a client gets a wrong response.
+//! The audit keeps its own record of the jobs that leave the engine and the reports that come back. If a part of the
+//! engine miscounts, the test therefore fails in the same turn, rather than much later, when a snapshot is overdue or a
+//! client gets a wrong response.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,10 +24,10 @@ use crate::status::Condition;
 pub(crate) struct Audit {
     /// Packets or a backup may be forged, so only the invariants that no input can break are checked.
     expects_forgeries: bool,
-    /// The engine no longer took part at the end of the previous turn.
+    /// Whether the engine was already retiring or stopped at the end of the previous turn.
     has_left: bool,
     was_leader: bool,
-    /// The previous turn asked for the next one at once.
+    /// Whether `poll_timeout` returned zero after the previous turn.
     was_impatient: bool,
     jobs: JobsInFlight,
     /// The last entry of the latest snapshot that a worker reported as durable.
@@ -103,7 +104,7 @@ impl Audit {
             return applier.check_invariants();
         };
         assert!(applier.progress().get() <= applied.index, "the progress is ahead of the state");
-        // The queue of commands matches outcomes and callers by their order alone.
+        // The command queue matches outcomes to callers only by their order, so each batch must get exactly one.
         self.answered += outcomes.len() as u64;
         if applied.has_session {
             assert_eq!(self.answered, applied.answered, "callers get the outcomes of others");
@@ -213,7 +214,7 @@ impl Audit {
         if self.expects_forgeries {
             return;
         }
-        // Sessions make a copy harmless, so no client would notice a leader that fills its log with them.
+        // Sessions make duplicates harmless, so no client would notice if a leader filled its log with them.
         assert!(takes_effect, "a leader admitted {entry:?}, which changes nothing");
         if let Some(applied) = self.unfinished.take() {
             let continues = entry.id.term == applied.id.term && entry.id.index >= applied.id.index;
@@ -241,7 +242,8 @@ impl Audit {
         engine.space.check_invariants();
         engine.members.check_invariants(raft);
         engine.calls.check_invariants(self.replies.len());
-        // A leader can step down in the flush, which follows the poll of this part.
+        // Skip the turn in which a leader steps down. That can happen in `flush_raft`, after `Leadership` was polled,
+        // so its state is reset only in the next turn.
         if !raft.is_leader() && !self.was_leader {
             engine.leadership.check_invariants_of_follower();
         }
@@ -309,7 +311,7 @@ fn end_of(entries: &[LogEntry], mut previous: Index) -> Index {
     previous
 }
 
-/// Checks an engine that no longer takes part. The cluster may already rely on its absence.
+/// Checks that an engine that is retiring or stopped stays silent. The cluster may already rely on its absence.
 fn check_silence(engine: &Engine, output: &Output) {
     assert!(!engine.lifecycle.takes_part(), "a server takes part again");
     assert!(output.packets.is_empty(), "a server that left sends {:?}", output.packets);

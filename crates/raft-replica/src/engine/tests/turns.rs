@@ -1,4 +1,4 @@
-//! Orders of inputs that simulated clusters rarely cause.
+//! Tests sequences of inputs that rarely occur in simulated clusters.
 
 use std::io;
 
@@ -73,7 +73,7 @@ fn a_snapshot_that_the_log_has_overtaken_does_not_roll_the_state_back() {
     assert!(engine.poll_output().apply.is_empty());
 }
 
-/// A clone of a running virtual machine shares its session.
+/// If a running virtual machine is cloned, both copies of the process propose commands in the same session.
 #[test]
 fn the_commands_of_a_cloned_process_answer_no_command_of_this_one() {
     let mut engine = engine();

@@ -1,7 +1,7 @@
 //! Computes a checksum for each top-level field of a state.
 //!
-//! This looks at the value itself instead of its snapshot, because MessagePack encodes a struct like a map. The keys of a
-//! map are the users' data, so they must not appear in a report as if they were names of fields.
+//! This serializes the value itself instead of parsing its snapshot, because MessagePack encodes a struct and a map in
+//! the same way. The keys of a map are user data, which must not appear in a report as if they were field names.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,8 @@ pub(crate) fn part_name(part: &str) -> String {
 
 /// Returns a checksum for each field of a struct, or a single one for any other value.
 pub(crate) fn checksums(state: &impl Serialize) -> Result<StateChecksums, Error> {
-    // If this fails for another reason than the kind of the value, the second attempt fails in the same way.
+    // An error normally means that the state is not a struct. Any other error is not lost, because serializing the
+    // whole state below fails in the same way.
     if let Ok(fields) = state.serialize(Fields::default()) {
         return Ok(fields);
     }

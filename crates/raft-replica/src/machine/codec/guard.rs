@@ -1,5 +1,5 @@
-//! Watches a value while it is encoded. `rmp-serde` does not limit the depth when it writes, drops `Some` silently, and
-//! turns even a small `u128` into bytes.
+//! Wraps the serializer to make up for three properties of `rmp-serde`: it does not limit the nesting depth when it
+//! writes, it encodes `Some(x)` exactly like `x`, and it encodes even a small `u128` as bytes instead of as an integer.
 
 use std::cell::Cell;
 
@@ -41,7 +41,7 @@ pub(super) fn serialize<T: Serialize, S: Serializer>(
     Ok(findings)
 }
 
-/// The place of a value in the state.
+/// Where a value is located within the value being encoded.
 #[derive(Clone, Copy)]
 struct Place<'a> {
     depth: usize,
@@ -58,7 +58,7 @@ impl<'a> Place<'a> {
         Guard { inner, place: self }
     }
 
-    /// Returns the place of the values that the one at this place contains.
+    /// Returns the place of the values nested directly in this one. Fails if they would exceed the depth limit.
     fn descend<E: Error>(self) -> Result<Self, E> {
         if self.depth == MAX_STATE_DEPTH {
             let within = self.within;

@@ -1,8 +1,8 @@
 //! A decoder that refuses unknown fields. `raft-service` shares it, but it is not part of the API.
 //!
-//! Serde asks a decoder to skip the value of an unknown field by calling `deserialize_ignored_any`. Almost everything else
-//! in this file only carries the wrapper to the nested values, so that a type sees the same calls as without it. The crate
-//! `serde_ignored` works alike, but copies each key, and fails at keys such as tuples.
+//! To skip the value of an unknown field, serde calls `deserialize_ignored_any`, so that method is where the check
+//! happens. Almost everything else in this file only passes the wrapper on to nested values, and forwards all calls
+//! unchanged. The crate `serde_ignored` works the same way, but copies each key, and fails on keys such as tuples.
 
 use std::cell::Cell;
 use std::fmt;
@@ -41,12 +41,13 @@ pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     T::deserialize(context.wrap(from))
 }
 
-/// Stands for a key that is not a plain string in the input, such as a number or a text with escapes.
+/// The name that an error shows for a key that is not a plain string in the input, such as a number or a string with
+/// escapes.
 const UNNAMED: &str = "?";
 
 struct Context<'de> {
     unknown_fields: UnknownFields,
-    /// At the value of a field, this is its name.
+    /// The last string that was read. When the decoder reaches the value of a field, this is the field's name.
     last_text: Cell<&'de str>,
 }
 

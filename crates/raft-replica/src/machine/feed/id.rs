@@ -41,9 +41,10 @@ impl EventId {
     /// The cursor before the first event of every feed. It is the default.
     pub const START: Self = Self { index: 0, number: 0, tag: 0 };
 
-    /// Returns the id of the event that follows this one.
+    /// Returns the id for the event that follows this one, and that is pushed while `entry` is applied.
     ///
-    /// It is greater even if the entry's index is lower, as in a unit test or in a feed that was copied to another cluster.
+    /// The new id is greater than this one even if the entry's index is lower, which can happen in a unit test, or in a
+    /// feed that was copied to another cluster.
     pub(crate) fn next(self, entry: &Entry) -> Self {
         let tag = entry.tag;
         if entry.index > self.index {
@@ -82,7 +83,7 @@ impl FromStr for EventId {
     type Err = InvalidEventId;
 
     fn from_str(text: &str) -> Result<Self, InvalidEventId> {
-        // Only one spelling of each id is valid, since clients compare the texts.
+        // Accept only the canonical spelling of an id, because clients compare ids as strings.
         match Self::parse_parts(text) {
             Some(id) if id.to_string() == text => Ok(id),
             _ => Err(InvalidEventId),

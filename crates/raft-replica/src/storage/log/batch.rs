@@ -7,10 +7,14 @@
 //! | | a record with the entries. An entry replaces all earlier ones from its index on |
 //! | 1 to 16 | bytes `0xff`, up to a multiple of 16 |
 //!
-//! The member id seeds the checksum of the header, which seeds that of the entries. The next header repeats
-//! the latter, so the batches form a chain.
+//! The checksum of the header is seeded with the member id, and the checksum of the entries is seeded with that of the
+//! header. The header of the next batch stores the checksum of the entries. The batches thus form a chain, in which a
+//! missing, stale or foreign batch is detected.
 //!
 //! # Torn or corrupt
+//!
+//! A power cut during a write leaves a *torn* batch, which was never acknowledged and may be dropped. A *corrupt* batch
+//! may have been acknowledged, so recovery must tell the two apart.
 //!
 //! A *part* is the piece of a batch that lies in one sector. The log writes a batch only over zeros, and a disk writes
 //! each sector atomically. After a power cut, each part is therefore either complete or all zeros (compare etcd's
@@ -18,8 +22,8 @@
 //!
 //! - A frame never spans two sectors, since batches begin at multiples of its size. A torn batch thus begins either
 //!   with an intact frame, or with a part that is all zeros.
-//! - Commands can contain zeros too, so the frame counts the parts that were written as zeros. A torn batch contains
-//!   more.
+//! - Commands can contain zeros too, so the frame records how many parts were all zeros when they were written. A torn
+//!   batch contains more such parts than its frame says.
 //! - The last part may be tiny, but it ends with `0xff`, so a single flipped bit cannot turn it into zeros.
 //!
 //! Any other unreadable batch is corrupt.
@@ -43,7 +47,8 @@ const FILLER: u8 = 0xff;
 /// An upper bound for the record of a header, in bytes.
 const MAX_HEADER: usize = 128;
 
-/// Repeats all that recovery needs, so that any segment can be the first one.
+/// The header of a batch. Every batch repeats all the state that recovery needs, so older segments can be deleted, and
+/// recovery can begin at any segment.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct BatchHeader {
     /// Each log begins with an empty batch whose number is 0.
@@ -86,7 +91,8 @@ struct Frame {
 }
 
 impl BatchHeader {
-    /// Fills an empty buffer with a batch, and returns its checksum. [`seal`] completes it.
+    /// Encodes a batch into the empty buffer `to`, and returns its checksum. The frame is left blank: [`seal`] fills it
+    /// in once the offset of the batch is known.
     pub(crate) fn encode(&self, member: MemberId, entries: &[LogEntry], to: &mut Vec<u8>) -> u64 {
         assert!(to.is_empty(), "the batch before is not synced");
         to.resize(FRAME, 0);
@@ -98,7 +104,8 @@ impl BatchHeader {
     }
 }
 
-/// Writes the frame of a batch, which depends on its offset in the segment.
+/// Fills in the frame of an encoded batch. The frame depends on the batch's offset in the segment, because the offset
+/// determines where the sector boundaries fall.
 pub(crate) fn seal(batch: &mut [u8], offset: u64, member: MemberId) {
     assert!(offset % FRAME as u64 == 0, "a frame at byte {offset} could span two sectors");
     let frame = Frame { size: batch.len() as u64, zero_parts: count_zero_parts(batch, offset) };
@@ -156,7 +163,8 @@ fn read_at_most(file: &impl File, offset: u64, length: u64) -> io::Result<Vec<u8
     file.read_range(offset, length.min(rest))
 }
 
-/// Returns whether a power cut explains the bytes after the last intact batch, which begin at `offset`.
+/// Returns whether `tail`, the bytes after the last intact batch, is unwritten space or a batch that a power cut has
+/// torn. `offset` is the position of `tail` in its segment.
 pub(crate) fn is_torn_or_unwritten(tail: &[u8], offset: u64, member: MemberId) -> bool {
     let (first_part, _) = split_first_part(tail, offset);
     if is_zero(first_part) {
@@ -165,11 +173,13 @@ pub(crate) fn is_torn_or_unwritten(tail: &[u8], offset: u64, member: MemberId) -
     let Some(frame) = Frame::decode(tail, member) else { return false };
     let Ok(size) = usize::try_from(frame.size) else { return false };
     let Some((batch, after)) = tail.split_at_checked(size) else { return false };
-    // The log writes beyond a batch only once that batch is synced.
+    // The log writes beyond a batch only once that batch is synced. So if any data follows, this batch was complete
+    // once, and is now corrupt.
     is_zero(after) && count_zero_parts(batch, offset) > frame.zero_parts
 }
 
-/// Returns the intact headers, whatever lies between them. The bytes must begin where a batch could.
+/// Scans `bytes` for intact batch headers, and skips any corrupt data between them. `bytes` must begin at an offset
+/// where a batch could begin, which is a multiple of `FRAME`.
 pub(crate) fn find_headers(
     bytes: &[u8],
     member: MemberId,
@@ -209,7 +219,8 @@ impl Frame {
     }
 }
 
-/// Counts the all-zero parts, ignoring the first part. The first byte of a part usually decides.
+/// Counts the parts of a batch that are all zeros, not including the first part. This is cheap, because `is_zero`
+/// usually returns after the first byte of a part.
 fn count_zero_parts(batch: &[u8], offset: u64) -> u32 {
     let (_, later_parts) = split_first_part(batch, offset);
     let count = later_parts.chunks(SECTOR).filter(|part| is_zero(part)).count();

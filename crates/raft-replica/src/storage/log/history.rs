@@ -18,13 +18,14 @@ use crate::storage::files::Files;
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::recovery::Found;
 
-/// How many followers can continue without a search.
+/// How many read positions are remembered, and so how many followers can continue reading without a new search.
 const MAX_BOOKMARKS: usize = 8;
 
-/// How many bytes of replaced entries are in memory at a time, beside one batch.
+/// About how many bytes of entries `ReplacedEntries` holds in memory at a time, in addition to one batch.
 const REPLACED_BYTES: usize = 4 << 20;
 
-/// How much of the disk the segments may take that only followers can still need.
+/// Limits the disk space of the history: the old segments that the log itself no longer needs, but that are kept for
+/// followers that are behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Retention {
     pub max_bytes: u64,
@@ -36,21 +37,22 @@ impl Retention {
     pub(crate) const NOTHING: Self = Self { max_bytes: 0, reserved_bytes: 0 };
     pub(crate) const EVERYTHING: Self = Self { max_bytes: u64::MAX, reserved_bytes: 0 };
 
-    /// Returns how many bytes the segments may take while this much disk space is free.
+    /// Returns how many bytes the history may take, given the current free space of the disk.
     ///
-    /// They take at most half of the free space above the reserve. The other half absorbs the writes until they are
-    /// deleted.
+    /// The history may be as large as the free space above the reserve. That free space does not include the history
+    /// itself, so the history gets at most half of the space that it could use. The other half absorbs new writes until
+    /// old segments are deleted.
     pub(in crate::storage) fn limit(self, free_bytes: Option<u64>) -> u64 {
         let spare_bytes = free_bytes.unwrap_or(u64::MAX).saturating_sub(self.reserved_bytes);
         self.max_bytes.min(spare_bytes)
     }
 }
 
-/// Reads the segments of a member, while the log writes the last one.
+/// Reads entries from the segments of a member. The log may append to the last segment at the same time.
 #[derive(Clone, Debug)]
 pub(crate) struct History<F: Files> {
     files: MemberFiles<F>,
-    /// Where the latest reads ended.
+    /// The positions at which the most recent reads ended, the newest first.
     bookmarks: VecDeque<Bookmark>,
 }
 
@@ -71,9 +73,10 @@ impl<F: Files> History<F> {
         Self::new(MemberFiles { directory, member })
     }
 
-    /// Returns the least index after which all committed entries can be read. This reads the whole history.
+    /// Returns the lowest index after which all committed entries can be read without a gap. This scans the whole
+    /// history.
     pub(crate) fn start(&self, committed: &Terms) -> io::Result<Index> {
-        // The segments so far contain the entries after `start`, up to `end`.
+        // Invariant of the loop: the segments read so far supply all entries after `start`, up to `end`.
         let mut start = Index::ZERO;
         let mut end = Index::ZERO;
         let mut next_segment = None;
@@ -85,7 +88,8 @@ impl<F: Files> History<F> {
             next_segment = Some(segment + 1);
             let mut offset = segment::START;
             while let Some(batch) = batch::read(&file, offset, self.files.member)? {
-                // A read stops at a missing segment, and `find` uses this one only for the entries after `before`.
+                // A read cannot continue across a missing segment, and `find` chooses this segment only for entries
+                // after `before`. So if the segments before the gap end earlier, the history starts here.
                 let before = batch.header.last.index;
                 if follows_gap && before > end {
                     start = before.max(start);
@@ -106,7 +110,8 @@ impl<F: Files> History<F> {
         if end == committed.last() { Ok(start.min(end)) } else { Ok(committed.last()) }
     }
 
-    /// Returns the committed entries after an index, until they reach `bytes`. Returns none if the first one is gone.
+    /// Returns the committed entries after the index `after`, until their total size reaches `bytes`. The result is
+    /// empty if the first of them is no longer on the disk.
     pub(crate) fn read(
         &mut self,
         after: Index,
@@ -115,8 +120,8 @@ impl<F: Files> History<F> {
     ) -> io::Result<Vec<LogEntry>> {
         if let Some(start) = self.take_bookmark(after) {
             let entries = self.read_from(start, committed, bytes)?;
-            // The log maintenance may have deleted the segment of the bookmark, although the next one contains the
-            // entry.
+            // If the read found nothing, search again. The log maintenance may have deleted the bookmark's segment,
+            // while the wanted entry is in the next segment and still exists.
             if !entries.is_empty() {
                 return Ok(entries);
             }
@@ -161,7 +166,7 @@ impl<F: Files> History<F> {
         Ok(None)
     }
 
-    /// Adds entries from a position on. Returns the position of the last one.
+    /// Appends committed entries to `entries`, reading from `start` on. Returns the position of the last one.
     fn collect(
         &self,
         start: Bookmark,
@@ -178,7 +183,7 @@ impl<F: Files> History<F> {
                     if entry.id.index <= last.index || !committed.contains(entry.id) {
                         continue;
                     }
-                    // A snapshot replaced the entries in between, or they are corrupt.
+                    // Stop at a gap. The missing entries were skipped by an installed snapshot, or are corrupt.
                     if entry.previous_index() != last.index {
                         return Ok(last);
                     }
@@ -198,7 +203,8 @@ impl<F: Files> History<F> {
     }
 }
 
-/// Reads the entries that a lost snapshot replaced. They may not fit in memory. A clone reads them again.
+/// Iterates over the entries that a lost snapshot covered, so that a backup can use them in its place. They may not fit
+/// in memory, so they are read from the segments bit by bit. A clone reads them from the disk again.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplacedEntries<F: Files> {
     history: History<F>,
@@ -213,7 +219,8 @@ impl<F: Files> ReplacedEntries<F> {
     pub(in crate::storage) fn new(files: MemberFiles<F>, found: &Found) -> Self {
         let last_read = found.compacted();
         let mut history = History::new(files);
-        // A search would begin with the latest segments, which may be unreadable.
+        // Start at the first segment that recovery used. A search would begin with the latest segments, which may be
+        // unreadable.
         if let Some(first) = found.segments.first() {
             let index = last_read.index;
             history.bookmarks.push_back(Bookmark {

@@ -1,10 +1,12 @@
-//! The note says how far the log was synced. It reveals the losses that leave no other trace: a last segment or a
-//! snapshot that is missing, and last batches that turned into zeros.
+//! The *note* is a small file that records how far the log has been synced. It lets recovery detect losses that leave
+//! no other trace: a missing last segment, a missing snapshot, or final batches that have turned into zeros. Without
+//! the note, the log would simply look shorter.
 //!
 //! # Invariants
 //!
-//! - **The note never claims more than is on the disk.** The log passes on a batch or a snapshot only after its sync.
-//! - **No power cut tears the note.** The file is one [record] in one sector, and keeps its size.
+//! - **The note never claims more than is on the disk.** The log reports a batch or a snapshot for the note only after
+//!   it is synced.
+//! - **A power cut cannot tear the note.** The file is one [record] within one sector, and its size never changes.
 
 use std::io;
 
@@ -18,7 +20,7 @@ use crate::storage::record;
 const FILE_SIZE: usize = 128;
 const _: () = assert!(FILE_SIZE <= SECTOR);
 
-/// Describes data that is on the disk.
+/// The last batch and the latest snapshot that are known to be on the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Note {
     /// The number of the last batch.
@@ -54,7 +56,8 @@ pub(crate) fn create(files: &MemberFiles<impl Files>, note: Note) -> io::Result<
 pub(crate) struct Notes<F: Files> {
     file: F::File,
     member: MemberId,
-    /// The last note that this process synced. The note of the previous process may be only in the page cache.
+    /// The last note that this process synced. It starts as `None`, because the note that the previous process wrote
+    /// may have reached only the page cache, and must be written again.
     synced: Option<Note>,
 }
 

@@ -25,7 +25,7 @@ const SIZE_RECORD: usize = 32;
 /// The offset of the first batch.
 pub(crate) const START: u64 = SIZE_RECORD as u64;
 
-/// A segment that the log needs.
+/// A segment that recovery would still have to read, and that therefore must not be deleted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Needed {
     pub number: u64,
@@ -48,7 +48,8 @@ impl<F: Files> Segment<F> {
         new.write_and_sync(&record::to_vec(&size, files.member.0), 0)?;
         drop(new);
         files.rename(Name::NewSegment, Name::Segment(number))?;
-        // An open file knows only the name that it was opened with.
+        // Reopen the file under its new name, because a handle remembers the path that it was opened with, and
+        // `is_in_place` checks that path.
         let file = files.open(Name::Segment(number))?;
         Ok(Self { number, file, size })
     }
@@ -60,12 +61,13 @@ pub(crate) struct SegmentContent {
     pub number: u64,
     /// The batches that precede the first torn or corrupt one.
     pub batches: Vec<(BatchInfo, Vec<LogEntry>)>,
-    /// Begins after these batches, and covers all further bytes that are not zero.
+    /// The byte range after these batches. It extends far enough to cover every remaining byte that is not zero.
     pub tail: Range<usize>,
     /// The greatest number of a batch whose header is in the tail.
     pub last_in_tail: Option<u64>,
-    /// No power cut explains the tail.
+    /// Whether the tail contains data that a torn write cannot explain.
     pub is_tail_corrupt: bool,
+    /// Whether the size of the file equals the size that is recorded at its start.
     pub has_recorded_size: bool,
 }
 
@@ -114,14 +116,15 @@ impl<F: Files> Spare<F> {
         }
     }
 
-    /// Ensures that the segment existsand is large enough for a batch of this size.
+    /// Ensures that the spare segment exists, and is large enough for a batch of `batch` bytes.
     pub(crate) fn allocate(&mut self, batch: u64) -> io::Result<()> {
         let size = self.files.directory.segment_size().max(START + batch);
         if let Some(segment) = &self.segment {
             if segment.size >= size {
                 return Ok(());
             }
-            // The disk may lack the space for both.
+            // The spare is too small. Delete it before allocating a larger one, since the disk may lack the space for
+            // both.
             self.segment = None;
             self.files.remove(Name::Segment(self.number))?;
         }
@@ -134,7 +137,7 @@ impl<F: Files> Spare<F> {
                 Err(self.files.displaced(&Name::Segment(self.number).of(self.files.member)))
             }
             Err(error) => {
-                // If the disk is full, a snapshot needs the space.
+                // Remove whatever was allocated. If the disk is full, that space is better used for a snapshot.
                 self.files.remove(Name::NewSegment)?;
                 self.files.remove(Name::Segment(self.number))?;
                 Err(error)

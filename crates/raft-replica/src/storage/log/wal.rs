@@ -3,14 +3,16 @@
 //! # Invariants
 //!
 //! - **At most one batch is not synced.** After a failed write, the log writes the same bytes again before any others.
-//! - **A batch is written only over zeros that are on the disk.** A segment begins as zeros, padding adds only zeros, and
-//!   a start erases a torn batch. Otherwise a second power cut could mix two batches, which would look like corruption.
+//! - **A batch is written only over zeros that are on the disk.** A new segment is all zeros, padding writes only
+//!   zeros, and a torn batch is erased at startup. Otherwise a second power cut could leave a mix of two batches, which
+//!   recovery would take for corruption.
 //!
 //! # Padding
 //!
-//! The first write to a block also changes the metadata of the file, which makes its sync slower. A small batch that
-//! reaches such a block is therefore padded with zeros, which the next batches overwrite. A large batch is not padded:
-//! writing its space twice would cost more than the metadata.
+//! The first write to a preallocated block also changes the metadata of the file, which makes the sync slower. When a
+//! small batch reaches such a block, the log therefore writes a run of zeros after it. The following batches overwrite
+//! these zeros, and their syncs are fast. A large batch is not padded, because writing its space twice would cost more
+//! than the metadata update.
 
 use std::io;
 use std::sync::Arc;
@@ -29,13 +31,13 @@ use crate::storage::log_maintenance::{LogProgress, SharedLog};
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::recovery::Found;
 
-/// The memory that the log keeps for the next batch, in bytes.
+/// The largest capacity, in bytes, that the write buffer keeps between batches.
 const MAX_BUFFER: usize = 8 << 20;
 
-/// A batch is small if this many of its size fit into a padded one.
+/// A batch counts as small, and is padded, if at least this many batches of its size fit into the padded size.
 const MIN_BATCHES_PER_PADDING: u64 = 4;
 
-/// The log frees its page cache in steps of this many bytes. The files are rarely read.
+/// The log drops its segments from the page cache in steps of this many bytes, because they are rarely read again.
 const CACHE_STEP: u64 = 2 << 20;
 
 /// The write-ahead log. It syncs each batch before it writes the next one.
@@ -52,7 +54,7 @@ pub(crate) struct Wal<F: Files> {
     /// The header of the last batch, and the checksum of that batch.
     header: BatchHeader,
     checksum: u64,
-    /// The last batch, until it is synced.
+    /// The encoded last batch, kept until it is synced so that a failed write can be repeated. Empty otherwise.
     unsynced: Vec<u8>,
     last: LogId,
     snapshot: LogId,
@@ -67,7 +69,8 @@ impl<F: Files> Wal<F> {
         let file = files.open(Name::Segment(number))?;
         let size = file.size()?;
         if let Err(error) = settle_end(&file, found) {
-            // The page cache may show zeros that the disk never gets. The next start must see the torn batch.
+            // The page cache may now show zeros that will never reach the disk. Drop it, so that the next start sees
+            // the torn batch and erases it again.
             file.drop_cache(0..size);
             return Err(error);
         }
@@ -81,7 +84,7 @@ impl<F: Files> Wal<F> {
             note,
             segment: Arc::clone(&segment),
             oldest,
-            // The history must survive until the engine decides.
+            // Keep the whole history until the engine sets a limit with `retain`.
             retention: Retention::EVERYTHING,
             promoted_in: None,
         };
@@ -133,7 +136,8 @@ impl<F: Files> Wal<F> {
     }
 
     fn append(&mut self, header: BatchHeader, entries: &[LogEntry]) -> io::Result<()> {
-        // The disk may contain the batch of a failed attempt. A different one with its number would fork the chain.
+        // First finish a batch whose write failed earlier. It may have reached the disk in part or in full, and writing
+        // a different batch with the same number would fork the chain.
         self.flush()?;
         let is_known = header.cluster == self.header.cluster && header.state == self.header.state;
         if is_known && entries.is_empty() {
@@ -204,8 +208,9 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Lets the log maintenance delete the segments that a snapshot on the disk replaces. Further batches still
-    /// continue the old log.
+    /// Lets the log maintenance delete the segments whose entries a durable snapshot covers. Unlike `compact`, this
+    /// does not record the snapshot in the following batches, so they still continue the existing log. It is used while
+    /// a write that was queued before the snapshot waits for free space.
     pub(crate) fn release(&mut self, snapshot: LogId) {
         let mut progress = self.shared.progress.lock();
         progress.note.snapshot = progress.note.snapshot.max(snapshot);
@@ -222,7 +227,7 @@ impl<F: Files> Wal<F> {
 
     /// Durably marks the member as removed, so that the next process is a new member.
     pub(crate) fn retire(&mut self) -> io::Result<()> {
-        // An empty file needs no free block.
+        // The marker is an empty file, so that it needs no data block on a full disk.
         self.files.create(Name::Retired)?;
         self.files.directory.sync()
     }
@@ -234,20 +239,21 @@ impl<F: Files> Wal<F> {
     }
 }
 
-/// Ensures that the disk contains the last batch, and only zeros after it.
+/// Ensures that the last batch is really on the disk, and that only zeros follow it.
 ///
-/// If a power cut interrupts this, the torn batch only loses further sectors, so it still looks torn.
+/// A power cut during this function is harmless: more sectors of the torn batch become zeros, so it still looks torn.
 fn settle_end(file: &impl File, found: &Found) -> io::Result<()> {
     let batch = &found.batch;
     if found.note.is_none_or(|note| note.batch < batch.header.number) {
-        // The previous process may have ended before its sync, or because the sync failed.
+        // No note confirms that the last batch was synced. The previous process may have ended before its sync, or
+        // because the sync failed, so the batch may exist only in the page cache. Write it again.
         let bytes = file.read_range(batch.range.start as u64, batch.range.len() as u64)?;
         file.write_at(&bytes, batch.range.start as u64)?;
     }
     if !found.torn.is_empty() {
         file.write_at(&vec![0; found.torn.len()], found.torn.start as u64)?;
     }
-    // This is needed even without a write, because the previous process may have erased a torn batch, and ended before
-    // its sync.
+    // Sync even if nothing was written here. The previous process may have erased a torn batch, and ended before it
+    // synced the zeros.
     file.sync()
 }

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! - **A file with the name of a snapshot is complete, synced and read back.** It is written under another name. A failed
-//!   write is remembered, and prevents the rename.
+//! - **A file with the name of a snapshot is complete, synced and verified.** It is written under a temporary name, and
+//!   renamed at the end. A failed write is remembered, and prevents the rename.
 //! - **The latest snapshot is never removed.** Older ones are deleted only after the rename of their successor is
 //!   durable.
 
@@ -49,7 +49,8 @@ impl<F: Files> SnapshotStore<F> for SnapshotFiles<F> {
         _: Depth,
         salvage: &mut Salvage,
     ) -> io::Result<FoundSnapshot> {
-        // Ignoring the database would make an intact member look corrupt.
+        // The member has a database, which this store cannot read. Ignoring it would make an intact member look
+        // corrupt.
         if names.iter().any(|name| name.is_database()) {
             return Err(needs_redb());
         }
@@ -96,7 +97,8 @@ impl<F: Files> SnapshotStore<F> for SnapshotFiles<F> {
     }
 
     fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>> {
-        // A missing file may also have been deleted by accident, so the error must not be `NotFound`.
+        // To the caller, `NotFound` means that a later snapshot replaced this one. But the file may also have been
+        // deleted by accident, so report another kind of error.
         let file = self.files.open(Name::Snapshot(id.last)).map_err(io::Error::other)?;
         Ok(Box::new(OutgoingFile { files: self.files.clone(), id, file }))
     }
@@ -177,7 +179,8 @@ impl<F: Files> SnapshotWriter<F> {
         let size = self.file.size();
         let mut content = SnapshotReader::open(&self.files, self.name, self.last)?;
         check(&mut content, size)?;
-        // This verifies the rest, and repeats an error that the check ignored.
+        // Read whatever the check has left unread, which verifies its checksums. If the check ignored a read error, the
+        // reader returns that error again here.
         io::copy(&mut content, &mut io::sink())?;
         publish(&self.files, self.name, self.last)?;
         Ok(SnapshotId::of_file(self.last, size))
@@ -263,7 +266,8 @@ impl<F: Files> Incoming for IncomingFile<F> {
 /// Gives a synced file the name of its snapshot, and removes older snapshots.
 fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
     files.rename(name, Name::Snapshot(last))?;
-    // The caller must learn that the snapshot counts now. The next snapshot or start retries the removal.
+    // The snapshot is in force now, and the caller must learn that, so a failed cleanup is not reported as an error.
+    // The next snapshot or the next start retries the removal.
     let _ = files.remove_if(|other| other.is_superseded_by(last));
     Ok(())
 }

@@ -5,9 +5,9 @@
 //!
 //! # Invariant
 //!
-//! **A reader gets only bytes of this snapshot, and reaches the end only if it received all of them.** The chain of
-//! checksums ties each block to its place and to the name. Only a short block ends the file, so a truncation between
-//! two blocks is detected.
+//! **A reader gets only bytes of this snapshot, and sees the end of the file only after it has read all of them.** The
+//! chain of checksums ties each block to its position and to the `LogId` in the file's name. Only a short block ends
+//! the file, so even a truncation exactly between two blocks is detected.
 
 use std::io::{self, BufRead, Cursor, Read};
 use std::path::PathBuf;
@@ -25,7 +25,8 @@ const CHECKSUM: usize = 8;
 /// How many blocks a running server verifies at a time.
 const BLOCKS_PER_PART: usize = 4;
 
-/// A file is synced at each multiple of this size. Otherwise the log would wait for all of it.
+/// A file is synced whenever its size reaches a multiple of this. Otherwise unsynced data would pile up, and a sync of
+/// the log could have to wait until all of it is written.
 pub(crate) const SYNC_INTERVAL: u64 = 4 << 20;
 
 /// The chain of the checksums of a file.
@@ -53,7 +54,8 @@ pub(crate) struct Appender<T> {
 }
 
 impl<T: File> Appender<T> {
-    /// Continues a file. Writes its last interval again, because its sync may have failed.
+    /// Continues appending to a file. Rewrites the data since the last multiple of `SYNC_INTERVAL`, because its sync
+    /// may have failed, in which case it exists only in the page cache.
     pub(crate) fn new(file: T) -> io::Result<Self> {
         let end = file.size()?;
         let size = end.saturating_sub(1) / SYNC_INTERVAL * SYNC_INTERVAL;

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::{Slice, encode};
 
-/// A part of a plain file of redb. It contains only the used bytes of reachable pages, and all other bytes count as zeros.
+/// A range of a plain redb file. It carries only the used bytes of reachable pages, and all other bytes count as zeros.
 ///
-/// A piece contains the blocks that end within its bytes. It thus consists of whole blocks, wherever the sender cuts the file.
+/// A block belongs to the piece in whose range it ends. Each piece therefore consists of whole blocks, wherever the
+/// sender cuts the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
     /// How many bytes of the file the piece stands for.
@@ -17,7 +18,7 @@ pub(crate) struct Piece {
     pub runs: Vec<Run>,
 }
 
-/// Bytes that begin at a block of 4 KiB. Those at block 0 are the header.
+/// Consecutive bytes that begin at the start of a 4 KiB block. The run at block 0 is the header of the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub block: u64,
