@@ -51,6 +51,12 @@ impl Fingerprint {
     }
 }
 
+impl From<Fingerprint> for u64 {
+    fn from(fingerprint: Fingerprint) -> Self {
+        fingerprint.0
+    }
+}
+
 macro_rules! numbers {
     ($($method:ident($type:ty))*) => {$(
         #[inline]

@@ -53,7 +53,7 @@ fn a_panic_in_apply_stops_all_servers_and_again_after_a_restart() {
         wait_until_ready(server);
     }
     // `Sum` panics at an empty command.
-    assert!(servers[0].propose(Vec::new()).is_err());
+    assert!(servers[0].propose(&Vec::new()).is_err());
     wait_for_stop(&servers[0], "panicked");
     drop(servers);
 
