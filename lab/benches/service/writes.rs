@@ -28,7 +28,7 @@ pub struct Writes {
 impl Writes {
     pub fn start(wrk: Wrk) -> Result<Self> {
         let cluster = service::on_loopback(&Role::Store)?;
-        let writes =
+        let mut writes =
             Self { cluster, etcd: Etcd::start()?, wrk, table: Table::with_baseline("etcd") };
         for _ in 0..WARM_UP_TURNS {
             writes.measure_service()?;

@@ -184,7 +184,6 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
     /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
     /// the trim must give up its own view for lack of space.
     fn begin_trim(&self) -> io::Result<PendingTrim> {
-        #[expect(clippy::needless_pass_by_value, reason = "this is an argument of `map_err`")]
         fn explain(error: io::Error) -> io::Error {
             let text = format!("the database cannot give its free pages back: {error}");
             match error_code(&error) {
