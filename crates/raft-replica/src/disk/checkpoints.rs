@@ -184,18 +184,18 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
     /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
     /// the trim must give up its own view for lack of space.
     fn begin_trim(&self) -> io::Result<PendingTrim> {
-        fn explain(error: io::Error) -> io::Error {
+        let explain = |error: io::Error| {
             let text = format!("the database cannot give its free pages back: {error}");
             match error_code(&error) {
                 Some(Errno::NOTSUP) => io::Error::new(ErrorKind::Unsupported, text),
                 _ => io::Error::new(error.kind(), text),
             }
-        }
+        };
 
         let Some(database) = self.in_use() else { return Ok(Box::new(|| Ok(()))) };
         let finish =
             self.side_file().and_then(|side| database.begin_trim(side)).map_err(explain)?;
-        Ok(Box::new(|| finish().map_err(explain)))
+        Ok(Box::new(move || finish().map_err(explain)))
     }
 
     /// No checkpoint can happen meanwhile, so the view needs no side file, and thus no free space.
