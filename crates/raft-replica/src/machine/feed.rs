@@ -18,7 +18,7 @@ use super::Entry;
 /// constant time. A machine on disk uses a `DiskFeed` instead.
 ///
 /// ```
-/// use raft_replica::{Entry, EventId, Feed, CursorGone};
+/// use raft_replica::{Entry, CursorGone, EventId, Feed};
 ///
 /// let mut changes = Feed::default();
 ///
