@@ -63,7 +63,8 @@ pub(crate) struct Settings {
     pub chunk_bytes: u64,
     /// How many chunks are in flight to a follower.
     pub chunks_in_flight: u64,
-    /// How many chunks may wait for the disk of a follower.
+    /// How many chunks may wait for the disk of a follower. This must be at least `chunks_in_flight`. Otherwise the
+    /// useless chunks that follow a gap could displace each retransmission, and the transfer would never end.
     pub queued_chunks: usize,
     /// How many confirmed reads wait for their own index. A further one waits together with the next read.
     pub confirmed_reads: usize,

@@ -263,6 +263,7 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
         reserve_bytes_per_member: tiny_limit(8..14, random),
         database_reserve_bytes: 0,
     };
+    settings.queued_chunks = settings.queued_chunks.max(settings.chunks_in_flight as usize);
     if machine == MachineKind::OnDisk {
         // Even an empty database takes over 100 kB.
         settings.chunk_bytes *= 16;
