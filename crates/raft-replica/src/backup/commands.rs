@@ -14,7 +14,7 @@ use crate::machine::{CommandOutcome, RequestLimits, RequestReplay, SnapshotHeade
 use crate::request_id::RequestId;
 use crate::storage::RequestRows;
 
-/// A command in a backup. [`commands`](super::commands) returns them.
+/// A command in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LoggedCommand {
