@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures which lines of raft-replica the random trial reaches, without the unit tests and the scenarios.
+"""Measures which lines of raft-replica the randomized simulation reaches, without the unit tests and the scenarios.
 
 Prints the lines that no seed reaches, the lines that fewer than one seed in a hundred reach, and a summary. It needs
 `llvm-cov` and `llvm-profdata` in the version that `rustc -vV` names, such as those of conda-forge's `llvm-tools`.
@@ -33,9 +33,9 @@ def main():
     args = parser.parse_args()
 
     program = build()
-    trials = {"histories_are_linearizable": args.memory, "histories_on_disk_are_linearizable": args.disk}
+    tests = {"histories_are_linearizable": args.memory, "histories_on_disk_are_linearizable": args.disk}
     seeds = collections.defaultdict(float)
-    for test, count in trials.items():
+    for test, count in tests.items():
         for line, share in measure(program, test, count).items():
             seeds[line] += share * count
 
@@ -43,7 +43,7 @@ def main():
         for number in test_lines(path):
             seeds.pop((path, number), None)
     missed = {line for line, count in seeds.items() if count == 0}
-    rare = {line for line, count in seeds.items() if 0 < count < sum(trials.values()) / 100}
+    rare = {line for line, count in seeds.items() if 0 < count < sum(tests.values()) / 100}
     print_lines("No seed reaches these lines", missed)
     print_lines("Fewer than one seed in a hundred reach these lines", rare)
     print_summary(seeds.keys(), missed, rare)
@@ -76,9 +76,9 @@ def run_group(program, test, first):
         # The counters are not atomic, so a process must run one seed at a time.
         settings = {"SIMULATION_SEED": str(first), "SIMULATION_SEEDS": str(GROUP), "SIMULATION_THREADS": "1"}
         environment = os.environ | settings | {"LLVM_PROFILE_FILE": raw}
-        trial = subprocess.run([program, test], cwd=CRATE, env=environment, capture_output=True, text=True)
-        if trial.returncode != 0:
-            print(trial.stdout, file=sys.stderr)
+        run = subprocess.run([program, test], cwd=CRATE, env=environment, capture_output=True, text=True)
+        if run.returncode != 0:
+            print(run.stdout, file=sys.stderr)
         subprocess.run(["llvm-profdata", "merge", "--sparse", raw, "--output", merged], check=True)
         sources = [CRATE / "src" / name for part in PARTS for name in (part, f"{part}.rs")]
         export = ["llvm-cov", "export", "--format=lcov", "--skip-functions", f"--instr-profile={merged}"]

@@ -1,4 +1,4 @@
-"""Runs the examples of raft-service on loopback, for the trials in this folder."""
+"""Runs the examples of raft-service on loopback, for the experiments in this folder."""
 
 import json
 import os

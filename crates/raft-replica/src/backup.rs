@@ -30,6 +30,8 @@
 mod base;
 mod commands;
 mod cut;
+#[cfg(feature = "redb")]
+mod database;
 mod error;
 #[cfg(feature = "redb")]
 pub(crate) mod export;

@@ -9,8 +9,8 @@
 //! | [`tree`] | walks the pages of a checkpoint, to verify and to copy them |
 //! | [`volume`] | adds checksums and frozen views to a plain file |
 //!
-//! A running server reaches its database only through `Host` and `SnapshotStore`. The modules `simulation` and `internals`
-//! belong to the layer of `testing`. Nothing else in this folder depends on them.
+//! A running server reaches its database only through `Host` and `SnapshotStore`. Only tests go deeper: the
+//! `DiskSimulation` in `testing`, and the fuzz targets through `internals`.
 
 mod adapter;
 mod checkpoints;
@@ -22,18 +22,18 @@ mod file;
 #[cfg(feature = "internals")]
 pub(crate) mod internals;
 mod machine;
-#[cfg(feature = "testing")]
-mod simulation;
 #[cfg(test)]
 mod tests;
 mod tree;
 mod volume;
 
-#[cfg(test)]
+#[cfg(feature = "testing")]
+pub(crate) use self::adapter::Database;
+#[cfg(any(test, feature = "testing"))]
 pub(crate) use self::checkpoints::Checkpoints;
 pub(crate) use self::checkpoints::new_store;
 pub use self::encoded::Encoded;
 pub use self::feed::{AnyTransaction, DiskFeed};
-pub use self::machine::{DiskMachine, OnDisk};
 #[cfg(feature = "testing")]
-pub use self::simulation::DiskSimulation;
+pub(crate) use self::file::{Checkpoint, DatabaseFile};
+pub use self::machine::{DiskMachine, OnDisk};

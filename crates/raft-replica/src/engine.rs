@@ -17,20 +17,16 @@
 //!   turn. `tests/audit.rs` also compares the state of the parts with the jobs and reports of all earlier turns.
 
 mod apply_queue;
-mod availability;
 mod calls;
 mod clock;
-mod conditions;
 mod deadlines;
 mod divergence;
-mod faults;
-mod inquiries;
+mod health;
 mod leadership;
 mod lifecycle;
 mod membership;
 pub(crate) mod output;
 pub(crate) mod packet;
-mod problems;
 mod proposals;
 mod refusal;
 mod routing;
@@ -51,18 +47,14 @@ use fastrand::Rng;
 use raft_cluster::Pid;
 
 use self::apply_queue::ApplyQueue;
-use self::availability::Availability;
 pub(crate) use self::calls::Call;
 use self::calls::Calls;
 pub use self::calls::ReconfigureUntil;
 use self::clock::Clock;
-use self::conditions::Conditions;
 use self::deadlines::Deadlines;
 use self::divergence::Divergence;
-use self::faults::Faults;
-pub(crate) use self::faults::{ConnectivityFault, PeerFault, TransportFault};
-use self::inquiries::Inquiries;
-pub(crate) use self::inquiries::Question;
+use self::health::{Availability, Conditions, Faults, Inquiries, Problems};
+pub(crate) use self::health::{ConnectivityFault, PeerFault, Question, TransportFault};
 use self::leadership::Leadership;
 use self::lifecycle::Lifecycle;
 pub(crate) use self::lifecycle::Stop;
@@ -75,7 +67,6 @@ use self::packet::{
     Baseline, Chunk, ChunkResult, Content, Eviction, Fitness, Goal, Packet, PeerIdentity, Proposal,
     SetTarget, StatusRequest, StatusResponse, Versions,
 };
-use self::problems::Problems;
 use self::proposals::{FlowControl, HeldCommands, ProposalFilter, Proposer};
 pub(crate) use self::refusal::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
@@ -945,7 +936,7 @@ impl Engine {
         let Some(cluster) = self.router.cluster() else { return };
         let output = self.raft.poll_output();
         if let Some(violation) = output.violation {
-            self.output.incidents.push(conditions::of_violation(violation, &self.router));
+            self.output.incidents.push(health::condition_of_violation(violation, &self.router));
         }
         for (to, message) in output.messages {
             self.router.send(to, Content::Raft(message));

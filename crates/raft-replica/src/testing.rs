@@ -11,15 +11,16 @@
 
 mod agenda;
 pub(crate) mod cluster;
+#[cfg(feature = "redb")]
+mod disk_simulation;
 mod network;
 pub(crate) mod process;
 pub(crate) mod server;
 pub(crate) mod simulation;
 
 pub use cluster::{Cluster, Ticket};
+#[cfg(feature = "redb")]
+pub use disk_simulation::DiskSimulation;
 /// The random generator of a [`Simulation`], from the crate `fastrand`.
 pub use fastrand::Rng;
 pub use simulation::{Failure, Simulation};
-
-#[cfg(feature = "redb")]
-pub use crate::disk::DiskSimulation;

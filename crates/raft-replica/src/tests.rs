@@ -1,9 +1,9 @@
-//! The tests of whole clusters: scenarios, and random trials.
+//! The tests of whole clusters: scenarios, and the randomized simulation.
 
 mod formats;
 mod journal;
 mod scenarios;
-mod trial;
+mod simulation;
 
 use std::thread;
 

@@ -28,40 +28,40 @@ use site::Site;
 #[test]
 fn only_a_restore_loses_answered_writes() {
     Site::with(|site| {
-        let mut trial = Trial::new(site);
+        let mut operator = Operator::new(site);
         for heading in ["First start", "Rolling restart", "Grow"] {
-            trial.follow_and_check(heading);
+            operator.follow_and_check(heading);
         }
         assert_eq!(voters(site), [1, 2, 3, 4]);
-        trial.follow_and_check("Shrink");
+        operator.follow_and_check("Shrink");
         assert_eq!(voters(site), [1, 2, 3]);
 
         site.lose_disk(3);
         for heading in ["Lost disk", "New addresses", "Rotate a key", "Diagnose"] {
-            trial.follow_and_check(heading);
+            operator.follow_and_check(heading);
         }
-        trial.follow_and_check("Certificates and tokens");
+        operator.follow_and_check("Certificates and tokens");
         // No command of raft-kv panics, so this only reproduces the effect: all servers are down.
         for pid in 1..=3 {
             site.crash(pid);
         }
         site.run("cp $name next");
-        trial.follow_and_check("Install the fix");
+        operator.follow_and_check("Install the fix");
 
-        trial.repair_snapshots();
-        trial.reset_the_time();
-        trial.return_to_a_backup();
-        trial.lose_the_majority();
+        operator.repair_snapshots();
+        operator.reset_the_time();
+        operator.return_to_a_backup();
+        operator.lose_the_majority();
         assert_eq!(voters(site), [1, 2, 3]);
 
         // Other tests follow these.
-        trial.followed.extend(["Full disks", "Keys", "Return to the old key"]);
-        trial.followed.extend(["Promote a learner", "Replace a server"]);
-        trial.followed.extend(changes::HEADINGS);
-        trial.followed.extend(upgrades::HEADINGS);
+        operator.followed.extend(["Full disks", "Keys", "Return to the old key"]);
+        operator.followed.extend(["Promote a learner", "Replace a server"]);
+        operator.followed.extend(changes::HEADINGS);
+        operator.followed.extend(upgrades::HEADINGS);
         // `Site` implements its own version of this one, for any program.
-        trial.followed.insert("The working directory");
-        assert_eq!(trial.followed, site::procedures().map(|(heading, _)| heading).collect());
+        operator.followed.insert("The working directory");
+        assert_eq!(operator.followed, site::procedures().map(|(heading, _)| heading).collect());
     });
 }
 
@@ -80,11 +80,11 @@ fn deleting_keys_cures_full_disks() {
                 "on {pid} mount --mkdir -t tmpfs -o size=200m tmpfs /var/lib/raft-kv"
             ));
         }
-        let mut trial = Trial::new(site);
-        trial.follow_and_check("First start");
+        let mut operator = Operator::new(site);
+        operator.follow_and_check("First start");
         load::fill_until_refused("cache:");
         warnings::await_warning(site, "no_space");
-        trial.follow_and_check("Full disks");
+        operator.follow_and_check("Full disks");
         warnings::await_no_warnings(site);
     });
 }
@@ -102,18 +102,18 @@ fn a_cluster_without_keys_can_get_them() {
             ./cluster start
             mv $name.service.generated $name.service"#,
         );
-        let mut trial = Trial::new(site);
-        trial.check();
-        trial.follow_and_check("Keys");
-        trial.follow_and_check("Rotate a key");
+        let mut operator = Operator::new(site);
+        operator.check();
+        operator.follow_and_check("Keys");
+        operator.follow_and_check("Rotate a key");
     });
 }
 
 #[test]
 fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
     Site::with(|site| {
-        let mut trial = Trial::new(site);
-        trial.follow_and_check("First start");
+        let mut operator = Operator::new(site);
+        operator.follow_and_check("First start");
         // During the rotation, another operator reconfigures the cluster with an older file, which revokes the new key.
         site.run("on 1 cp $config /tmp/older.json; echo patience=20 >>settings");
         let revoke = "on 1 raftctl -d /var/lib/raft-kv/data reconfigure /tmp/older.json";
@@ -125,14 +125,14 @@ fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
         // The recovery must work without a majority, because the cluster may need server 3 for one.
         site.crash(2);
         diagnosis::await_diagnosis(site, "no_quorum");
-        trial.follow("Return to the old key");
+        operator.follow("Return to the old key");
         site.run("on 2 systemctl start $name && await 2 ready");
-        trial.check();
-        trial.follow_and_check("Rotate a key");
+        operator.check();
+        operator.follow_and_check("Rotate a key");
     });
 }
 
-struct Trial<'a> {
+struct Operator<'a> {
     site: &'a Site,
     load: Arc<Load>,
     /// The keys of the writes that must survive.
@@ -140,7 +140,7 @@ struct Trial<'a> {
     followed: BTreeSet<&'static str>,
 }
 
-impl<'a> Trial<'a> {
+impl<'a> Operator<'a> {
     fn new(site: &'a Site) -> Self {
         Self { site, load: Load::start(), answered: Vec::new(), followed: BTreeSet::new() }
     }

@@ -26,9 +26,8 @@
 use std::collections::VecDeque;
 use std::io::{Read, Write};
 
-use super::format::{Reader, Writer};
+use super::format::{Entries, Reader, Writer};
 use super::manifest::Manifest;
-use super::source::Entries;
 use super::validator::Validator;
 use super::{BackupError, BackupInfo};
 use crate::entry::{LogEntry, Terms};

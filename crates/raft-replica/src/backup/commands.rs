@@ -6,7 +6,7 @@ use std::{fmt, vec};
 
 use super::BackupError;
 #[cfg(feature = "redb")]
-use super::export::read_request_rows;
+use super::database::read_request_rows;
 use super::format::Reader;
 use super::validator::CheckedEntry;
 use crate::entry::Payload;

@@ -1,15 +1,14 @@
 //! Reads a backup for an export, and counts the commands that the exported file lacks.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 
 use super::BackupError;
 use super::commands::EntryDecoder;
+use super::database::copy_database;
 use super::format::Reader;
-use crate::disk::export::{ExportError, PlainFile};
 use crate::id::MachineKind;
 use crate::machine::RequestLimits;
-use crate::storage::RequestRows;
 
 /// Describes the file that [`export`](super::export()) wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,30 +44,4 @@ pub(crate) fn export(
     }
     backup.finish()?;
     Ok(ExportInfo { index, missing_commands })
-}
-
-/// Returns the request ids in the database that comes next in a backup. redb needs random access, so this takes a
-/// temporary file.
-pub(super) fn read_request_rows(
-    backup: &mut Reader<impl Read>,
-) -> Result<RequestRows, BackupError> {
-    let file = tempfile::tempfile().map_err(BackupError::TemporaryFile)?;
-    copy_database(backup, &file, BackupError::TemporaryFile)
-}
-
-/// Writes the database that comes next in a backup into a plain file, and returns its request ids.
-fn copy_database(
-    backup: &mut Reader<impl Read>,
-    to: &File,
-    write_error: fn(io::Error) -> BackupError,
-) -> Result<RequestRows, BackupError> {
-    let explain = |error| match error {
-        ExportError::Corrupt => BackupError::Invalid("its database is corrupt"),
-        ExportError::Io(error) => write_error(error),
-    };
-    let mut file = PlainFile::new(to).map_err(explain)?;
-    while let Some(piece) = backup.next_piece()? {
-        file.append(&piece).map_err(explain)?;
-    }
-    file.finish().map_err(explain)
 }

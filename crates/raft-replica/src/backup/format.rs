@@ -6,6 +6,7 @@
 //!    For a machine on disk, that is only the header. The [pieces](Piece) of the database follow it.
 //! 4. Each entry after the snapshot, up to the manifest's last entry.
 
+use std::fmt::Debug;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
 use bytes::Bytes;
@@ -32,6 +33,11 @@ const UNRELEASED_MAGICS: [&[u8]; 3] = [b"RAFTBKUP", b"RAFTBACK", b"RAFT-BAK"];
 
 /// More than the largest command. A corrupt size cannot take more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
+
+/// Entries that may still need to be read from the disk.
+pub(super) trait Entries: Iterator<Item = io::Result<LogEntry>> + Debug + Send {}
+
+impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
 
 /// Writes a backup. `snapshot` is the content of the snapshot named in the manifest.
 pub(super) fn write(

@@ -1,13 +1,12 @@
 //! Collects the content of a backup, from a running or a stopped server.
 
-use std::fmt::Debug;
 use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
 use raft_cluster::Pid;
 
 use super::base::{self, ServerLog};
-use super::format;
+use super::format::{self, Entries};
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::consensus::Raft;
@@ -52,11 +51,6 @@ pub(crate) struct Source {
     corruption: Option<String>,
     standing: Standing,
 }
-
-/// Entries that may still need to be read from the disk.
-pub(super) trait Entries: Iterator<Item = io::Result<LogEntry>> + Debug + Send {}
-
-impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
 
 impl Source {
     /// Collects the committed data of a running server. `excerpt` asks it for the entries after an index.

@@ -258,7 +258,7 @@ impl<F: Files> Checkpoints<F> {
     }
 
     /// Returns the database with the latest checkpoint. Creates an empty one if the member has none yet.
-    pub(super) fn open_or_create(&self) -> io::Result<Arc<DatabaseFile>> {
+    pub(crate) fn open_or_create(&self) -> io::Result<Arc<DatabaseFile>> {
         if let Some(database) = self.latest_database() {
             return Ok(database);
         }

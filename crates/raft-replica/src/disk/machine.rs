@@ -193,13 +193,13 @@ impl<D: DiskMachine> OnDisk<D> {
     }
 
     #[cfg(feature = "testing")]
-    pub(super) fn open(&self, file: Arc<DatabaseFile>, cache_bytes: usize) -> io::Result<Database> {
+    pub(crate) fn open(&self, file: Arc<DatabaseFile>, cache_bytes: usize) -> io::Result<Database> {
         open(file, &self.tables, cache_bytes)
     }
 
     /// Returns a line for each row of the declared tables.
     #[cfg(feature = "testing")]
-    pub(super) fn rows(&self, tx: &ReadTransaction) -> Result<Vec<String>, redb::Error> {
+    pub(crate) fn rows(&self, tx: &ReadTransaction) -> Result<Vec<String>, redb::Error> {
         let mut rows = Vec::new();
         for table in &self.tables {
             table.describe(tx, &mut rows)?;

@@ -23,7 +23,7 @@ use self::joining::Joining;
 use self::plan::Waiting;
 use self::reconfigurer::{Decision, Reconfigurer};
 use self::roll_call::RollCall;
-use super::availability::Availability;
+use super::health::Availability;
 use super::output::{LogJob, Output};
 use super::packet::{Content, Eviction, JoinRequest, JoinResponse, PeerIdentity, SetTarget};
 use super::routing::Router;

@@ -7,13 +7,13 @@
 mod clock;
 mod copies;
 mod difference;
-pub(crate) mod effect;
-pub(crate) mod extremes;
-pub(crate) mod failure;
-pub(crate) mod generator;
-pub(crate) mod log;
-pub(crate) mod proposer;
-pub(crate) mod shrinking;
+pub(super) mod effect;
+pub(super) mod extremes;
+pub(super) mod failure;
+pub(super) mod generator;
+pub(super) mod log;
+pub(super) mod proposer;
+pub(super) mod shrinking;
 #[cfg(test)]
 mod tests;
 mod upgrade;

@@ -423,12 +423,12 @@ mod tests {
     const MAX_UPLOADS: usize = MAX_UPLOADING_BYTES / MAX_RESERVATION_BYTES;
 
     /// A table in virtual time.
-    struct Trial {
+    struct Fixture {
         table: Table,
         now: Instant,
     }
 
-    impl Trial {
+    impl Fixture {
         fn new() -> Self {
             Self { table: Table::new(Metrics::default()), now: Instant::now() }
         }
@@ -486,169 +486,169 @@ mod tests {
 
     #[test]
     fn a_trickle_of_bytes_does_not_extend_the_deadline() {
-        let mut trial = Trial::new();
-        let slow = trial.connect(&[RESPONDED]);
+        let mut fixture = Fixture::new();
+        let slow = fixture.connect(&[RESPONDED]);
         for _ in 0..REQUEST_TIMEOUT.as_secs() {
-            assert_eq!(trial.are_open([slow]), [true]);
-            trial.table.record(slow, BYTE, trial.now);
-            trial.pass(SECOND);
+            assert_eq!(fixture.are_open([slow]), [true]);
+            fixture.table.record(slow, BYTE, fixture.now);
+            fixture.pass(SECOND);
         }
-        assert_eq!(trial.are_open([slow]), [false]);
-        assert_eq!(trial.table.receiving_bytes, 0);
+        assert_eq!(fixture.are_open([slow]), [false]);
+        assert_eq!(fixture.table.receiving_bytes, 0);
     }
 
     #[test]
     fn only_a_client_that_must_act_has_a_deadline() {
         use Activity::{Flushed, RequestComplete, Responded, WriteBlocked};
-        let mut trial = Trial::new();
-        let silent = trial.connect(&[]);
-        let deaf_stranger = trial.connect(&[Responded(Recipient::Anyone), WriteBlocked, BYTE]);
-        let deaf_caller = trial.connect(&[RESPONDED, WriteBlocked, BYTE]);
-        let idle = trial.connect(&[RESPONDED, WriteBlocked, Flushed]);
-        let watcher = trial.connect(&[BYTE, RequestComplete, BYTE]);
+        let mut fixture = Fixture::new();
+        let silent = fixture.connect(&[]);
+        let deaf_stranger = fixture.connect(&[Responded(Recipient::Anyone), WriteBlocked, BYTE]);
+        let deaf_caller = fixture.connect(&[RESPONDED, WriteBlocked, BYTE]);
+        let idle = fixture.connect(&[RESPONDED, WriteBlocked, Flushed]);
+        let watcher = fixture.connect(&[BYTE, RequestComplete, BYTE]);
         let all = [silent, deaf_stranger, deaf_caller, idle, watcher];
-        trial.pass(REQUEST_TIMEOUT);
-        assert_eq!(trial.are_open(all), [false, false, true, true, true]);
-        trial.pass(min_rate::MAX_PAUSE - REQUEST_TIMEOUT);
-        assert_eq!(trial.are_open(all), [false, false, false, true, true]);
-        trial.pass(24 * 3_600 * SECOND);
-        assert_eq!(trial.are_open(all), [false, false, false, true, true]);
+        fixture.pass(REQUEST_TIMEOUT);
+        assert_eq!(fixture.are_open(all), [false, false, true, true, true]);
+        fixture.pass(min_rate::MAX_PAUSE - REQUEST_TIMEOUT);
+        assert_eq!(fixture.are_open(all), [false, false, false, true, true]);
+        fixture.pass(24 * 3_600 * SECOND);
+        assert_eq!(fixture.are_open(all), [false, false, false, true, true]);
     }
 
     #[test]
     fn a_flood_of_connections_does_not_displace_the_transfers_of_callers() {
-        let mut trial = Trial::new();
-        let download = trial.connect(&[RESPONDED, Activity::WriteBlocked]);
-        let upload = trial.upload();
-        trial.pass(SECOND);
+        let mut fixture = Fixture::new();
+        let download = fixture.connect(&[RESPONDED, Activity::WriteBlocked]);
+        let upload = fixture.upload();
+        fixture.pass(SECOND);
         for _ in 0..10 {
-            trial.connect(&[]);
-            trial.table.evict(trial.now);
+            fixture.connect(&[]);
+            fixture.table.evict(fixture.now);
         }
-        assert_eq!(trial.are_open([download, upload]), [true, true]);
+        assert_eq!(fixture.are_open([download, upload]), [true, true]);
     }
 
     #[test]
     fn a_flood_of_connections_does_not_displace_a_probe_from_another_address() {
-        let mut trial = Trial::new();
-        let probe = trial.table.insert([192, 0, 2, 2].into(), oneshot::channel().0, trial.now);
+        let mut fixture = Fixture::new();
+        let probe = fixture.table.insert([192, 0, 2, 2].into(), oneshot::channel().0, fixture.now);
         for _ in 1..CANDIDATES {
-            trial.connect(&[]);
+            fixture.connect(&[]);
         }
         for _ in 0..2 * CANDIDATES {
-            trial.table.evict(trial.now);
-            trial.connect(&[]);
+            fixture.table.evict(fixture.now);
+            fixture.connect(&[]);
         }
-        assert_eq!(trial.are_open([probe]), [true]);
-        assert_eq!(trial.table.len(), CANDIDATES);
+        assert_eq!(fixture.are_open([probe]), [true]);
+        assert_eq!(fixture.table.len(), CANDIDATES);
     }
 
     #[test]
     fn a_server_full_of_commands_closes_the_newest_one() {
-        let mut trial = Trial::new();
-        let proposed = trial.connect(&[Activity::RequestComplete]);
-        trial.pass(SECOND);
-        let waiting = trial.connect(&[Activity::RequestComplete]);
-        trial.table.evict(trial.now);
-        assert_eq!(trial.are_open([proposed, waiting]), [true, false]);
+        let mut fixture = Fixture::new();
+        let proposed = fixture.connect(&[Activity::RequestComplete]);
+        fixture.pass(SECOND);
+        let waiting = fixture.connect(&[Activity::RequestComplete]);
+        fixture.table.evict(fixture.now);
+        assert_eq!(fixture.are_open([proposed, waiting]), [true, false]);
     }
 
     #[test]
     fn a_new_connection_replaces_the_one_that_has_waited_longest_for_its_client() {
-        let mut trial = Trial::new();
-        let watcher = trial.connect(&[Activity::RequestComplete]);
-        let idle = trial.connect(&[RESPONDED]);
-        trial.pass(SECOND);
-        let probe = trial.connect(&[]);
-        trial.table.evict(trial.now);
-        assert_eq!(trial.are_open([watcher, idle, probe]), [true, false, true]);
+        let mut fixture = Fixture::new();
+        let watcher = fixture.connect(&[Activity::RequestComplete]);
+        let idle = fixture.connect(&[RESPONDED]);
+        fixture.pass(SECOND);
+        let probe = fixture.connect(&[]);
+        fixture.table.evict(fixture.now);
+        assert_eq!(fixture.are_open([watcher, idle, probe]), [true, false, true]);
     }
 
     #[test]
     fn watchers_cannot_take_all_connections() {
-        let mut trial = Trial::new();
-        let oldest = trial.connect(&[Activity::RequestComplete]);
+        let mut fixture = Fixture::new();
+        let oldest = fixture.connect(&[Activity::RequestComplete]);
         for _ in 0..RESERVE_RATIO {
-            trial.connect(&[Activity::RequestComplete]);
+            fixture.connect(&[Activity::RequestComplete]);
         }
-        trial.pass(REQUEST_TIMEOUT);
-        let probe = trial.connect(&[]);
-        trial.table.evict(trial.now);
-        assert_eq!(trial.are_open([oldest, probe]), [false, true]);
+        fixture.pass(REQUEST_TIMEOUT);
+        let probe = fixture.connect(&[]);
+        fixture.table.evict(fixture.now);
+        assert_eq!(fixture.are_open([oldest, probe]), [false, true]);
     }
 
     #[test]
     fn incomplete_requests_give_their_memory_to_newer_ones() {
         let half = Activity::Received { bytes: MAX_RECEIVING_BYTES / 2 };
-        let mut trial = Trial::new();
-        let complete = trial.connect(&[half, Activity::RequestComplete]);
-        let oldest = trial.connect(&[half]);
-        let second = trial.connect(&[half]);
-        let newest = trial.connect(&[BYTE]);
-        assert_eq!(trial.are_open([complete, oldest, second, newest]), [true, false, true, true]);
+        let mut fixture = Fixture::new();
+        let complete = fixture.connect(&[half, Activity::RequestComplete]);
+        let oldest = fixture.connect(&[half]);
+        let second = fixture.connect(&[half]);
+        let newest = fixture.connect(&[BYTE]);
+        assert_eq!(fixture.are_open([complete, oldest, second, newest]), [true, false, true, true]);
     }
 
     #[test]
     fn an_upload_may_take_long_if_it_keeps_the_minimum_rate() {
-        let mut trial = Trial::new();
-        let steady = trial.upload();
-        let slow = trial.upload();
+        let mut fixture = Fixture::new();
+        let steady = fixture.upload();
+        let slow = fixture.upload();
         for _ in 0..MAX_RESERVATION_BYTES / MIN_BYTES_PER_SECOND {
-            trial.table.record(slow, Activity::Received { bytes: 1_000 }, trial.now);
-            trial.receive_for_a_second(&[steady], MIN_BYTES_PER_SECOND);
+            fixture.table.record(slow, Activity::Received { bytes: 1_000 }, fixture.now);
+            fixture.receive_for_a_second(&[steady], MIN_BYTES_PER_SECOND);
         }
-        assert_eq!(trial.are_open([steady, slow]), [true, false]);
+        assert_eq!(fixture.are_open([steady, slow]), [true, false]);
     }
 
     #[test]
     fn further_uploads_wait_for_those_that_have_begun_and_the_newest_goes_first() {
-        let mut trial = Trial::new();
-        let begun = trial.fill_with_uploads();
-        let older = trial.upload();
-        trial.receive_for_a_second(&begun, MIN_BYTES_PER_SECOND);
-        let newer = trial.upload();
-        assert!(trial.is_held(older) && trial.is_held(newer));
+        let mut fixture = Fixture::new();
+        let begun = fixture.fill_with_uploads();
+        let older = fixture.upload();
+        fixture.receive_for_a_second(&begun, MIN_BYTES_PER_SECOND);
+        let newer = fixture.upload();
+        assert!(fixture.is_held(older) && fixture.is_held(newer));
 
-        trial.table.record(begun[0], Activity::RequestComplete, trial.now);
-        assert!(trial.is_held(older) && !trial.is_held(newer));
+        fixture.table.record(begun[0], Activity::RequestComplete, fixture.now);
+        assert!(fixture.is_held(older) && !fixture.is_held(newer));
 
         let proceeding = [&begun[1..], &[newer]].concat();
         for _ in 0..REQUEST_TIMEOUT.as_secs() {
-            trial.receive_for_a_second(&proceeding, MIN_BYTES_PER_SECOND);
+            fixture.receive_for_a_second(&proceeding, MIN_BYTES_PER_SECOND);
         }
-        assert_eq!(trial.are_open(begun), [true; MAX_UPLOADS]);
-        assert_eq!(trial.are_open([older, newer]), [false, true]);
+        assert_eq!(fixture.are_open(begun), [true; MAX_UPLOADS]);
+        assert_eq!(fixture.are_open([older, newer]), [false, true]);
     }
 
     #[test]
     fn other_uploads_do_not_hold_up_a_command() {
-        let mut trial = Trial::new();
-        trial.fill_with_uploads();
-        let query = trial.upload();
-        let command = trial.upload_in(Lane::Commands);
-        assert!(trial.is_held(query) && !trial.is_held(command));
+        let mut fixture = Fixture::new();
+        fixture.fill_with_uploads();
+        let query = fixture.upload();
+        let command = fixture.upload_in(Lane::Commands);
+        assert!(fixture.is_held(query) && !fixture.is_held(command));
     }
 
     #[test]
     fn stalled_uploads_soon_give_way_to_a_waiting_one() {
-        let mut trial = Trial::new();
-        let stalled = trial.fill_with_uploads();
-        trial.pass(MAX_LAG_WHILE_OTHERS_WAIT);
-        assert_eq!(trial.are_open(stalled), [true; MAX_UPLOADS]);
-        let waiting = trial.upload();
-        trial.pass(Duration::ZERO);
-        assert_eq!(trial.are_open([stalled[0], waiting]), [false, true]);
-        assert!(!trial.is_held(waiting));
+        let mut fixture = Fixture::new();
+        let stalled = fixture.fill_with_uploads();
+        fixture.pass(MAX_LAG_WHILE_OTHERS_WAIT);
+        assert_eq!(fixture.are_open(stalled), [true; MAX_UPLOADS]);
+        let waiting = fixture.upload();
+        fixture.pass(Duration::ZERO);
+        assert_eq!(fixture.are_open([stalled[0], waiting]), [false, true]);
+        assert!(!fixture.is_held(waiting));
     }
 
     #[test]
     fn a_body_far_beyond_its_reservation_counts_as_an_incomplete_request() {
-        let mut trial = Trial::new();
-        let endless = trial.upload();
-        trial.receive_for_a_second(&[endless], MAX_RECEIVING_BYTES);
-        assert_eq!(trial.are_open([endless]), [true]);
-        trial.receive_for_a_second(&[endless], 1);
-        assert_eq!(trial.are_open([endless]), [false]);
-        assert_eq!(trial.table.uploading_bytes, [0, 0]);
+        let mut fixture = Fixture::new();
+        let endless = fixture.upload();
+        fixture.receive_for_a_second(&[endless], MAX_RECEIVING_BYTES);
+        assert_eq!(fixture.are_open([endless]), [true]);
+        fixture.receive_for_a_second(&[endless], 1);
+        assert_eq!(fixture.are_open([endless]), [false]);
+        assert_eq!(fixture.table.uploading_bytes, [0, 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Attacks a process at full scale, and checks its memory. Each trial takes a minute or two, and needs Linux and
+//! Attacks a process at full scale, and checks its memory. Each test takes a minute or two, and needs Linux and
 //! 14,000 open files:
 //!
 //! ```sh

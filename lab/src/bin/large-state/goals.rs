@@ -1,4 +1,4 @@
-//! Prints the progress and the results. A missed goal does not end the trial.
+//! Prints the progress and the results. A missed goal does not end the experiment.
 
 use std::time::{Duration, Instant};
 

@@ -1,10 +1,10 @@
 //! Runs the example `documents` with a state that is much larger than its memory. `lab/README.md` describes the steps.
 
+mod experiment;
 mod goals;
 mod raftctl;
 mod servers;
 mod transfer;
-mod trial;
 mod writers;
 
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use anyhow::Result;
 use clap::{Parser, value_parser};
 use lab::process;
 
-use crate::trial::{Programs, Trial};
+use crate::experiment::{Experiment, Programs};
 
 /// Checks the memory, restarts, catch-up, transfers and backups of three servers with a large state. Needs root.
 #[derive(Parser)]
@@ -42,7 +42,7 @@ fn main() -> Result<()> {
             }
         }
     };
-    Trial::new(programs, args.megabytes * 1_000_000)?.run()
+    Experiment::new(programs, args.megabytes * 1_000_000)?.run()
 }
 
 /// Builds both programs with one command, so that they share their dependencies.

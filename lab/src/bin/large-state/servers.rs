@@ -1,4 +1,4 @@
-//! The processes of the example `documents`, each in a cgroup of its own, and what the trial measures of them.
+//! The processes of the example `documents`, each in a cgroup of its own, and what the experiment measures of them.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;

@@ -12,12 +12,12 @@ use crate::membership::{Address, Key, Membership, Servers};
 /// How many keys the transport accepts for one peer.
 const MAX_KEYS: usize = 2;
 
-/// How long a server tries one url of a peer before it switches to the other, in election timeouts. `ONE_WAY_TRIAL`
-/// applies while the peer's messages arrive, and `SILENT_TRIAL` while nothing arrives. A server that hears its peer but
+/// How long a server tries one url of a peer before it switches to the other, in election timeouts. `ONE_WAY_TIMEOUT`
+/// applies while the peer's messages arrive, and `SILENT_TIMEOUT` while nothing arrives. A server that hears its peer but
 /// is not heard is the one with the wrong url. Its timeout is shorter, so that it switches before the peer gives up a
 /// correct url.
-const ONE_WAY_TRIAL: u32 = 3;
-const SILENT_TRIAL: u32 = 8;
+const ONE_WAY_TIMEOUT: u32 = 3;
+const SILENT_TIMEOUT: u32 = 8;
 
 /// How many times both timeouts can double. Connecting to a distant peer can take longer than the initial timeout.
 const MAX_BACKOFF: u32 = 2;
@@ -261,13 +261,13 @@ impl AddressBook {
     }
 
     fn has_failed(&self, peer: &Peer) -> bool {
-        let (elapsed, trial) = match peer.link {
+        let (elapsed, timeout) = match peer.link {
             Link::Up => return false,
-            Link::OneWay => (peer.one_way_for, ONE_WAY_TRIAL),
-            Link::Down => (peer.tried_for, SILENT_TRIAL),
+            Link::OneWay => (peer.one_way_for, ONE_WAY_TIMEOUT),
+            Link::Down => (peer.tried_for, SILENT_TIMEOUT),
         };
         peer.url.as_ref().is_none_or(|url| !peer.candidates.contains(url))
-            || elapsed >= self.settings.election_timeouts(trial << peer.backoff)
+            || elapsed >= self.settings.election_timeouts(timeout << peer.backoff)
     }
 }
 
@@ -295,11 +295,11 @@ mod tests {
 
     #[test]
     fn the_urls_of_file_and_log_are_tried_in_turn_and_longer_while_the_peer_is_heard() {
-        for (link, trials) in [(Link::Down, [8, 8, 8, 8]), (Link::OneWay, [3, 6, 12, 12])] {
+        for (link, timeouts) in [(Link::Down, [8, 8, 8, 8]), (Link::OneWay, [3, 6, 12, 12])] {
             let mut book = book(at("af"), at("al"));
             book.handle_link(TWO, link);
-            for (next, trial) in ["2l", "2f", "2l", "2f"].into_iter().zip(trials) {
-                assert_eq!(change_after(&mut book, election_timeouts(trial) - INSTANT), "");
+            for (next, timeout) in ["2l", "2f", "2l", "2f"].into_iter().zip(timeouts) {
+                assert_eq!(change_after(&mut book, election_timeouts(timeout) - INSTANT), "");
                 book.handle_link(TWO, link);
                 assert_eq!(change_after(&mut book, INSTANT), next);
             }
@@ -307,21 +307,21 @@ mod tests {
     }
 
     #[test]
-    fn a_url_gets_a_full_trial_after_its_peer_has_started() {
+    fn a_url_gets_its_full_timeout_after_its_peer_has_started() {
         let mut book = book(at("af"), at("al"));
-        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TRIAL) - INSTANT), "");
+        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TIMEOUT) - INSTANT), "");
         book.handle_link(TWO, Link::OneWay);
-        assert_eq!(change_after(&mut book, election_timeouts(ONE_WAY_TRIAL) - INSTANT), "");
+        assert_eq!(change_after(&mut book, election_timeouts(ONE_WAY_TIMEOUT) - INSTANT), "");
         assert_eq!(change_after(&mut book, INSTANT), "2l");
     }
 
     #[test]
-    fn a_working_url_stays_and_gets_a_full_trial_after_a_disconnect() {
+    fn a_working_url_stays_and_gets_its_full_timeout_after_a_disconnect() {
         let mut book = book(at("af"), at("al"));
         book.handle_link(TWO, Link::Up);
         assert_eq!(change_after(&mut book, election_timeouts(100)), "");
         book.handle_link(TWO, Link::Down);
-        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TRIAL) - INSTANT), "");
+        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TIMEOUT) - INSTANT), "");
         assert_eq!(change_after(&mut book, INSTANT), "2l");
     }
 
@@ -338,12 +338,12 @@ mod tests {
     #[test]
     fn peers_take_turns_with_a_shared_url_and_never_get_the_own_one() {
         let mut book = book(at("ab"), at("xab"));
-        let trial = election_timeouts(SILENT_TRIAL);
+        let timeout = election_timeouts(SILENT_TIMEOUT);
         for next in ["3b", "2b", "3b"] {
-            assert_eq!(change_after(&mut book, trial), next);
+            assert_eq!(change_after(&mut book, timeout), next);
         }
         book.handle_link(THREE, Link::Up);
-        assert_eq!(change_after(&mut book, trial), "");
+        assert_eq!(change_after(&mut book, timeout), "");
         assert_eq!(book.keys(TWO), None);
     }
 
@@ -359,7 +359,7 @@ mod tests {
         let mut book = book(at("abc"), at("acb"));
         book.handle_caught_up();
         assert_eq!(change_after(&mut book, INSTANT), "");
-        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TRIAL)), "2c3b");
+        assert_eq!(change_after(&mut book, election_timeouts(SILENT_TIMEOUT)), "2c3b");
     }
 
     #[test]

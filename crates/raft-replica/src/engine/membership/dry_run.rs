@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 use super::plan::{Survey, Waiting, next_step};
 use super::target;
 use crate::consensus::Raft;
-use crate::engine::availability::Availability;
+use crate::engine::health::Availability;
 use crate::id::MemberId;
 use crate::machine::Sessions;
 use crate::membership::{Membership, Servers, listed_voters};

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raft_cluster::Pid;
 
-use crate::engine::availability::{Availability, Obstacle};
+use crate::engine::health::{Availability, Obstacle};
 use crate::id::MemberId;
 use crate::membership::{Member, Membership, Suffrage};
 use crate::status::{Capability, Condition, ConditionKind, list};

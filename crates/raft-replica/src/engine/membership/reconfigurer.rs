@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::applicants::Applicants;
 use super::plan::{Survey, Waiting, next_step};
 use crate::consensus::Raft;
-use crate::engine::availability::Availability;
+use crate::engine::health::Availability;
 use crate::engine::settings::Settings;
 use crate::id::{Index, LogId, MemberId};
 use crate::machine::Sessions;

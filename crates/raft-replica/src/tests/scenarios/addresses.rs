@@ -22,7 +22,7 @@ fn all_servers_return_at_new_or_swapped_urls_far_apart() {
     }
 }
 
-/// A connection takes longer than the first trial of a url.
+/// A connection takes longer than a server waits at first before it tries the other url.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn distant_servers_find_their_new_urls_whenever_they_return() {

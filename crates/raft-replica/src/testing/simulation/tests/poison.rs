@@ -124,7 +124,8 @@ mod on_disk {
     use redb::{ReadableTable, TableDefinition, WriteTransaction};
 
     use super::*;
-    use crate::disk::{DiskMachine, DiskSimulation, OnDisk};
+    use crate::disk::{DiskMachine, OnDisk};
+    use crate::testing::DiskSimulation;
 
     const SHARDS: TableDefinition<(), u16> = TableDefinition::new("shards");
 

@@ -1,0 +1,291 @@
+//! Derives the health of each member, and the answers to `ready` and `can_stop`, from the responses to one inquiry.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use crate::consensus::Raft;
+use crate::engine::health::availability::{Availability, Obstacle, surplus};
+use crate::engine::packet::{Baseline, PeerIdentity, StatusResponse};
+use crate::engine::routing::Router;
+use crate::id::{MemberId, Term};
+use crate::machine::Sessions;
+use crate::membership::{Address, Membership, Servers};
+use crate::status::{Capability, CheckError, ServerStatus, Status};
+
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    /// The entry that a healthy member must have reached, as first reported by the leader of the latest term. It stays
+    /// fixed within that term, because under load no follower would ever catch up with a moving baseline.
+    baseline: Option<Baseline>,
+    responses: BTreeMap<MemberId, StatusResponse>,
+}
+
+impl Evidence {
+    pub(super) fn add(&mut self, from: MemberId, mut response: StatusResponse) {
+        let term = Term(response.report.term);
+        if self.baseline.as_ref().is_none_or(|baseline| baseline.term < term) {
+            self.baseline = response.baseline.take();
+        }
+        let known = self.responses.get(&from);
+        if known.is_none_or(|known| known.request.sent <= response.request.sent) {
+            self.responses.insert(from, response);
+        }
+    }
+
+    /// Drops the responses of members that are no longer reachable, and the responses to requests that were sent before
+    /// the inquiry reached the age `oldest`. Responses can be that old if this process was paused.
+    pub(super) fn drop_stale(&mut self, oldest: Duration, router: &Router) {
+        self.responses
+            .retain(|&id, response| response.request.sent >= oldest && router.reaches_member(id));
+    }
+
+    pub(super) fn has_baseline(&self) -> bool {
+        self.baseline.is_some()
+    }
+
+    /// Returns whether there is nothing left to wait for: each member is healthy, has reported a problem, or is not
+    /// expected to respond.
+    pub(super) fn is_complete(
+        &self,
+        membership: &Membership,
+        may_respond: impl Fn(Pid) -> bool,
+    ) -> bool {
+        membership.members.iter().all(|(&id, member)| match self.responses.get(&id) {
+            Some(response) => response.report.problem().is_some() || self.is_healthy(id),
+            None => !may_respond(member.pid),
+        })
+    }
+
+    /// Checks that this server reports no problem, has shown the `needed` capability, and has the role (voter or
+    /// learner) that the target lists for it.
+    pub(super) fn ready(
+        &self,
+        needed: Capability,
+        local: &Status,
+        raft: &Raft,
+    ) -> Result<(), CheckError> {
+        let is_serving = self.responses.get(&raft.id()).is_some_and(|own| own.is_serving);
+        if local.problem().is_some() || self.confirmed().is_none() {
+            Err(unconfirmed(local))
+        } else if !is_serving || self.capability(raft.id()) < Some(needed) {
+            Err(CheckError::Behind)
+        } else if !raft.committed_membership().has_listed_role(raft.id()) {
+            Err(CheckError::OtherRole)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Checks that the cluster would work without the member `own`.
+    pub(super) fn can_stop(
+        &self,
+        local: &Status,
+        own: MemberId,
+        availability: &Availability,
+    ) -> Result<(), CheckError> {
+        let Baseline { voters, is_changing, .. } =
+            self.confirmed().ok_or_else(|| unconfirmed(local))?;
+        // Refuse during a membership change. The leader could take the next step before it notices that this server has
+        // stopped, and the new quorum might depend on this server.
+        if *is_changing {
+            return Err(CheckError::MembershipChange);
+        }
+        if surplus(voters, |id| id != own).is_none() {
+            return Err(CheckError::TooFewVoters);
+        }
+        let mut present = self.respondents();
+        present.remove(&own);
+        let availability =
+            Availability { broken_links: self.unproven_links(), ..availability.clone() };
+        let verdict = availability.check(voters, &present, |id| self.is_healthy(id));
+        verdict.map_err(|obstacle| match obstacle {
+            Obstacle::Unhealthy => {
+                let unhealthy = voters.iter().filter(|&(_, &id)| id != own && !self.is_healthy(id));
+                CheckError::Unhealthy(unhealthy.map(|(pid, _)| *pid).collect())
+            }
+            Obstacle::Disconnected => CheckError::OnlyRelay,
+            Obstacle::LowOnSpace(voters) => CheckError::LowOnSpace(voters),
+        })
+    }
+
+    /// Returns each pair of respondents where the first received no probe from the second.
+    fn unproven_links(&self) -> BTreeSet<(MemberId, MemberId)> {
+        let mut links = BTreeSet::new();
+        for (&member, response) in &self.responses {
+            let unheard = self.responses.keys().filter(|id| !response.probed_by.contains(id));
+            links.extend(unheard.map(|&other| (member, other)));
+        }
+        links
+    }
+
+    pub(super) fn failure_tolerance(&self, availability: &Availability) -> Option<usize> {
+        let voters = &self.confirmed()?.voters;
+        availability.failure_tolerance(voters, &self.respondents(), |id| self.is_healthy(id))
+    }
+
+    fn respondents(&self) -> BTreeSet<MemberId> {
+        self.responses.keys().copied().collect()
+    }
+
+    /// Returns the status of each server, based on the latest membership in the log. The committed membership would not
+    /// do, because a restarted server learns the commit index only from a leader.
+    pub(super) fn servers(
+        &self,
+        me: PeerIdentity,
+        file: &Servers,
+        membership: &Membership,
+        sessions: &Sessions,
+    ) -> Vec<ServerStatus> {
+        let from_file =
+            file.iter().filter(|(pid, _)| membership.target.is_empty() || **pid == me.pid);
+        let leaving =
+            membership.leaving.iter().filter(|(pid, _)| membership.member_at(**pid).is_some());
+        let listed: BTreeMap<_, _> = from_file.chain(leaving).chain(&membership.target).collect();
+        let mut servers = Vec::new();
+        for (&pid, address) in listed {
+            let id = if pid == me.pid { Some(me.member) } else { membership.member_at(pid) };
+            servers.push(self.server(pid, id, address, membership, sessions));
+        }
+        servers
+    }
+
+    fn server(
+        &self,
+        pid: Pid,
+        id: Option<MemberId>,
+        address: &Address,
+        membership: &Membership,
+        sessions: &Sessions,
+    ) -> ServerStatus {
+        let response = id.and_then(|id| self.responses.get(&id));
+        let committed =
+            self.responses.values().map(|other| other.report.committed).max().unwrap_or_default();
+        let contacts =
+            self.responses.values().filter_map(|other| other.contacts.get(&pid).copied());
+        let logged_version = || Some(sessions.of(id?)?.version);
+        ServerStatus {
+            pid,
+            url: address.url.clone(),
+            member: id.is_some_and(|id| membership.members.contains_key(&id)),
+            voter: id.is_some_and(|id| membership.is_voter(id)),
+            capability: id.and_then(|id| self.capability(id)),
+            healthy: id.is_some_and(|id| self.is_healthy(id)),
+            version: response.map(|response| response.version).or_else(logged_version),
+            lag: response.map(|response| committed.entries_since(response.report.applied)),
+            since_last_contact: response.map(|_| Duration::ZERO).or(contacts.min()),
+            report: response.map(|response| response.report.clone()),
+        }
+    }
+
+    /// Returns the baseline if a quorum of the voters has responded in the baseline's term. As with a linearizable
+    /// read, that proves that no later leader had committed anything when the inquiry began (Ongaro's thesis, §6.4).
+    fn confirmed(&self) -> Option<&Baseline> {
+        let baseline = self.baseline.as_ref()?;
+        let is_in_term = |id| {
+            self.responses
+                .get(&id)
+                .is_some_and(|response| Term(response.report.term) == baseline.term)
+        };
+        surplus(&baseline.voters, is_in_term).map(|_| baseline)
+    }
+
+    fn is_healthy(&self, id: MemberId) -> bool {
+        self.capability(id) == Some(Capability::Serve)
+    }
+
+    fn capability(&self, id: MemberId) -> Option<Capability> {
+        let baseline = self.confirmed()?;
+        let response = self.responses.get(&id)?;
+        let report = &response.report;
+        // Compare indices only within the baseline's term. In another term, the member may have a different entry at
+        // the same index.
+        if Term(report.term) != baseline.term {
+            return None;
+        }
+        let shown =
+            Capability::shown(baseline.index, report.durable.into(), report.applied.into())?;
+        if shown == Capability::Apply && response.is_serving && report.problem().is_none() {
+            return Some(Capability::Serve);
+        }
+        Some(shown)
+    }
+}
+
+fn unconfirmed(local: &Status) -> CheckError {
+    local.problem().cloned().map_or(CheckError::Unconfirmed, CheckError::Problem)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::packet::{InquiryId, StatusRequest};
+    use crate::id::Index;
+    use crate::position::LogPosition;
+    use crate::status::{Role, ServerReport};
+
+    const RECENT: u64 = 7;
+
+    /// Returns the response of a member that wrote and applied the log up to an index.
+    fn response(term: u64, applied: u64) -> StatusResponse {
+        StatusResponse {
+            request: StatusRequest {
+                inquiry: InquiryId(0),
+                sent: Duration::ZERO,
+                goal: None,
+                probes_links: false,
+            },
+            baseline: None,
+            version: 0,
+            is_serving: true,
+            contacts: BTreeMap::new(),
+            probed_by: [1, 2, 3].map(MemberId).into(),
+            report: ServerReport {
+                role: Role::Follower,
+                term,
+                committed: LogPosition(applied),
+                durable: LogPosition(applied),
+                applied: LogPosition(applied),
+                conditions: Vec::new(),
+            },
+        }
+    }
+
+    /// Asks whether member 1, which leads term 2, can stop if the members 2 and 3 respond like this.
+    fn can_stop(others: [StatusResponse; 2]) -> Result<(), CheckError> {
+        let voters = (1..=3).map(|pid| (Pid::new(pid), MemberId(pid.into()))).collect();
+        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters, is_changing: false };
+        let mut evidence = Evidence { baseline: Some(baseline), ..Evidence::default() };
+        evidence.add(MemberId(1), response(2, RECENT));
+        for (member, response) in (2..).zip(others) {
+            evidence.add(MemberId(member), response);
+        }
+        evidence.can_stop(&Status::new(Role::Leader), MemberId(1), &Availability::default())
+    }
+
+    #[test]
+    fn a_link_counts_only_if_probes_crossed_it_in_both_directions() {
+        let unheard = StatusResponse { probed_by: vec![MemberId(1)], ..response(2, RECENT) };
+        assert_eq!(can_stop([response(2, RECENT), unheard]), Err(CheckError::OnlyRelay));
+    }
+
+    #[test]
+    fn a_server_can_stop_only_if_a_quorum_of_the_others_has_the_baseline() {
+        assert_eq!(can_stop([response(2, RECENT), response(2, RECENT)]), Ok(()));
+        let verdict = can_stop([response(2, RECENT), response(2, RECENT - 1)]);
+        assert_eq!(verdict, Err(CheckError::Unhealthy(vec![Pid::new(3)])));
+    }
+
+    #[test]
+    fn the_same_index_in_an_earlier_term_is_no_evidence() {
+        let verdict = can_stop([response(2, RECENT), response(1, RECENT)]);
+        assert_eq!(verdict, Err(CheckError::Unhealthy(vec![Pid::new(3)])));
+    }
+
+    #[test]
+    fn a_later_term_voids_the_baseline() {
+        let verdict = can_stop([response(2, RECENT), response(3, RECENT)]);
+        assert_eq!(verdict, Err(CheckError::Unconfirmed));
+    }
+}

@@ -1,0 +1,320 @@
+//! Judges the health of this server.
+//!
+//! A server is healthy unless it reports a *problem*, the most severe kind of condition. The same rules apply to
+//! leaders, followers and learners. A server's fitness to lead, its capability in an inquiry and its readiness are all
+//! derived from its problems.
+//!
+//! All servers apply the same commands, so slow commands hold them all back. The state machine is therefore compared
+//! with those of the healthy voters in reach, and the voter that is furthest ahead stays healthy as long as it advances.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
+
+use raft_cluster::Pid;
+
+use super::faults::{ConnectivityFault, PeerFault};
+use crate::consensus::Raft;
+use crate::engine::apply_queue::ApplyQueue;
+use crate::engine::routing::Router;
+use crate::engine::settings::Settings;
+use crate::engine::snapshots::SnapshotCoordinator;
+use crate::engine::space::{Space, Work};
+use crate::id::{Index, MemberId};
+use crate::membership::Membership;
+use crate::status::{Condition, ConditionKind, list};
+
+/// How far the state machine may lag behind that of a voter, in election timeouts.
+const MAX_LAG: u32 = 10;
+
+/// How long the state machine may spend on one command, in election timeouts. This limit matters when no other server
+/// gets past the command either, so that there is no lag to detect.
+const MAX_COMMAND: u32 = 30;
+
+/// How long one file read for a follower may take, in election timeouts. The limit is generous because the first read
+/// from a database has to map all of its pages.
+const MAX_READ: u32 = 120;
+
+#[derive(Debug, Default)]
+pub(in crate::engine) struct Problems {
+    settings: Settings,
+    commit: Stall,
+    apply: Stall,
+    lag: Lag,
+    read: Stall,
+    /// Why the log cannot be written at present.
+    write_error: Option<String>,
+    /// This follower dropped entries, and its log is still too full to take them.
+    lacks_entries: bool,
+}
+
+/// Measures how long a stage has made no progress although work is waiting.
+#[derive(Debug, Default)]
+struct Stall {
+    /// The position, such as a log index, at which the stage is waiting, or `None` if it has no work.
+    at: Option<u64>,
+    time: Duration,
+}
+
+impl Stall {
+    fn tick(&mut self, elapsed: Duration, at: Option<u64>) {
+        if at.is_some() && at == self.at {
+            self.time += elapsed;
+        } else {
+            self.time = Duration::ZERO;
+        }
+        self.at = at;
+    }
+}
+
+/// Measures how much later than the fastest voter this server applies an entry.
+#[derive(Debug, Default)]
+struct Lag {
+    /// The last entry that each other member is known to have applied.
+    applied: BTreeMap<MemberId, Index>,
+    /// The index that this server must reach to end the current measurement: the greatest value in `applied` when the
+    /// measurement began.
+    goal: Index,
+    current: Duration,
+    /// The duration of the previous measurement, or zero if this server had fully caught up when that measurement
+    /// ended.
+    previous: Duration,
+}
+
+impl Lag {
+    fn tick(&mut self, elapsed: Duration, progress: Index, commit: Index) {
+        let furthest = self.applied.values().copied().max().unwrap_or(Index::ZERO);
+        // Lower the goal if the member that set it has failed since, and no remaining member is that far.
+        self.goal = self.goal.min(furthest);
+        self.current += elapsed;
+        if progress >= self.goal {
+            // Cap the goal at the local commit index. The state machine cannot apply later entries yet, so they must
+            // not count as its lag.
+            self.goal = furthest.min(commit);
+            self.previous = if progress < self.goal { self.current } else { Duration::ZERO };
+            self.current = Duration::ZERO;
+        }
+    }
+
+    fn time(&self) -> Duration {
+        self.current.max(self.previous)
+    }
+}
+
+impl Problems {
+    pub(in crate::engine) fn new(settings: Settings) -> Self {
+        Self { settings, ..Self::default() }
+    }
+
+    /// Advances the stall and lag measurements. `pending` is the number of this process's commands that are not
+    /// committed yet.
+    pub(in crate::engine) fn tick(
+        &mut self,
+        elapsed: Duration,
+        raft: &Raft,
+        applying: &ApplyQueue,
+        snapshots: &SnapshotCoordinator,
+        space: &Space,
+        pending: usize,
+    ) {
+        let commit = raft.commit();
+        let progress = applying.progress();
+        let is_commit_awaited = commit < raft.log().last().index || pending > 0;
+        self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
+        self.apply.tick(elapsed, (progress < commit).then_some(progress.0));
+        self.lag.tick(elapsed, progress, commit);
+        self.read.tick(elapsed, snapshots.awaited_read());
+        if space.pressure(snapshots.compaction(), raft).admits(Work::Replication) {
+            self.lacks_entries = false;
+        }
+    }
+
+    /// Records how far another member applied the log.
+    pub(in crate::engine) fn handle_applied_elsewhere(&mut self, member: MemberId, index: Index) {
+        self.lag.applied.insert(member, index);
+    }
+
+    /// Forgets the progress of all members except the voters in reach.
+    ///
+    /// A member that has failed would otherwise make all survivors look slow. So would a learner that serves no clients,
+    /// while long queries keep all voters busy.
+    pub(in crate::engine) fn keep_pace_setters(&mut self, raft: &Raft, router: &Router) {
+        let membership = raft.log().membership();
+        self.lag.applied.retain(|&id, _| membership.is_voter(id) && router.reaches_member(id));
+    }
+
+    pub(in crate::engine) fn handle_entries_dropped(&mut self) {
+        self.lacks_entries = true;
+    }
+
+    pub(in crate::engine) fn has_write_error(&self) -> bool {
+        self.write_error.is_some()
+    }
+
+    pub(in crate::engine) fn handle_written(&mut self) {
+        self.write_error = None;
+    }
+
+    pub(in crate::engine) fn handle_write_error(&mut self, error: &io::Error) {
+        self.write_error = Some(error.to_string());
+    }
+
+    /// Returns a problem of this server's own disk, log or state machine.
+    pub(in crate::engine) fn own_problem(
+        &self,
+        raft: &Raft,
+        applying: &ApplyQueue,
+        snapshots: &SnapshotCoordinator,
+        space: &Space,
+    ) -> Option<Condition> {
+        let is_apply_stalled = self.is_stalled(self.apply.time);
+        if let Some(error) = &self.write_error {
+            let message = format!("cannot write the log, and keeps trying: {error}");
+            return Some(Condition::problem(ConditionKind::WriteFailed, message));
+        }
+        let is_read_stalled = self.read.time >= self.settings.election_timeouts(MAX_READ);
+        if self.is_stalled(raft.disk_stalled_for()) || is_read_stalled {
+            let message = "the disk is very slow, or hangs; check it";
+            return Some(Condition::problem(ConditionKind::DiskStalled, message));
+        }
+        if let Some(cause) = snapshots.corruption() {
+            let message = format!(
+                "the snapshot is corrupt; do not restart the server until it has written a new one: {cause}"
+            );
+            return Some(Condition::problem(ConditionKind::Corruption, message));
+        }
+        if is_apply_stalled && applying.is_loading_snapshot() {
+            let message = "the state machine is loading a snapshot";
+            return Some(Condition::problem(ConditionKind::LoadingSnapshot, message));
+        }
+        let is_overdue = self.apply.time >= self.settings.election_timeouts(MAX_COMMAND);
+        if is_apply_stalled && self.is_stalled(self.lag.time()) || is_overdue {
+            let message = "the state machine is blocked: `apply`, `snapshot` or a read closure does not return";
+            return Some(Condition::problem(ConditionKind::ApplyStalled, message));
+        }
+        if self.lacks_entries && space.is_low_on_space() {
+            let message = "the log has no reserve left, so this server drops new entries until a snapshot succeeds";
+            return Some(Condition::problem(ConditionKind::LogFull, message));
+        }
+        if self.lag.time() >= self.settings.election_timeouts(MAX_LAG) {
+            let message = "the state machine lags far behind that of another server";
+            return Some(Condition::problem(ConditionKind::ApplyLagging, message));
+        }
+        None
+    }
+
+    /// Returns a condition if the cluster cannot serve this member: it has no leader, still awaits its voters after a
+    /// restore, or commits nothing.
+    pub(in crate::engine) fn cluster_condition(
+        &self,
+        raft: &Raft,
+        router: &Router,
+        space: &Space,
+        faults: &[ConnectivityFault],
+    ) -> Option<Condition> {
+        let membership = raft.log().membership();
+        let Some(leader) = router.leader(raft) else {
+            return Some(without_leader(membership, router, faults));
+        };
+        if membership.awaits_voters {
+            let missing: Vec<Pid> = membership.missing_voters().collect();
+            let message = format!(
+                "restored from a backup: commands and reads wait until a majority of the listed voters has joined; \
+                 start {} with an empty data directory",
+                list(&missing)
+            );
+            return Some(Condition::problem(ConditionKind::MissingVoters, message).about(missing));
+        }
+        if !self.is_stalled(self.commit.time) {
+            return None;
+        }
+        // Waiting for a snapshot is only a warning. The same load fills the logs of all servers, so a problem would
+        // make all of them unready at once. If the wait lasts, `Space` reports the full log.
+        if space.awaits_snapshot() && !space.is_low_on_space() {
+            let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
+                           is too slow";
+            return Some(Condition::warning(ConditionKind::SnapshotOverdue, message));
+        }
+        if !raft.is_leader() {
+            let message = format!(
+                "waits for entries or a snapshot from server {leader}; if this lasts, see its status"
+            );
+            return Some(Condition::problem(ConditionKind::NoProgress, message).about([leader]));
+        }
+        Some(stalled_leader(raft))
+    }
+
+    fn is_stalled(&self, time: Duration) -> bool {
+        time >= self.settings.peer_timeout()
+    }
+}
+
+/// Explains why this leader commits nothing.
+fn stalled_leader(raft: &Raft) -> Condition {
+    let membership = raft.log().membership();
+    let voters = raft.progress().filter(|(id, _)| membership.is_voter(*id));
+    let behind = voters.filter(|(_, peer)| peer.matched() < raft.log().last().index);
+    let behind = membership.pids(behind.map(|(id, _)| id));
+    let message = if behind.is_empty() {
+        "this server leads, but cannot add commands to its own log; see its other conditions"
+            .to_owned()
+    } else {
+        format!("no majority: this server leads, and waits for the disk of {}", list(&behind))
+    };
+    Condition::problem(ConditionKind::NoProgress, message).about(behind)
+}
+
+/// Explains why there is no leader.
+fn without_leader(
+    membership: &Membership,
+    router: &Router,
+    faults: &[ConnectivityFault],
+) -> Condition {
+    let is_lost = |id: &MemberId| {
+        faults.iter().any(|fault| match fault {
+            // A peer that runs the other kind of state machine cannot have opened the member's data directory, so it
+            // lacks the member's data too.
+            ConnectivityFault::Peer(pid, PeerFault::LostData | PeerFault::OtherMachine { .. }) => {
+                *pid == membership.members[id].pid
+            }
+            _ => false,
+        })
+    };
+    let lost = membership.pids(membership.voters().filter(is_lost));
+    if !lost.is_empty() && !membership.has_quorum(|id| !is_lost(&id)) {
+        let message = format!(
+            "no leader: the majority is lost without the data of {}; restore a backup",
+            list(&lost)
+        );
+        return Condition::problem(ConditionKind::LostData, message).about(lost);
+    }
+    let unreachable = membership.pids(membership.voters().filter(|id| !router.reaches_member(*id)));
+    if unreachable.is_empty() || membership.has_quorum(|id| router.reaches_member(id)) {
+        let message = "no leader, although a majority is connected; if this lasts, see the status of the others";
+        return Condition::problem(ConditionKind::NoLeader, message);
+    }
+    without_quorum(unreachable, faults)
+}
+
+/// Explains why these voters cannot be reached.
+fn without_quorum(voters: Vec<Pid>, faults: &[ConnectivityFault]) -> Condition {
+    let fails_handshake =
+        |pid: &Pid| faults.contains(&ConnectivityFault::Peer(*pid, PeerFault::Handshake));
+    let rejected: Vec<Pid> = voters.iter().copied().filter(fails_handshake).collect();
+    // A failed handshake alone is ambiguous, because the peer may be rejecting this server's key. Blame the peer's key
+    // only if this server has also rejected an unlisted key.
+    if !rejected.is_empty() && faults.contains(&ConnectivityFault::UnlistedKey) {
+        let message = format!(
+            "no leader: this server does not know the keys of {}; if they have rotated their keys, restart this \
+             server with the current configuration",
+            list(&rejected)
+        );
+        return Condition::problem(ConditionKind::KeyRejected, message).about(rejected);
+    }
+    let message = format!(
+        "no leader: this server has no connection with {}; check them, the network, and that the configuration \
+         lists all members",
+        list(&voters)
+    );
+    Condition::problem(ConditionKind::NoQuorum, message).about(voters)
+}
