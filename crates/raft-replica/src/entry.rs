@@ -8,6 +8,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::batch::{CommandBatch, ENTRY_OVERHEAD, INDEX_OVERHEAD, OpenBatch};
+#[cfg(test)]
+pub(crate) use self::terms::MAX_TERMS;
 pub(crate) use self::terms::Terms;
 use crate::id::{Index, LogId, MemberId, SessionId, Term};
 use crate::membership::{Key, Membership, Origin};

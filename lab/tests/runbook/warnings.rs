@@ -19,7 +19,7 @@ pub fn break_snapshots_of(site: &Site, pid: u32) {
 /// Runs all servers with clocks that are a year ahead, and then with correct ones again.
 pub fn set_clocks_ahead_for_a_while(site: &Site) {
     site.run(
-        r#"cc -shared -fPIC -o clock_ahead.so "$LAB"/tests/runbook/clock_ahead.c
+        r#"cc -shared -fPIC -o clock_ahead.so "$LAB"/../crates/raft-service/tests/programs/clock_ahead.c
         for pid in 1 2 3; do
             cp clock_ahead.so machine-$pid/etc/raft-kv/
             on $pid systemctl set-environment LD_PRELOAD=/etc/raft-kv/clock_ahead.so

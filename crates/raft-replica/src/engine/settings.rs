@@ -66,6 +66,10 @@ pub(crate) struct Settings {
     /// How many chunks may wait for the disk of a follower. This must be at least `chunks_in_flight`. Otherwise the
     /// useless chunks that follow a gap could displace each retransmission, and the transfer would never end.
     pub queued_chunks: usize,
+    /// How many commands may wait for their responses in one process, and how many bytes they may take. Further ones are
+    /// refused with `Busy`.
+    pub waiting_commands: u32,
+    pub waiting_bytes: usize,
     /// How many confirmed reads wait for their own index. A further one waits together with the next read.
     pub confirmed_reads: usize,
     /// How many checksums of each process a server keeps, for others that are behind.
@@ -126,6 +130,8 @@ impl Default for Settings {
             chunk_bytes: 256 << 10,
             chunks_in_flight: 4,
             queued_chunks: 16,
+            waiting_commands: 1 << 18,
+            waiting_bytes: 128 << 20,
             confirmed_reads: 1_024,
             kept_checksums: 64,
             transaction_commands: 1_024,

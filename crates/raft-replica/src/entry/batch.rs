@@ -75,7 +75,7 @@ impl CommandBatch {
 }
 
 /// A batch that can still grow.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct OpenBatch {
     version: u32,
     count: NonZeroU16,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{Index, LogId};
 
 /// How many terms are remembered. A follower that missed more gets a snapshot.
-const MAX_TERMS: usize = 1_024;
+pub(crate) const MAX_TERMS: usize = 1_024;
 
 /// The term of each index in a range of the committed log.
 ///

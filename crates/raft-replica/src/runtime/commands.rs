@@ -8,16 +8,12 @@ use parking_lot::Mutex;
 
 use super::signal::Signal;
 use super::slot::{Claim, Completion, MAX_HOLD, Slot};
-use crate::engine::{GateChange, Refusal};
+use crate::engine::{GateChange, Refusal, Settings};
 use crate::entry::{CommandBatch, OpenBatch};
 use crate::machine::{FailedCommand, Outcomes, SpaceUse};
 
-/// How many commands may wait, and how many bytes they may take.
-const MAX_COUNT: u32 = 1 << 18;
-const MAX_BYTES: usize = 128 << 20;
-
 /// The size of a full batch, in bytes. A larger command is a batch of its own.
-pub(crate) const BATCH_BYTES: usize = 128 << 10;
+const BATCH_BYTES: usize = 128 << 10;
 
 /// How long the next batch waits for each caller that just received its response, and for all of them.
 const LINGER: Duration = Duration::from_micros(10);
@@ -31,6 +27,8 @@ const MAX_LINGER: Duration = Duration::from_micros(500);
 pub(crate) struct CommandQueue {
     state: Mutex<State>,
     batch_bytes: usize,
+    max_count: u32,
+    max_bytes: usize,
     engine: Signal,
 }
 
@@ -76,8 +74,14 @@ pub(crate) enum Rejection {
 }
 
 impl CommandQueue {
-    pub(crate) fn new(engine: Signal, batch_bytes: usize) -> Self {
-        Self { state: Mutex::default(), batch_bytes, engine }
+    pub(crate) fn new(engine: Signal, settings: &Settings) -> Self {
+        Self {
+            state: Mutex::default(),
+            batch_bytes: BATCH_BYTES.min(settings.raft.max_append_bytes),
+            max_count: settings.waiting_commands,
+            max_bytes: settings.waiting_bytes,
+            engine,
+        }
     }
 
     /// Queues one command.
@@ -94,7 +98,7 @@ impl CommandQueue {
         if let Some(refusal) = state.refusal.filter(|refusal| refusal.applies_to(space_use)) {
             return Err(Rejection::Refused(refusal));
         }
-        if state.count >= MAX_COUNT || state.bytes + bytes > MAX_BYTES {
+        if state.count >= self.max_count || state.bytes + bytes > self.max_bytes {
             return Err(Rejection::Busy);
         }
         let claim = state.push(command, space_use, self.batch_bytes);
@@ -301,7 +305,7 @@ mod tests {
     fn callers_that_return_at_once_end_up_in_one_batch() {
         let (signal, woken) = Signal::new();
         let now = Instant::now();
-        let commands = CommandQueue::new(signal, BATCH_BYTES);
+        let commands = CommandQueue::new(signal, &Settings::default());
         assert_eq!(submit(&commands, 2, now), [2]);
         assert!(submit(&commands, 3, now).is_empty());
         assert!(woken.try_recv().is_ok());
@@ -315,7 +319,9 @@ mod tests {
 
     #[test]
     fn a_batch_waits_only_briefly_and_not_if_it_is_full() {
-        let commands = CommandQueue::new(Signal::new().0, 3 * INDEX_OVERHEAD);
+        let mut settings = Settings::default();
+        settings.raft.max_append_bytes = 3 * INDEX_OVERHEAD;
+        let commands = CommandQueue::new(Signal::new().0, &settings);
         let now = Instant::now();
         assert_eq!(submit(&commands, 1, now), [1]);
         assert_eq!(submit(&commands, 4, now), [3]);
@@ -330,10 +336,10 @@ mod tests {
 
     #[test]
     fn a_full_queue_rejects_commands_until_one_is_complete() {
-        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
+        let commands = CommandQueue::new(Signal::new().0, &Settings::default());
         let submit = |size| commands.submit(vec![0; size].into(), MayGrow);
-        let first = submit(MAX_BYTES / 2).unwrap();
-        let second = submit(MAX_BYTES / 2).unwrap();
+        let first = submit(commands.max_bytes / 2).unwrap();
+        let second = submit(commands.max_bytes / 2).unwrap();
         assert_eq!(submit(1).unwrap_err(), Rejection::Busy);
         commands.poll(Instant::now());
         commands.complete(Arc::default(), Instant::now());
@@ -346,7 +352,7 @@ mod tests {
 
     #[test]
     fn a_refusal_spares_sent_and_freeing_commands_and_gives_the_space_of_the_others_back() {
-        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
+        let commands = CommandQueue::new(Signal::new().0, &Settings::default());
         let submit = |text: &str, space_use| commands.submit(text.into(), space_use).unwrap();
         let refuse = |withdrawn| {
             commands.change_gate(GateChange { refusal: Some(Refusal::NoSpace), withdrawn })
@@ -374,7 +380,7 @@ mod tests {
 
     #[test]
     fn only_the_claim_of_a_failed_command_learns_its_index() {
-        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
+        let commands = CommandQueue::new(Signal::new().0, &Settings::default());
         let submit = |space_use| commands.submit("".into(), space_use).unwrap();
         let now = Instant::now();
         submit(MayGrow);
@@ -394,9 +400,9 @@ mod tests {
 
     #[test]
     fn small_commands_are_limited_by_count_and_give_all_their_space_back() {
-        let commands = CommandQueue::new(Signal::new().0, BATCH_BYTES);
+        let commands = CommandQueue::new(Signal::new().0, &Settings::default());
         let now = Instant::now();
-        for _ in 0..MAX_COUNT {
+        for _ in 0..commands.max_count {
             commands.submit("x".into(), MayGrow).unwrap();
         }
         assert_eq!(commands.submit("x".into(), MayGrow).unwrap_err(), Rejection::Busy);

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use raft_cluster::Pid;
 
 use super::changes::Changes;
-use super::commands::{BATCH_BYTES, CommandQueue};
+use super::commands::CommandQueue;
 use super::control::{Control, Request};
 use super::events::Events;
 use super::histogram::Histogram;
@@ -66,7 +66,7 @@ impl Shared {
         let (control, requests) = Control::new();
         let (report_sender, reports) = unbounded();
         let shared = Self {
-            commands: CommandQueue::new(engine.clone(), BATCH_BYTES),
+            commands: CommandQueue::new(engine.clone(), &settings),
             reads: ReadQueue::new(engine.clone()),
             changes: Changes::default(),
             events: Events::default(),

@@ -20,12 +20,12 @@ use crate::engine::packet::Packet;
 #[cfg(test)]
 use crate::engine::tests::audit::Audit;
 use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Settings, Setup, Stop};
-use crate::entry::Terms;
+use crate::entry::{OpenBatch, Terms};
 use crate::id::{Index, MachineKind, MemberId};
-use crate::machine::{DynMachine, Host, Machine, MachineError, Outcomes};
+use crate::machine::{DynMachine, Host, Machine, MachineError, Outcomes, SpaceUse};
 use crate::membership::{Key, Servers};
 use crate::runtime::WRITE_RETRY;
-use crate::runtime::commands::{BATCH_BYTES, CommandQueue};
+use crate::runtime::commands::CommandQueue;
 use crate::runtime::memory::Memory;
 use crate::runtime::reads::ReadQueue;
 use crate::runtime::signal::Signal;
@@ -76,6 +76,14 @@ pub(crate) enum Input {
     Shutdown,
 }
 
+/// A command on its way into the queue of a process.
+pub(crate) struct Submission {
+    /// The number of its ticket.
+    pub ticket: u64,
+    pub command: OpenBatch,
+    pub space_use: SpaceUse,
+}
+
 pub(crate) struct Process {
     pub parts: ProcessParts<SimulatedFiles>,
     /// The [`Host`] of the state machine.
@@ -92,6 +100,8 @@ pub(crate) struct Process {
     pub links: BTreeMap<Pid, (Link, u64)>,
     pub inputs: Vec<Input>,
     pub commands: CommandQueue,
+    /// The commands that found the queue full. Their callers try again, in order, whenever it may have space.
+    pub retries: VecDeque<Submission>,
     pub reads: ReadQueue,
     /// Receives a notification when these need a turn of the engine.
     pub signal: Receiver<()>,
@@ -179,7 +189,7 @@ impl Process {
         let owner =
             Owner { pid, cluster_name: None, machine: program.machine, new_member, listed_servers };
         let (engine, signal) = Signal::new();
-        let batch_bytes = BATCH_BYTES.min(setup.settings.raft.max_append_bytes);
+        let commands = CommandQueue::new(engine.clone(), &setup.settings);
         // The memory of the real machine must not affect a simulation.
         let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
@@ -199,7 +209,8 @@ impl Process {
             connecting_until: BTreeMap::new(),
             links: BTreeMap::new(),
             inputs: Vec::new(),
-            commands: CommandQueue::new(engine.clone(), batch_bytes),
+            commands,
+            retries: VecDeque::new(),
             reads: ReadQueue::new(engine),
             signal,
             epoch: Instant::now(),

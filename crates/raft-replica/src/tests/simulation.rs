@@ -239,6 +239,7 @@ fn tiny_limit(exponents: Range<u8>, random: &mut Rng) -> usize {
 
 /// Returns settings whose limits are small, so that a few commands reach them.
 fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Settings {
+    let usual = Settings::default();
     let mut settings = Settings {
         head_start_bytes: 0,
         raft: Config {
@@ -253,6 +254,8 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
         chunk_bytes: random.u64(100..1_000),
         chunks_in_flight: tiny_limit(0..4, random) as _,
         queued_chunks: tiny_limit(0..5, random),
+        waiting_commands: usual.waiting_commands,
+        waiting_bytes: usual.waiting_bytes,
         confirmed_reads: tiny_limit(0..4, random),
         kept_checksums: tiny_limit(1..7, random),
         transaction_commands: tiny_limit(0..11, random) as _,
@@ -264,6 +267,11 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
         database_reserve_bytes: 0,
     };
     settings.queued_chunks = settings.queued_chunks.max(settings.chunks_in_flight as usize);
+    // A short queue keeps batches small and backlogs away, so most seeds need the usual one.
+    if random.u8(..4) == 0 {
+        settings.waiting_commands = tiny_limit(0..8, random) as u32;
+        settings.waiting_bytes = tiny_limit(11..16, random);
+    }
     if machine == MachineKind::OnDisk {
         // Even an empty database takes over 100 kB.
         settings.chunk_bytes *= 16;

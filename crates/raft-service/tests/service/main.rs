@@ -6,6 +6,8 @@ mod access;
 mod book;
 mod callers;
 mod changes;
+#[cfg(target_os = "linux")]
+mod clocks;
 mod commands;
 #[cfg(target_os = "linux")]
 mod connections;

@@ -111,6 +111,7 @@ impl<M: Machine> Cluster<M> {
             return self.end_process(pid, Exit::Stopped(stop));
         }
         self.plan_work(pid, &Worker::ALL, Duration::ZERO);
+        self.submit_commands(pid);
     }
 
     fn work(&mut self, pid: Pid, worker: Worker) {
@@ -131,6 +132,7 @@ impl<M: Machine> Cluster<M> {
         if work.is_urgent {
             self.wake(pid);
         }
+        self.submit_commands(pid);
     }
 
     fn plan_work(&mut self, pid: Pid, workers: &[Worker], pause: Duration) {

@@ -11,7 +11,7 @@ use crate::machine::{Host, Machine, Outcome, SpaceUse, StateMachine, encode_comm
 use crate::replica::{ProposeError, into_result};
 use crate::request_id::RequestId;
 use crate::runtime::{Claim, Rejection};
-use crate::testing::process::{Input, Process};
+use crate::testing::process::{Input, Submission};
 use crate::testing::server::EPOCH;
 use crate::timestamp::Timestamp;
 
@@ -39,12 +39,12 @@ pub(crate) struct CallTicket {
 }
 
 impl<M: Machine> Cluster<M> {
-    /// Proposes a command at a server, without waiting.
+    /// Proposes a command at a server, without waiting. If the server's queue is full, the command enters it as soon as
+    /// there is space.
     ///
     /// # Panics
     ///
-    /// Panics if the server does not run, if too many of its commands are waiting, or if the command does not survive
-    /// encoding.
+    /// Panics if the server does not run, or if the command does not survive encoding.
     #[expect(clippy::needless_pass_by_value, reason = "the command moves to the state machine")]
     pub fn propose(&mut self, server: Pid, command: M::Command) -> Ticket {
         let space_use = SpaceUse::of::<M>(&command);
@@ -90,11 +90,28 @@ impl<M: Machine> Cluster<M> {
     }
 
     fn enqueue(&mut self, server: Pid, command: OpenBatch, space_use: SpaceUse) -> Ticket {
-        let submit = |process: &Process| match process.commands.submit(command, space_use) {
-            Err(Rejection::Refused(refusal)) => Claim::refused(refusal),
-            result => result.expect("the server has space"),
+        let ticket = self.next_ticket(server);
+        let Some(process) = &mut self.server(server).process else {
+            panic!("server {server} does not run")
         };
-        self.submit_with(server, submit).unwrap_or_else(|| panic!("server {server} does not run"))
+        process.retries.push_back(Submission { ticket: ticket.number, command, space_use });
+        self.submit_commands(server);
+        ticket
+    }
+
+    /// Passes commands to the queue of a server, until that is full.
+    pub(super) fn submit_commands(&mut self, server: Pid) {
+        while let Some(process) = self.servers.get_mut(&server).and_then(|it| it.process.as_mut()) {
+            let Some(next) = process.retries.front() else { return };
+            let claim = match process.commands.submit(next.command.clone(), next.space_use) {
+                Ok(claim) => claim,
+                Err(Rejection::Refused(refusal)) => Claim::refused(refusal),
+                Err(Rejection::Busy | Rejection::Stopped) => return,
+            };
+            self.claims.insert(next.ticket, claim);
+            process.retries.pop_front();
+            self.wake_if_signalled(server);
+        }
     }
 
     /// Returns the response to a command, if it has arrived.
@@ -182,7 +199,10 @@ impl<M: Machine> Cluster<M> {
 
     /// Begins a linearizable read, if the server runs.
     pub(crate) fn begin_read(&mut self, server: Pid) -> Option<ReadTicket> {
-        let ticket = self.submit_with(server, |process| process.reads.submit())?;
+        let claim = self.process(server)?.reads.submit();
+        self.wake_if_signalled(server);
+        let ticket = self.next_ticket(server);
+        self.claims.insert(ticket.number, claim);
         Some(ReadTicket { ticket })
     }
 
@@ -207,20 +227,11 @@ impl<M: Machine> Cluster<M> {
         server.is_some_and(|server| server.starts == ticket.start && server.process.is_some())
     }
 
-    /// Submits a command or a read, if the server runs.
-    fn submit_with(
-        &mut self,
-        server: Pid,
-        submit: impl FnOnce(&Process) -> Claim,
-    ) -> Option<Ticket> {
-        let process = self.process(server)?;
-        let claim = submit(process);
-        if process.signal.try_recv().is_ok() {
+    /// Gives the engine a turn if a new command or read needs one.
+    fn wake_if_signalled(&mut self, server: Pid) {
+        if self.process(server).is_some_and(|process| process.signal.try_recv().is_ok()) {
             self.wake(server);
         }
-        let ticket = self.next_ticket(server);
-        self.claims.insert(ticket.number, claim);
-        Some(ticket)
     }
 
     fn next_ticket(&mut self, server: Pid) -> Ticket {

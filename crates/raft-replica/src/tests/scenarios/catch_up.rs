@@ -1,6 +1,7 @@
 //! Followers that are behind the log in memory, and get their entries from old segments.
 
 use super::*;
+use crate::entry::MAX_TERMS;
 
 /// Returns servers that take a snapshot after about 25 commands, and keep about 700 of them on their disks.
 pub(super) fn with_history(servers: u32) -> Scenario {
@@ -109,6 +110,26 @@ fn a_follower_that_has_missed_more_than_the_history_gets_a_snapshot() {
     cluster.start(THREE);
     cluster.assert_reads(THREE, 0..2_000);
     assert_eq!(received_snapshots(&cluster, THREE), 1);
+}
+
+/// The old segments still hold all entries that the follower needs. But the leader can tell committed entries from
+/// overwritten ones only as far back as it remembers their terms.
+#[test]
+#[ignore = "slow; `.ci/nightly` runs it"]
+fn a_follower_that_has_missed_more_terms_than_the_leader_remembers_gets_a_snapshot() {
+    for (leader_changes, snapshots) in [(MAX_TERMS - 10, 0), (MAX_TERMS + 10, 1)] {
+        let settings = Settings { history_bytes: 10_000_000, ..small_log() };
+        let mut cluster = Scenario::with(3, settings, Recorder::default);
+        write_slowly(&mut cluster, ONE, 0..10);
+        cluster.kill(THREE);
+        for leader in [TWO, ONE].into_iter().cycle().take(leader_changes) {
+            cluster.elect(leader);
+        }
+        write_slowly(&mut cluster, ONE, 10..100);
+        cluster.start(THREE);
+        cluster.assert_reads(THREE, 0..100);
+        assert_eq!(received_snapshots(&cluster, THREE), snapshots);
+    }
 }
 
 #[test]

@@ -291,7 +291,7 @@ impl Faults {
         }
     }
 
-    /// Mostly returns the same server each time. Once a quorum has had such a fault, the time of the log may be anything.
+    /// Mostly returns the same server each time. Once a quorum has had such a fault, the bound on the time is much weaker.
     fn victims_of_clock_fault(&mut self, site: &Site, victim: Pid, several: Vec<Pid>) -> Vec<Pid> {
         let unreliable = &mut site.checks.borrow_mut().safety.unreliable_clocks;
         let usual = unreliable.first().copied().unwrap_or(victim);

@@ -28,6 +28,11 @@ pub(super) struct Safety {
     quorum_offset: Duration,
     /// The servers whose monotonic clocks have drifted or jumped.
     pub unreliable_clocks: BTreeSet<Pid>,
+    /// What the monotonic clock of each server had gained at its last check, and the sum of all gains so far.
+    clock_gains: BTreeMap<Pid, Duration>,
+    total_gain: Duration,
+    /// Like `quorum_offset`, but from the wall clocks alone.
+    quorum_wall_offset: Duration,
     /// How many entries come from a backup. They were checked in the old cluster.
     inherited: Index,
     /// How much larger than its journal a snapshot may be.
@@ -66,7 +71,13 @@ impl Safety {
         let inherited = log.last().index - 1;
         let quorum_offset = log.last_time().since_epoch();
         let committed = vec![Committed::default(); inherited.0 as usize];
-        Self { committed, quorum_offset, inherited, ..Self::default() }
+        Self {
+            committed,
+            quorum_offset,
+            quorum_wall_offset: quorum_offset,
+            inherited,
+            ..Self::default()
+        }
     }
 
     pub(super) fn is_committed(&self, id: LogId) -> bool {
@@ -120,6 +131,9 @@ impl Safety {
         let log = raft.log();
         let offset = self.clock_offsets.entry(pid).or_default();
         *offset = server.clock_offset.max(*offset);
+        let earlier_gain = self.clock_gains.insert(pid, server.clock_gain).unwrap_or_default();
+        // A new machine with the same pid counts from zero again.
+        self.total_gain += server.clock_gain.checked_sub(earlier_gain).unwrap_or(server.clock_gain);
         // A cluster exists once its first entry is durable. Until then, its leader is silent.
         if raft.is_leader() && raft.durable() == Index(0) {
             return;
@@ -192,6 +206,13 @@ impl Safety {
         };
         let latest = self.quorum_offset.saturating_add(*at + tolerance);
         assert!(entry.time.since_epoch() <= latest, "{entry:?} is ahead of a quorum's clocks");
+
+        // Even a quorum of unreliable clocks can add only the time that they have gained.
+        let reached =
+            membership.quorum_value(|id| self.clock_offsets[&membership.members[&id].pid]);
+        self.quorum_wall_offset = self.quorum_wall_offset.max(reached);
+        let latest = self.quorum_wall_offset + self.total_gain + *at;
+        assert!(entry.time.since_epoch() <= latest, "{entry:?} is ahead of all clocks");
     }
 
     fn check_commits(&mut self, raft: &Raft, checked: Index) {

@@ -1,9 +1,13 @@
 //! Availability.
 
+use std::thread;
+
 use harness::wait_until;
+use raft_replica::{Entry, StateMachine};
+use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::support::{Cluster, wait_for_stop, wait_until_ready};
+use crate::support::{Cluster, wait_for_status, wait_for_stop, wait_until_ready};
 
 /// "The cluster works as long as a majority of the voters is running and connected."
 #[test]
@@ -42,6 +46,48 @@ fn failovers(fault: fn(&mut Simulated, Pid)) -> Vec<Duration> {
 fn a_killed_leader_is_replaced_within_a_second_and_a_silent_one_within_two() {
     assert!(failovers(Simulated::kill)[98] < SECOND);
     assert!(failovers(isolate)[98] < 2 * SECOND);
+}
+
+/// Counts its commands, and takes longer for each on some servers than on others.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Import {
+    applied: u64,
+    #[serde(skip)]
+    cost: Duration,
+}
+
+impl StateMachine for Import {
+    type Command = ();
+    type Response = u64;
+
+    fn apply(&mut self, (): (), _: &Entry) -> u64 {
+        thread::sleep(self.cost);
+        self.applied += 1;
+        self.applied
+    }
+}
+
+/// "If the leader applies commands faster than the others, it slows commands down to the pace of a majority."
+///
+/// Without that, the followers would end over 600 commands behind. A lag of 2 s is 50 commands.
+#[test]
+#[ignore = "slow; `.ci/nightly` runs it"]
+fn a_fast_leader_does_not_leave_the_majority_behind() {
+    const COMMANDS: u64 = 1_000;
+    let cluster = Cluster::new(3);
+    let start = |pid, priority, milliseconds| {
+        let machine = Import { applied: 0, cost: Duration::from_millis(milliseconds) };
+        cluster.builder(pid).leader_priority(priority).start(machine).unwrap()
+    };
+    let fast = start(1, 1, 5);
+    let slow = [start(2, 0, 40), start(3, 0, 40)];
+    wait_for_status(&fast, |status| status.leader == Some(ALL[0]));
+
+    for _ in 0..COMMANDS {
+        fast.propose(&()).unwrap();
+    }
+    let applied = slow.each_ref().map(|server| server.read_local(|it| it.applied).unwrap());
+    assert!(applied.iter().any(|count| count + 250 > COMMANDS), "{applied:?}");
 }
 
 /// "A panic in `apply` stops all of them until you recover the cluster."
