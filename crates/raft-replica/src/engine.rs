@@ -130,7 +130,7 @@ pub(crate) struct Engine {
     has_applied_session: bool,
     /// The leader that the last `Event::Leader` announced to the application.
     reported_leader: Option<Pid>,
-    /// The retention that was last sent to the log thread.
+    /// The limits for keeping old log segments on disk, as they were last sent to the log thread.
     retention: Option<Retention>,
     /// The output that the current turn has produced so far.
     output: Output,
@@ -214,7 +214,7 @@ impl Engine {
         &self.raft
     }
 
-    /// Returns a lower bound for the time of the next entry.
+    /// Returns a lower bound for the timestamp that the next log entry will get.
     pub(crate) fn cluster_time(&self) -> Timestamp {
         self.clock.lower_bound(&self.raft)
     }
@@ -248,7 +248,7 @@ impl Engine {
         )
     }
 
-    /// Returns the next entries for a backup.
+    /// Returns a copy of the next few log entries after the index `after`, for a backup that is being written.
     pub(crate) fn excerpt(&self, after: Index) -> LogExcerpt {
         let snapshot = self.snapshots.compaction().latest_index();
         LogExcerpt::new(&self.raft, snapshot, after, self.settings.excerpt_entries)
@@ -264,20 +264,26 @@ impl Engine {
 
 /// The start of a turn, and the requests of the application.
 impl Engine {
-    /// Begins a turn. Both the wall clock and `elapsed` may be wrong.
+    /// Begins a turn, and advances all timers by `elapsed`, the time since the previous turn. Neither argument can be
+    /// trusted, because the wall clock can be set to any date, and the monotonic clock can jump.
     pub(crate) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
         let reading = self.clock.tick(elapsed, wall_clock, self.raft.log());
         self.calls.tick(elapsed);
         self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);
 
-        // After the process was paused, handle the packets that arrived meanwhile before any timeout.
+        // Limit the time that passes in one turn. After a pause of the process, the timeouts would otherwise expire
+        // before the engine has handled the packets that arrived during the pause.
         let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
         self.raft.tick(elapsed);
         self.conditions.tick(elapsed);
         self.router.tick(elapsed, reading);
-        // The first leader may have lost the only copy of the first entry. Between two turns, the consensus produces no
-        // output that could reach the next cluster. Its term and vote stay, in case the old one continues.
+        // A server that has neither a leader nor any data forgets which cluster it belongs to, so that it can join
+        // another one. This is needed if the server that bootstrapped the cluster has lost the only copy of the first
+        // entry, so that the servers must bootstrap again.
+        //
+        // The start of a turn is a safe moment for this, because Raft has no pending output that could be sent to the
+        // next cluster by mistake. Raft keeps its term and its vote, in case the old cluster continues after all.
         if self.raft.leader().is_none() {
             self.router.leave_if_empty();
         }
@@ -412,7 +418,8 @@ impl Engine {
         if cluster == self.router.cluster() {
             self.clock.observe(from.member, clock);
             self.flow_control.handle_progress(from.member, progress, &self.raft);
-            // An unhealthy member, such as one that is about to stop, neither gains a vote nor sets the pace.
+            // Treat an unhealthy member, such as one that is about to stop, as if it had applied nothing. The leader
+            // then does not promote that member to a voter, and this server does not measure its own lag against it.
             let applied = if fitness.is_unhealthy() { Index::ZERO } else { applied };
             self.members.handle_applied(from.member, applied, &self.raft);
             self.problems.handle_applied_elsewhere(from.member, applied);
@@ -465,8 +472,8 @@ impl Engine {
             Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {
                 self.problems.handle_entries_dropped();
             }
-            // Refuse a leadership transfer if this server cannot lead. The leader may have chosen it based on an
-            // outdated fitness, and will try another voter.
+            // Refuse a leadership transfer if this server cannot lead. The leader may have chosen this server based on
+            // outdated information about its health, and will try another voter.
             Body::TimeoutNow if !self.fitness().can_lead() => {}
             _ => self.raft.handle_message(from, message),
         }
@@ -498,7 +505,8 @@ impl Engine {
         }
     }
 
-    /// Appends the new part of a proposal, and tells its proposer if earlier commands are missing.
+    /// Appends the parts of a proposal that are not in the log yet. If earlier commands of the same session are
+    /// missing, asks the proposer to retransmit them instead.
     fn append_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
         let admitted = self.admission.admit(proposal, &self.raft, &self.applying);
         self.append(admitted.entries);
@@ -583,7 +591,8 @@ impl Engine {
         }
     }
 
-    /// Records the last command that the state machine completed, even if its job continues.
+    /// Records the index of the last command that the state machine has completed. This is reported even in the middle
+    /// of a job of many commands, so that a long job is not mistaken for a state machine that hangs.
     pub(crate) fn handle_progress(&mut self, index: Index) {
         self.applying.handle_progress(index);
         self.router.handle_progress(index);
@@ -617,8 +626,8 @@ impl Engine {
             SnapshotReport::Verified { snapshot, offset, result } => {
                 self.snapshots.handle_verified(snapshot, offset, result, output);
             }
-            // Some file systems cannot punch holes into files, so trims fail there. Warn about that only when the disk
-            // is low on space.
+            // A trim frees the unused space of a database by punching holes into its file, which some file systems do
+            // not support. Warn about that only when the disk is low on space.
             SnapshotReport::Trimmed(Err(error))
                 if error.kind() == io::ErrorKind::Unsupported && self.space.is_disk_ample() =>
             {
@@ -652,7 +661,7 @@ impl Engine {
         self.router.send(from, Content::InstallSnapshotResponse(chunk, result));
     }
 
-    /// Replaces the log by a snapshot that this server has received and made durable. Does nothing if the server no
+    /// Replaces the log with a snapshot that this server has received and made durable. Does nothing if the server no
     /// longer needs the snapshot, because its log caught up during the transfer.
     fn install(&mut self, snapshot: StoredSnapshot) {
         let last = snapshot.id.last;
@@ -714,8 +723,8 @@ impl Engine {
     ///    Otherwise an operator's new target could have to wait behind every step towards the old target.
     /// 3. `poll_space` runs before the log retention, the refusal of commands and the fitness are computed, because all
     ///    three depend on the free space.
-    /// 4. `poll_gate` runs before `send_proposals`, because a batch that was sent to the leader can no longer be
-    ///    refused.
+    /// 4. `poll_gate`, which begins or ends the refusal of commands, runs before `send_proposals`, because a batch that
+    ///    was sent to the leader can no longer be refused.
     /// 5. The deadlines are polled after the other steps that append entries. Any new entry triggers a deadline that is
     ///    due, so the leader then needs no empty entry for that purpose.
     /// 6. `poll_leadership` runs after all appends, because a leader accepts no entries once it has begun a transfer.
@@ -826,8 +835,10 @@ impl Engine {
     fn poll_leadership(&mut self) {
         let fitness = self.fitness();
         let has_space = !self.space.is_low_on_space();
-        // The others must not count on a server that drains its clients. As a leader it stays until its shutdown,
-        // however, because its workers are still running, and those of a successor would repeat their work.
+        // A server that is draining its clients before a shutdown announces itself as unhealthy, so that the other
+        // servers do not rely on it. It still uses its real fitness to decide whether to hand over the leadership. The
+        // application's background workers run on the leader until the shutdown, so after an early handover, the
+        // workers of the successor would repeat their work.
         let is_draining = self.conditions.remembered().any(|it| it.kind == ConditionKind::Stopping);
         let announced =
             if is_draining { fitness.min(Fitness::Unhealthy { has_space }) } else { fitness };
@@ -857,7 +868,8 @@ impl Engine {
         }
     }
 
-    /// Tells the log how many old segments to keep. They are the first thing to delete when space is scarce.
+    /// Tells the log thread how many bytes of old segments to keep for lagging followers. These segments are not needed
+    /// for safety, so they are the first thing to delete when space is scarce.
     fn poll_retention(&mut self) {
         // A disk quota does not show in the measured free space, only in write errors. Treat such errors like a full
         // disk.
@@ -873,7 +885,7 @@ impl Engine {
         }
     }
 
-    /// Returns why this server fails commands instead of proposing them.
+    /// Returns why this server rejects new commands instead of proposing them, or `None` if it accepts them.
     fn refusal(&self) -> Option<Refusal> {
         if self.applying.sessions().has_diverged(self.session()) {
             return Some(Refusal::Diverged);
@@ -893,7 +905,8 @@ impl Engine {
         }
     }
 
-    /// Appends the held commands that the progress of the majority allows.
+    /// Appends the commands that flow control has held back, as far as it releases them. Flow control delays commands
+    /// at the leader while the state machines of a majority lag behind.
     fn poll_flow_control(&mut self) {
         self.flow_control.update(&self.raft, &self.router);
         while self.flow_control.is_holding() && self.accepts_commands() {
@@ -939,7 +952,7 @@ impl Engine {
         }
     }
 
-    /// Turns the output of the consensus into packets and a write.
+    /// Takes the pending output of Raft, and turns it into packets for the peers and a write job for the log thread.
     fn flush_raft(&mut self) {
         self.router.handle_membership(self.raft.log().membership());
         let Some(cluster) = self.router.cluster() else { return };
@@ -1003,8 +1016,9 @@ impl Engine {
         }
     }
 
-    /// Returns whether this server is the leader, and can append the library's own entries, such as a canary or the
-    /// opening of a session. Commands have a stricter space limit: see `accepts_commands`.
+    /// Returns whether this server is the leader, and can append the library's own entries, such as an empty entry that
+    /// tests the members' disks, or the opening of a session. Commands have a stricter space limit: see
+    /// `accepts_commands`.
     fn accepts_proposals(&self) -> bool {
         let awaits_voters = self.raft.log().membership().awaits_voters;
         self.raft.accepts_proposals() && !awaits_voters && self.has_space_for(Work::Bookkeeping)

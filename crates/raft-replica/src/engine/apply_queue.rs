@@ -24,9 +24,11 @@ pub(super) struct ApplyQueue {
     progress: Index,
     /// The last entry of the last snapshot that was passed to the state machine.
     snapshot: Index,
-    /// The confirmed reads that wait for the state machine.
+    /// The linearizable reads that Raft has confirmed, and that wait until the state machine has applied their read
+    /// index.
     reads: VecDeque<ConfirmedRead>,
-    /// Beyond this many of them, a read waits together with the next one.
+    /// The most reads that wait in `reads` for their own read index. When the queue is full, each new read replaces the
+    /// one at the back, which then has to wait for the later index of the new read.
     max_reads: usize,
     ready_reads: ReadNumber,
 }

@@ -24,8 +24,9 @@ pub(super) type Voters = BTreeMap<Pid, MemberId>;
 pub(super) struct Availability {
     /// The first member of each pair reported that it is not directly connected to the second.
     pub broken_links: BTreeSet<(MemberId, MemberId)>,
-    /// The members that have a worse level of free space than a quorum of the voters has now. If a quorum is equally
-    /// low on space, no member is listed here, so a cluster-wide shortage does not block a rolling restart.
+    /// The members that are shorter of space than a quorum of the voters is, judged by their `FreeSpace` level. If a
+    /// quorum is equally low on space, no member is listed here, so a cluster-wide shortage does not block a rolling
+    /// restart.
     pub low_on_space: BTreeSet<MemberId>,
 }
 
@@ -36,7 +37,7 @@ pub(super) enum Obstacle {
     Unhealthy,
     /// Enough voters would work, but they could not reach each other.
     Disconnected,
-    /// Each quorum would need one of these voters, so commands would be refused.
+    /// Every possible quorum would include one of these voters, which are low on space, so commands would be refused.
     LowOnSpace(Vec<Pid>),
 }
 
@@ -106,7 +107,8 @@ impl Availability {
         !self.low_on_space.contains(&id)
     }
 
-    /// Splits members into the groups that reach each other, directly or through other members of the group.
+    /// Splits `members` into connected components. The members of one component reach each other, either directly or
+    /// through other members of that component.
     fn connected_groups(&self, members: &BTreeSet<MemberId>) -> Vec<BTreeSet<MemberId>> {
         let mut groups: Vec<BTreeSet<MemberId>> = Vec::new();
         for &member in members {

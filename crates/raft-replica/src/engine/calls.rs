@@ -21,8 +21,8 @@ use crate::membership::{Membership, Servers};
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Reconfigure(Servers),
-    /// Sets the target to `servers` by compare-and-swap. The call fails unless the current target is `base`, or already
-    /// equals `servers`.
+    /// Sets the target (the list of servers that the cluster should have) to `servers` by compare-and-swap. The call
+    /// fails unless the current target is `base`, or already equals `servers`.
     ReconfigureFrom {
         base: Servers,
         servers: Servers,
@@ -37,9 +37,9 @@ pub(crate) enum Call {
 /// Determines when the call for a membership change returns. The cluster completes the change either way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReconfigureUntil {
-    /// The new list is committed.
+    /// Return as soon as the new server list is committed. Servers may still have to join or leave.
     Listed,
-    /// The members are as listed.
+    /// Return only when the members of the cluster match the new server list.
     Complete,
 }
 
@@ -78,10 +78,11 @@ enum Stage {
     Reading(ReadNumber),
     /// The call waits until this server's commit index reaches this read index.
     CatchingUp(Index),
-    /// The call sees all earlier changes, and has requested nothing yet.
+    /// This server has caught up with all changes that were committed before the call. The call has not sent its
+    /// request yet.
     Ready,
-    /// The call asks the leader to replace the target of this membership. The request succeeds only if the membership
-    /// is still at the same version.
+    /// The call is asking the leader to set a new target (server list). The request is based on the membership stored
+    /// here, and succeeds only if no other membership has replaced that one in the meantime.
     Requested(Arc<Membership>),
     /// The new target is committed, or the leadership transfer was requested. The call waits for the change to
     /// complete.
@@ -192,7 +193,9 @@ impl OpenCall {
         }
     }
 
-    /// Sets the target by compare-and-swap on the version of the membership, and waits until it is reached.
+    /// Advances a call that sets the target, the list of servers that the cluster should have. The request is a
+    /// compare-and-swap on the version of the membership. Returns the result once the members match the target or the
+    /// call has failed, and `None` until then.
     fn reconfigure(
         &mut self,
         servers: &Servers,
@@ -242,7 +245,7 @@ impl OpenCall {
     }
 }
 
-/// Returns whether a membership change is complete, as far as the member `own` can ever observe.
+/// Returns whether a membership change is complete from the point of view of this server, whose member id is `own`.
 fn is_complete(current: &Membership, own: MemberId) -> bool {
     let is_tidy = current.leaving.is_empty() && current.former_keys.is_empty();
     // A leader that removed itself never sees the final cleanup entry, so it must not wait for that entry.
@@ -252,7 +255,8 @@ fn is_complete(current: &Membership, own: MemberId) -> bool {
 
 #[cfg(test)]
 impl Calls {
-    /// `replies` is the number of calls that got their reply.
+    /// Checks that no call was lost or has outlived its timeout. `replies` is the number of calls that have received
+    /// their reply.
     pub(super) fn check_invariants(&self, replies: usize) {
         assert_eq!((replies + self.open.len()) as u64, self.last.0, "a call ended without a reply");
         for open in &self.open {

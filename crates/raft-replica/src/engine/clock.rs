@@ -1,20 +1,25 @@
 //! Chooses the time of new log entries.
 //!
 //! No single clock can be trusted. A wall clock can be set to any date, and a monotonic clock can run fast or jump, for
-//! example when a virtual machine moves to another host. The time of the log can never go back, so one bad reading
-//! would end every lease and stay in the log. Each packet therefore carries a [`ClockReading`] of its sender, and the
-//! leader keeps the time of a new entry between two bounds that both need a quorum:
+//! example when a virtual machine moves to another host. The timestamps in the log (the *log time*) must never
+//! decrease, so one reading from the far future would expire every lease, and could not be undone.
 //!
-//! - It is at least the time that a quorum has reached, by its wall clocks or by its own counts of the log's time.
-//! - Beyond that, it follows the leader's own count, which is more precise than readings that are a heartbeat old. But it
-//!   stops one *tolerance* (two election timeouts) after the wall clocks of a quorum.
+//! Each server therefore has two sources of time: its wall clock, and its *count*, an estimate of the log time that
+//! starts from the timestamp of the last entry and advances with the monotonic clock. Each packet carries both in a
+//! [`ClockReading`]. The leader stamps a new entry with its own count, which is more precise than readings that are a
+//! heartbeat old, but clamps the timestamp between two bounds that each need a quorum:
 //!
-//! The tolerance applies only to wall clocks. The followers continue their counts from each new entry, so a fast leader
-//! that could exceed these counts would gain a little more with every round trip.
+//! - The lower bound is the latest time that a quorum of the voters has reached, each by its wall clock or its count.
+//! - The upper bound is computed in the same way, except that a *tolerance* of two election timeouts is added to each
+//!   wall clock, to allow for the age of the readings.
 //!
-//! If the wall clocks of a quorum were ahead and are then corrected, the log keeps a *lead* over them. Its time must
-//! still advance, or no lease would end until the clocks have caught up. The counts of the servers carry it forward
-//! then. Each count runs a tenth slower while it is ahead of its wall clock, so the lead shrinks.
+//! No tolerance is added to the counts. The followers advance their counts to the timestamp of each new entry, so if a
+//! leader with a fast clock could exceed their counts, it would push the log time further ahead with every round trip.
+//!
+//! If the wall clocks of a quorum were ahead and are then corrected, the log time stays ahead of them. The difference
+//! is called the *lead*. The log time must still advance, or no lease would expire until the wall clocks had caught up,
+//! so the counts keep it moving. A count runs 10% slower while it is ahead of its wall clock, so the lead gradually
+//! shrinks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,29 +32,33 @@ use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind};
 use crate::timestamp::Timestamp;
 
-/// While the count is ahead of the wall clock, it loses one part in this many.
+/// While a server's estimate of the log time is ahead of its wall clock, the estimate runs slower by `1 / SLOWDOWN`, so
+/// that the wall clock eventually catches up.
 const SLOWDOWN: u32 = 10;
 
-/// The status warns if the time is further ahead of the clocks than this. A busy cluster may forget its request ids
-/// within seconds, so even a small lead can make it refuse the ids of clients with correct clocks.
+/// The status shows a warning if the log time is ahead of the wall clocks by more than this. The limit is low because
+/// request ids contain the client's time, and a busy cluster may reject ids as expired after a few seconds. Even a
+/// small lead can therefore make it reject the ids of clients whose clocks are correct.
 const TOLERATED_LEAD: Duration = Duration::from_secs(5);
 
-/// The warning ignores smaller changes of the lead. Readings can arrive out of order, so near a threshold the warning
-/// would otherwise come and go.
+/// The lead of the log time over the wall clocks must change by more than this before the warning is updated. Clock
+/// readings can arrive out of order, so near a threshold the warning would otherwise flap.
 const LEAD_HYSTERESIS: Duration = Duration::from_millis(500);
 
-/// This server's count of the log's time, and the latest readings of all members.
+/// Keeps this server's estimate of the log time, and the latest clock reading of each member.
 #[derive(Debug)]
 pub(super) struct Clock {
     own: MemberId,
-    /// The log's time since 1970, counted from the last entry with this server's monotonic clock.
+    /// This server's estimate of the log time, as a duration since 1970. It starts from the timestamp of a recent
+    /// entry, and advances with the monotonic clock.
     count: Duration,
-    /// The time of the last entry at the previous tick.
+    /// The timestamp of the last log entry as of the previous tick. If it changes, the log has a new last entry.
     last: Timestamp,
     samples: BTreeMap<MemberId, Sample>,
-    /// How old a reading of a connected member can be. The leader's count may exceed the wall clocks by this much.
+    /// The age up to which a member's clock reading counts as fresh. To allow for readings of this age, the timestamp
+    /// of a new entry may be ahead of the reported wall clocks by the same amount.
     tolerance: Duration,
-    /// The lead over the wall clocks at the last call of [`settle_lead`](Self::settle_lead).
+    /// How far the log time was ahead of the wall clocks at the last call of [`settle_lead`](Self::settle_lead).
     settled_lead: Duration,
 }
 
@@ -72,7 +81,8 @@ impl Clock {
         }
     }
 
-    /// Lets time pass, and returns the reading for this server's packets. `log` is the log before that time.
+    /// Advances the clock by `elapsed`, and returns the reading that this server puts into its packets. `log` must be
+    /// unchanged since the end of the previous turn, because `elapsed` is counted from then.
     pub(super) fn tick(&mut self, elapsed: Duration, wall: Timestamp, log: &Log) -> ClockReading {
         self.follow_entry(log.last_time());
         let at_full_speed = self.count.saturating_add(elapsed);
@@ -88,14 +98,18 @@ impl Clock {
         reading
     }
 
-    /// Continues the count from the last entry, if that entry is new.
+    /// Corrects this server's estimate of the log time (`count`) if the log has a new last entry, whose timestamp is
+    /// `last`.
     fn follow_entry(&mut self, last: Timestamp) {
         if last == self.last {
             return;
         }
-        // An entry is always a little old when it arrives. Going back to each one would therefore stop the time of a
-        // busy log that has a lead. But a count that has run away must return, or the jumps of several servers on
-        // different days could add up to a quorum.
+        // An entry is always slightly old when it arrives, so `count` is normally ahead of it, and is left alone.
+        // Resetting `count` to every entry would stop the time of a busy log that is ahead of the wall clocks.
+        //
+        // However, reset `count` if it is far ahead of the entry, which happens when the monotonic clock has jumped.
+        // Otherwise the error would stay, and jumps on several servers on different days could add up to a quorum with
+        // the wrong time.
         let has_run_away = self.now().ahead_of(last) > self.tolerance;
         let was_log_replaced = last < self.last;
         if has_run_away || was_log_replaced || self.now() < last {
@@ -110,14 +124,17 @@ impl Clock {
 
     /// Returns the time for a new entry.
     ///
-    /// Only a leader calls this, because other servers rarely hear each other, and their membership may be outdated.
+    /// Only a leader calls this. Followers rarely exchange packets with each other, so they lack fresh readings from a
+    /// quorum, and their membership may be outdated.
     pub(super) fn entry_time(&self, membership: &Membership) -> Timestamp {
-        // Only fresh readings count here, or clocks that were wrong on different days could add up to a quorum.
+        // The lower bound uses only fresh readings. Otherwise old readings of clocks that were wrong on different days
+        // could add up to a quorum, and force the time forward.
         let earliest = membership.quorum_value(|id| match self.samples.get(&id) {
             Some(Sample { reading, freshness }) if !freshness.has_expired() => reading.latest(),
             _ => Timestamp(0),
         });
-        // Old readings must count here, because a jump of this server's monotonic clock makes all of them look old.
+        // The upper bound must use old readings too. If this server's monotonic clock jumps, all readings suddenly look
+        // old, and that is exactly when the bound is needed.
         let latest = membership.quorum_value(|id| match self.samples.get(&id) {
             Some(Sample { reading, .. }) => reading.wall.after(self.tolerance).max(reading.log),
             None => Timestamp(0),
@@ -125,15 +142,17 @@ impl Clock {
         self.now().clamp(earliest, latest)
     }
 
-    /// Returns this server's own count of the log's time.
+    /// Returns this server's own estimate of the log time, without consulting the other members.
     pub(super) fn now(&self) -> Timestamp {
         Timestamp::after_epoch(self.count)
     }
 
-    /// Returns a lower bound for the time of the next entry. On any server, that holds for the last entry.
+    /// Returns a lower bound for the timestamp of the next entry. Unlike `entry_time`, this works on any server.
     ///
-    /// The time since then counts only as far as both local clocks agree, since the monotonic one can drift during idle
-    /// weeks. Another server must confirm it too, because both local clocks can be ahead.
+    /// The timestamp of the last entry is always such a bound. A later time is returned only if both of this server's
+    /// clocks have reached it, because the monotonic clock can drift during weeks without entries. Both local clocks
+    /// could also be ahead, so if there are fresh readings of other servers, one of them must have reached that time
+    /// too.
     pub(super) fn lower_bound(&self, raft: &Raft) -> Timestamp {
         let wall = self.samples.get(&self.own).map_or(Timestamp(0), |own| own.reading.wall);
         let others = self.samples.iter().filter(|(id, _)| **id != self.own);
@@ -146,15 +165,16 @@ impl Clock {
         self.now().min(wall).min(confirmed).max(raft.log().last_time())
     }
 
-    /// Remembers the current lead, which then applies until the measurements clearly differ from it.
+    /// Remembers how far the log time is ahead of the wall clocks now. `lead` keeps returning this value until the
+    /// measurement differs from it by more than `LEAD_HYSTERESIS`.
     pub(super) fn settle_lead(&mut self, raft: &Raft) {
         self.settled_lead = self.lead(raft);
     }
 
-    /// Returns how far the time is ahead of the wall clocks of a quorum.
+    /// Returns how far the log time is ahead of the wall clocks of a quorum.
     ///
-    /// A follower counts only its own clock and that of its leader. It hears the others so rarely that the warning
-    /// would come and go.
+    /// A follower considers only its own reading and that of its leader. It hears from the other followers so rarely
+    /// that their readings would keep expiring, which would make the warning flap.
     fn lead(&self, raft: &Raft) -> Duration {
         let counts = |id| raft.is_leader() || id == self.own || Some(id) == raft.leader();
         let lead_over = |id| match self.samples.get(&id) {
@@ -168,7 +188,7 @@ impl Clock {
         if has_changed { measured } else { self.settled_lead }
     }
 
-    /// Warns if the time is ahead of the wall clocks of a quorum.
+    /// Returns a warning if the log time is too far ahead of the wall clocks of a quorum.
     pub(super) fn condition(&self, raft: &Raft) -> Option<Condition> {
         let ahead = self.lead(raft);
         if ahead <= TOLERATED_LEAD {
@@ -183,8 +203,8 @@ impl Clock {
     }
 }
 
-/// Rounds a lead to five seconds, or to two digits if that is coarser. The lead shrinks all the time, and each change of
-/// the warning is logged.
+/// Rounds the number of seconds in the warning to a multiple of five, or to two significant digits if that is coarser.
+/// The exact number shrinks continuously, and each change of the warning's text would be logged.
 fn round_seconds(lead: Duration) -> u64 {
     let seconds = lead.as_secs();
     let step = 10_u64.pow((seconds / 10).max(1).ilog10()).max(5);

@@ -14,11 +14,12 @@ use crate::event::Event;
 use crate::id::MemberId;
 use crate::status::{Condition, ConditionKind, Severity};
 
-/// How long an incident that is a notice or a warning stays in the status after its last occurrence.
+/// How long an incident (a one-off failure, such as a failed file read) stays in the status after its last occurrence,
+/// if its severity is `Notice` or `Warning`.
 const WARNING_LIFETIME: Duration = Duration::from_secs(300);
 
-/// How long an incident that is a problem stays in the status. This is short because a problem makes a server unready,
-/// and one faulty member can cause a safety violation to be reported on all other servers.
+/// How long an incident with the severity `Problem` stays in the status. This is short because a problem makes a server
+/// unready, and one faulty member can cause a safety violation to be reported on all other servers.
 const PROBLEM_LIFETIME: Duration = Duration::from_secs(10);
 
 /// How often the current conditions are compared with the reported ones. A condition that lasts less than this may
@@ -29,7 +30,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 pub(super) struct Conditions {
     /// The recent incidents, at most one for each combination of kind and severity.
     incidents: Vec<Incident>,
-    /// The conditions that only the runtime can observe.
+    /// The conditions that the engine cannot observe itself, and that the threads around it (the runtime) report.
     external: Vec<Condition>,
     /// The conditions that events have announced as raised, and not yet as cleared.
     reported: Vec<Condition>,
@@ -54,7 +55,8 @@ impl Conditions {
         }
     }
 
-    /// Returns the recent incidents, and the conditions of the runtime.
+    /// Returns the conditions that are stored here and not derived from the engine's state: the recent incidents, and
+    /// the conditions that the runtime has reported.
     pub(super) fn remembered(&self) -> impl Iterator<Item = &Condition> {
         self.incidents.iter().map(|incident| &incident.condition).chain(&self.external)
     }
@@ -87,7 +89,7 @@ impl Conditions {
         }
     }
 
-    /// Replaces the runtime's conditions of one kind.
+    /// Replaces all conditions of one kind that the runtime has reported. An empty list clears them.
     pub(super) fn handle_external(&mut self, kind: ConditionKind, conditions: Vec<Condition>) {
         self.external.retain(|known| known.kind != kind);
         self.external.extend(conditions);

@@ -1,4 +1,5 @@
-//! Makes an idle leader append an entry when the deadline of the state machine is due.
+//! Makes an idle leader append an empty entry when the state machine's deadline is due. The state machine learns the
+//! time only from log entries, so without such an entry, `on_deadline` would not run in an idle cluster.
 
 use std::time::Duration;
 
@@ -62,7 +63,8 @@ impl Deadlines {
         Decision::Wait
     }
 
-    /// Decides about the deadline of this server's state machine.
+    /// Decides what to do about the deadline of this server's own state machine. A leader appends an entry when the
+    /// deadline is due, and a follower reminds the leader when it is overdue.
     pub(super) fn poll(&mut self, raft: &Raft, clock: &Clock) -> Decision {
         let Some(deadline) = self.own else { return Decision::Wait };
         let Some(leader) = raft.leader() else { return Decision::Wait };
@@ -78,7 +80,7 @@ impl Deadlines {
         Decision::Wait
     }
 
-    /// Returns when this leader must append an entry.
+    /// Returns the time until this leader must append an entry for its deadline, or `None` if no such entry is needed.
     pub(super) fn poll_timeout(&self, raft: &Raft, clock: &Clock) -> Option<Duration> {
         let deadline = self.own?;
         if !needs_entry(deadline, raft) {

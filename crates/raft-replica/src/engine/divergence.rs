@@ -20,7 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct Divergence {
     session: SessionId,
-    /// The checksums of this process, which are always present, and of the current session of each other member.
+    /// The recent checksums of each process, by its session. The map always contains this process, and it keeps another
+    /// process only while that process has the current session of its member.
     histories: BTreeMap<SessionId, ChecksumHistory>,
     /// How many checksums each history keeps.
     kept: usize,
@@ -82,7 +83,8 @@ impl Divergence {
         (!latest.is_empty()).then_some(latest)
     }
 
-    /// Returns the sessions that have a checksum for which a quorum of the voters agrees on a different value.
+    /// Returns the sessions that are outvoted: for some range of entries, a quorum of the voters agrees on one
+    /// checksum, and the session has reported a different one.
     ///
     /// Only voters that run the same program version as the session are counted, because a new version may add a field
     /// to a response, which changes the checksum.

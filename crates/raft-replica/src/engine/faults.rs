@@ -25,7 +25,7 @@ pub(super) struct Faults {
     machine: MachineKind,
     now: Duration,
     peers: BTreeMap<Pid, Peer>,
-    /// When the transport last reported each rejection.
+    /// Each reason for which a connection was recently rejected, with the time at which the transport last reported it.
     rejections: BTreeMap<ConnectivityFault, Duration>,
     rejection_lifetime: Duration,
 }
@@ -125,8 +125,9 @@ impl Faults {
     /// Returns the current faults. It omits removed servers, even if the configuration file still lists them.
     pub(super) fn current(&self, membership: &Membership) -> Vec<ConnectivityFault> {
         let of_peers = self.of_peers(membership);
-        // A peer that has left may have returned with another key. The transport does not connect to such a peer, so no
-        // failed handshake would reveal that.
+        // Find out whether a listed peer might be using a key that this server does not know. A failed handshake
+        // suggests that. It is also possible for a peer that has left, which may have restarted with a new key: the
+        // transport does not connect to such a peer, so no handshake would fail.
         let may_have_other_keys = |fault: &ConnectivityFault| {
             matches!(fault, ConnectivityFault::Peer(_, PeerFault::Handshake | PeerFault::Left))
         };
@@ -183,7 +184,7 @@ impl Peer {
     }
 }
 
-/// Returns why the sender of a packet cannot take part in this cluster.
+/// Returns why the sender of a packet cannot take part in this cluster, or `None` if the packet shows no such fault.
 fn fault_of_sender(
     packet: &Packet,
     cluster: Option<ClusterId>,

@@ -39,7 +39,8 @@ pub(super) struct Inquiries {
     /// Whether a response has arrived since the inquiries were last evaluated. This server also responds to its own
     /// requests, so the flag is set at least each time that a request is repeated.
     has_news: bool,
-    /// The members from which a link probe arrived recently, each with the time until that probe expires.
+    /// The members from which a link probe (a large test packet) arrived recently, each with the time until that probe
+    /// expires.
     probes: BTreeMap<MemberId, Timer>,
 }
 
@@ -101,7 +102,8 @@ impl Inquiries {
         }
     }
 
-    /// Returns the requests that are due. Each one is for all members, including this one.
+    /// Returns the status requests that are due. The caller sends each of them to all members, including this server
+    /// itself.
     pub(super) fn poll_requests(&mut self) -> Vec<StatusRequest> {
         let mut requests = Vec::new();
         for (&id, inquiry) in &mut self.open {
@@ -142,8 +144,9 @@ impl Inquiries {
             let has_timed_out = *age >= *timeout;
             let verdict = match question {
                 Question::Status => Ok(()),
-                // At the timeout, a server counts as ready even if it is still applying a backlog. A server that lags
-                // behind the others reports a problem, so a backlog without a problem is one that the others share.
+                // At the timeout, count this server as ready even if it is still applying a backlog. That is safe
+                // because a server that lags behind the others reports a problem, and is then not ready anyway. If
+                // there is no such problem, the other servers have the same backlog.
                 Question::Ready if has_timed_out => evidence.ready(Capability::Write, local, raft),
                 Question::Ready => evidence.ready(Capability::Serve, local, raft),
                 Question::CanStop => evidence.can_stop(local, raft.id(), availability),
@@ -174,7 +177,8 @@ impl Inquiries {
 }
 
 impl Inquiry {
-    /// Returns which entry the leader should report as the baseline, or `None` if the inquiry already has a baseline.
+    /// Returns which entry the leader should choose as the *baseline*, the entry that a member must have applied to
+    /// count as healthy. Returns `None` if the inquiry already has a baseline.
     fn goal(&self) -> Option<Goal> {
         if self.evidence.has_baseline() {
             return None;

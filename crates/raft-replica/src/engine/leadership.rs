@@ -29,13 +29,15 @@ use super::timer::Timer;
 use crate::consensus::{Progress, Raft};
 use crate::id::{Index, MemberId};
 
-/// How many election timeouts a leader that can still serve commands waits after a failed attempt.
+/// How many election timeouts a leader waits after a failed handover before it tries again, provided that it can still
+/// serve commands.
 const RETRY_PAUSE: u32 = 10;
 
-/// For how many election timeouts a follower must be fit before it announces its priority.
+/// For how many election timeouts a follower must be free of faults before it announces its leader priority. This keeps
+/// a server in a crash loop from attracting the leadership after each restart.
 const PROBATION: u32 = 20;
 
-/// The maximum number of times that the pause doubles before a handover that is not urgent.
+/// The pause before a non-urgent handover doubles with each attempt, but at most this many times.
 const MAX_DOUBLINGS: u32 = 7;
 
 /// How long the leadership must be stable before a server resets its backoff (`patient_attempts`), in election
@@ -46,14 +48,14 @@ const STABLE: u32 = 1_200;
 pub(super) struct Leadership {
     settings: Settings,
     priority: u8,
-    /// The fitness in the last packet of each member.
+    /// How well each member could lead, according to its last packet.
     members: BTreeMap<MemberId, Fitness>,
     /// The voters that this leader asked to take over, in the current round of attempts.
     asked: BTreeSet<MemberId>,
     /// How long a reason to hand over has existed, counted from the end of this leader's last attempt.
     waited: Duration,
-    /// How long this server has been fit without interruption, has known a leader (possibly itself), and has had no
-    /// reason to hand over.
+    /// For how long all of the following have been true: this server has no fault, it knows a leader (possibly itself),
+    /// and it has no reason to hand over.
     stable_for: Duration,
     /// How many non-urgent handovers this server has attempted since the leadership was last stable. Each of them
     /// doubles the pause before the next.
@@ -92,7 +94,7 @@ impl Leadership {
         self.next_sample.tick(elapsed);
     }
 
-    /// Records the fitness in a packet.
+    /// Records how well a member could lead, as reported in its latest packet.
     pub(super) fn handle_fitness(&mut self, from: MemberId, fitness: Fitness, raft: &Raft) {
         let is_new = self.members.insert(from, fitness).is_none();
         if is_new {
@@ -142,7 +144,8 @@ impl Leadership {
         Some(successor)
     }
 
-    /// Returns how long a leader waits before an attempt that is not urgent.
+    /// Returns how long a leader waits before it attempts a handover that is not urgent. The pause doubles with each
+    /// attempt.
     fn patient_pause(&self, own: Fitness) -> Duration {
         let first = match own {
             Fitness::Fit { .. } if self.patient_attempts == 0 => return self.urgent_pause(own),
@@ -153,7 +156,7 @@ impl Leadership {
         first * (1 << self.patient_attempts.min(MAX_DOUBLINGS))
     }
 
-    /// Returns how long a leader waits before an urgent attempt.
+    /// Returns how long a leader waits before it attempts an urgent handover.
     fn urgent_pause(&self, own: Fitness) -> Duration {
         match own {
             Fitness::Stopping => Duration::ZERO,
@@ -195,7 +198,8 @@ impl Leadership {
 
 #[cfg(test)]
 impl Leadership {
-    /// Checks a server that does not lead. Its next term as a leader must begin a new round of attempts.
+    /// Checks that a server which is not the leader has forgotten its handover attempts, so that it starts afresh when
+    /// it leads again.
     pub(super) fn check_invariants_of_follower(&self) {
         assert!(self.asked.is_empty(), "the attempts of an earlier term remain");
         assert_eq!(self.waited, Duration::ZERO, "a follower waits to hand over");

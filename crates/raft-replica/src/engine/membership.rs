@@ -38,7 +38,8 @@ use crate::membership::{Membership, listed_voters};
 use crate::secret::Secret;
 use crate::status::{Condition, ConditionKind, list};
 
-/// How long the answer to a challenge counts as fresh, in election timeouts.
+/// How long a challenge stays valid, in election timeouts. A challenge is a random number that a joining server must
+/// echo, to prove that its request is not a delayed packet.
 const CHALLENGE_LIFETIME: u32 = 8;
 
 /// Coordinates the parts in this module, and turns their decisions into packets, entries and jobs.
@@ -54,7 +55,8 @@ pub(super) struct Members {
     applicants: Applicants,
     reconfigurer: Reconfigurer,
     roll_call: RollCall,
-    /// The last committed membership that was handled.
+    /// The committed membership as of the last call of `handle_committed`, which compares it with the current one to
+    /// detect changes.
     committed: Arc<Membership>,
     /// Runs after a removal is committed. Until it expires, the transport stays connected to the removed servers, so
     /// that they can learn of their removal.
@@ -135,9 +137,10 @@ impl Members {
 
     /// Returns whether this leader may soon take a step of a membership change, which makes it unsafe to stop a server.
     ///
-    /// A stuck change is normally ignored, although it can resume at any moment. It still counts if the cluster has a
-    /// single voter, or if the target lists fewer than three. The change then passes through a membership whose quorum
-    /// needs every voter, so a rolling restart could not complete in that cluster anyway.
+    /// A change that is stuck, for example because a new server never starts, is normally ignored so that it does not
+    /// block rolling restarts, even though it can resume at any moment. The exception is a cluster that has a single
+    /// voter, or whose new server list has fewer than three voters. Such a change passes through a membership whose
+    /// quorum needs every voter, so a rolling restart could not complete there anyway.
     pub(super) fn are_changing(&self, raft: &Raft) -> bool {
         let current = raft.log().membership();
         let needs_all = current.voters().count() == 1 || listed_voters(&current.target).count() < 3;
@@ -276,8 +279,9 @@ impl Members {
         if !self.roll_call.poll_question(membership) {
             return;
         }
-        // The request also serves as this member's answer to the roll call of the receiver. Send it to the leaving
-        // servers too, because the leader may be one of them.
+        // Ask each listed server which cluster it belongs to, by sending it a join request. The packet names this
+        // server's cluster, so it also answers the receiver's own roll call. Include the servers that are leaving,
+        // because the leader may be one of them.
         for (pid, _) in membership.addresses() {
             if pid != router.pid() {
                 router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
@@ -353,7 +357,8 @@ impl Members {
     }
 
     /// Returns the next membership if only addresses or keys must change: to revoke dropped keys, to forget departed
-    /// servers, or to adopt the first keys. Such a step leaves the members as they are, so it needs no canary.
+    /// servers, or to adopt the first keys. Such a step leaves the members as they are, so the leader does not have to
+    /// test their health first.
     fn next_addresses(&self, current: &Membership, router: &Router) -> Option<Membership> {
         if let Some(next) = target::with_revocations(current) {
             return Some(next);
@@ -367,7 +372,7 @@ impl Members {
         target::with_first_keys(current, self.addresses.file())
     }
 
-    /// Returns the peers of the transport, if they changed.
+    /// Returns the peers that the transport should connect to, if that list has changed since the last call.
     pub(super) fn poll_peers(&mut self, raft: &Raft) -> Option<PeerChange> {
         self.addresses.handle_membership(raft.log().membership());
         if raft.is_caught_up() {
@@ -377,9 +382,9 @@ impl Members {
     }
 }
 
-/// Returns the entry that sets a new target. Returns `None` if this server cannot change the membership now, if the
-/// request is outdated, or if it lists no voter. No response is needed, because the sender repeats its request until
-/// the membership changes.
+/// Returns the entry that sets a new target, the list of servers that the cluster should have. Returns `None` if this
+/// server cannot change the membership now, if the request is outdated, or if it lists no voter. No response is needed,
+/// because the sender repeats its request until the membership changes.
 pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
     let current = raft.log().membership();
     let has_voter = listed_voters(&request.servers).next().is_some();

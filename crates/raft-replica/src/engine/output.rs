@@ -17,7 +17,7 @@ use crate::membership::Servers;
 use crate::status::{CheckError, ClusterStatus, Condition, ConditionKind, ReconfigureError};
 use crate::storage::{DiskUsage, Retention, Verified};
 
-/// The result of a turn. Each list is in order.
+/// Everything that one turn of the engine has produced. The caller must process the items of each list in order.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     /// The new peers of the transport, without this server.
@@ -28,13 +28,14 @@ pub(crate) struct Output {
     pub apply: Vec<ApplyJob>,
     pub snapshots: Vec<SnapshotJob>,
     pub file_reads: Vec<ReadJob>,
-    /// The reads up to this number may run.
+    /// The linearizable reads up to this number may run now.
     pub ready_reads: ReadNumber,
     pub replies: Vec<(CallId, Result<(), CallError>)>,
     /// The inquiries that completed, by their ids.
     pub answers: Vec<(InquiryId, InquiryResult)>,
     pub events: Vec<Event>,
-    /// Failures that leave no state behind. The engine moves them to its conditions before the turn ends.
+    /// One-off failures, such as a failed file read. Before the turn ends, the engine takes them out of this list and
+    /// shows them as conditions in its status.
     pub incidents: Vec<Condition>,
     /// Why a snapshot of this server just failed, for the callers that wait for one.
     pub snapshot_failure: Option<String>,
@@ -62,12 +63,13 @@ pub(crate) struct InquiryResult {
 #[derive(Debug)]
 pub(crate) enum LogJob {
     Write(LogWrite),
-    /// Releases the segments that a durable snapshot replaces.
+    /// Tells the log that a durable snapshot includes all entries up to this one, so that their segments may be
+    /// deleted.
     Compact(LogId),
-    /// Sets how many of the released segments stay on disk for followers that are behind.
+    /// Sets how many bytes of the segments that a snapshot has replaced stay on disk for followers that are behind.
     Retain(Retention),
-    /// Deletes the files that earlier members left in this data directory. They are no longer needed once the current
-    /// member has reached its listed role in the cluster.
+    /// Deletes the files that this server left in its data directory before it rejoined with a new member id. They are
+    /// no longer needed once the new member has the role (voter or learner) that the server list gives it.
     DeleteFormerFiles(ClusterId),
     /// Marks the data directory as retired, so that the next process starts as a new member.
     Retire,
@@ -102,7 +104,7 @@ pub(crate) enum SnapshotJob {
         /// Whether a reader of the snapshot has failed. If so, the storage verifies the file as thoroughly as it can.
         is_suspect: bool,
     },
-    /// Returns the space that the latest snapshot no longer needs to the file system.
+    /// Gives the space of deleted data in the database back to the file system.
     Trim,
     WriteChunk {
         from: MemberId,
@@ -111,12 +113,13 @@ pub(crate) enum SnapshotJob {
     },
 }
 
-/// Reads files for a follower that is behind, or does other quick work on them.
+/// A job for the read worker, which reads files for lagging followers, and does other file operations that must not
+/// wait for long.
 #[derive(Debug)]
 pub(crate) enum ReadJob {
     /// Reads compacted entries from the segments.
     Entries { wanted: WantedEntries, committed: Terms },
-    /// Reads a part of a snapshot. The file stays open.
+    /// Reads a part of a snapshot for the follower `to`. The file stays open until a `Close` job.
     Chunk { to: MemberId, chunk: Chunk, length: u64 },
     /// Closes a snapshot that no follower receives any more.
     Close(SnapshotId),
@@ -136,11 +139,12 @@ pub(crate) enum JobResult {
     /// A write failed, and the worker retries it.
     WriteDelayed(io::Error),
     Retired,
-    /// The log maintenance measured the disk.
+    /// A new measurement of the disk's usage and free space.
     Measured(DiskUsage),
     Applied(Applied),
     Snapshot(SnapshotReport),
-    /// All current conditions of a kind that only the runtime can observe.
+    /// The current conditions of one kind that the engine cannot observe itself. They replace all earlier conditions of
+    /// that kind.
     Conditions(ConditionKind, Vec<Condition>),
 }
 
@@ -178,11 +182,13 @@ pub(crate) enum SnapshotReport {
 pub(crate) struct WrittenSnapshot {
     pub id: SnapshotId,
     pub changed: Option<ChangedValue>,
-    /// Whether the writer has read back and verified the whole file, so that the background scrub can start over.
+    /// Whether the writer has read back and verified the whole file, so that the background verification of the
+    /// snapshot (the scrub) can start over.
     pub is_read_back: bool,
     /// Whether the check that the snapshot can be decoded was abandoned for lack of free memory.
     pub is_unchecked: bool,
-    /// A read of the database began before the previous checkpoint, and is still open.
+    /// Whether a read transaction that began before the previous checkpoint is still open. Such a transaction keeps the
+    /// database from reusing old pages, so the file grows.
     pub has_old_reader: bool,
 }
 

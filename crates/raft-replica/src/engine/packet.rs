@@ -57,7 +57,8 @@ pub(crate) struct Packet {
     pub cluster: Option<ClusterId>,
     pub from: PeerIdentity,
     pub to: Pid,
-    /// The member that the packet is for. Only a join request is for any member.
+    /// The member that the packet is for. It is `None` only in a join request, which is for whichever member runs at
+    /// the pid `to`.
     pub to_member: Option<MemberId>,
     pub clock: ClockReading,
     /// The last entry that the sender applied.
@@ -70,8 +71,9 @@ pub(crate) struct Packet {
     pub unlinked: Vec<MemberId>,
     /// The servers that have received the packet as relays. The packet is never forwarded to any of them again.
     pub relays: Vec<Pid>,
-    /// For each relay, the keys that it accepts from the server that handed it the packet. The receiver drops the
-    /// packet if any of them is revoked, so a revoked key is useless even through a relay whose log is behind.
+    /// The keys that may have authenticated the earlier hops of a relayed packet: each relay adds the keys that it
+    /// accepts from the server that handed it the packet. The receiver drops the packet if any of these keys is
+    /// revoked. A revoked key is therefore useless even through a relay that has not learned of the revocation yet.
     pub relayed_keys: Vec<Key>,
     pub content: Content,
 }
@@ -86,12 +88,13 @@ pub(crate) struct PeerIdentity {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClockReading {
     pub wall: Timestamp,
-    /// The time of the log, counted from the server's last entry with its monotonic clock.
+    /// The server's estimate of the log time: the timestamp of a recent entry, plus the time that its monotonic clock
+    /// has measured since then.
     pub log: Timestamp,
 }
 
 impl ClockReading {
-    /// Returns the time that the server has reached by either of its clocks.
+    /// Returns the later of the two readings.
     pub(super) fn latest(self) -> Timestamp {
         self.wall.max(self.log)
     }
@@ -109,8 +112,8 @@ pub(crate) enum Fitness {
     Diverged,
     /// The server reports a problem of its own, for example with its disk or its state machine.
     Unhealthy { has_space: bool },
-    /// The server has only its reserved space left. As a leader, it would use that up for the commands of the other
-    /// servers.
+    /// The server has only its reserved space left. As a leader, it would use up that reserve by appending the commands
+    /// of the other servers.
     LowOnSpace,
     /// None of these faults applies. Among such servers, a higher priority is better.
     Fit { priority: u8 },
@@ -187,7 +190,7 @@ pub(crate) struct ProposedCommands {
     /// How many times the proposer has retransmitted. The leader echoes this number, so that the proposer reacts to
     /// each gap only once.
     pub attempt: u64,
-    /// The sequence number before the first command.
+    /// The sequence number of the batch that precedes the first batch in `commands`.
     pub previous: u64,
     pub acknowledged: u64,
     pub commands: Vec<CommandBatch>,
@@ -223,7 +226,8 @@ pub(crate) enum ChunkResult {
     Corrupt,
 }
 
-/// Asks the leader to set the target to `servers`, provided that the membership is still at the version `replaces`.
+/// Asks the leader to set the target (the list of servers that the cluster should have) to `servers`, provided that the
+/// membership is still at the version `replaces`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SetTarget {
     pub replaces: u64,
@@ -233,7 +237,7 @@ pub(crate) struct SetTarget {
 /// Asks to become a member. A member that has no leader sends this too, to find out whether it was removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
-    /// The challenge that this request answers.
+    /// The random number from a `JoinResponse::Challenge`, if this request answers one.
     pub challenge: Option<u64>,
     /// The servers in the sender's configuration, if the sender is willing to bootstrap a new cluster with them.
     pub bootstrap: Option<Vec<Pid>>,
@@ -247,9 +251,9 @@ pub(crate) enum JoinResponse {
     /// Asks the applicant to repeat its request with this random number, which proves that the request comes from a
     /// running process and is not a delayed packet.
     Challenge(u64),
-    /// The target lists the applicant, which must now wait until the leader adds it.
+    /// The cluster's server list contains the applicant, which must now wait until the leader adds it.
     Pending,
-    /// The target does not list the pid.
+    /// The cluster's server list does not contain the applicant's pid.
     NotListed,
     /// The applicant's program is older than the cluster, which is at this version.
     TooOld(u32),
@@ -272,7 +276,8 @@ pub(crate) enum Eviction {
     LostEntries,
 }
 
-/// Identifies an inquiry among those of all processes of a member.
+/// Identifies an inquiry, which is one round of asking all members for their state. Each process starts its ids at a
+/// random number, so that they differ from those of the server's earlier processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct InquiryId(pub u64);
 
@@ -283,13 +288,13 @@ pub(crate) struct StatusRequest {
     /// The age of the inquiry when this request was sent. The response echoes it, so that outdated responses can be
     /// recognized.
     pub sent: Duration,
-    /// Asks the leader for a baseline.
+    /// If set, asks the leader to name the entry that a healthy member must have reached (the baseline).
     pub goal: Option<Goal>,
-    /// Asks the member to send a [`Content::LinkProbe`] to each other one.
+    /// Asks the member to send a [`Content::LinkProbe`] to every other member.
     pub probes_links: bool,
 }
 
-/// Which entry the leader should report as the [`Baseline`].
+/// Which entry the leader should report as the [`Baseline`], the entry that a healthy member must have reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Goal {
     /// The last committed entry.

@@ -4,8 +4,9 @@
 //! leaders, followers and learners. A server's fitness to lead, its capability in an inquiry and its readiness are all
 //! derived from its problems.
 //!
-//! All servers apply the same commands, so slow commands hold them all back. The state machine is therefore compared
-//! with those of the healthy voters in reach, and the voter that is furthest ahead stays healthy as long as it advances.
+//! All servers apply the same commands, so a slow command delays all of them. If a backlog alone were a problem, all
+//! servers would become unhealthy at once. A state machine therefore counts as lagging only in comparison with those of
+//! the healthy, reachable voters. The voter that is furthest ahead stays healthy as long as it makes progress.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,15 +25,16 @@ use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind, list};
 
-/// How far the state machine may lag behind that of a voter, in election timeouts.
+/// How far the state machine may lag behind that of the fastest voter before this server reports a problem, in election
+/// timeouts.
 const MAX_LAG: u32 = 10;
 
-/// How long the state machine may spend on one command, in election timeouts. This limit matters when no other server
-/// gets past the command either, so that there is no lag to detect.
+/// How long the state machine may spend on one command, in election timeouts. If a command hangs on all servers, none
+/// of them lags behind another, so only this limit detects it.
 const MAX_COMMAND: u32 = 30;
 
 /// How long one file read for a follower may take, in election timeouts. The limit is generous because the first read
-/// from a database has to map all of its pages.
+/// of a database snapshot has to find all of the database's pages.
 const MAX_READ: u32 = 120;
 
 #[derive(Debug, Default)]
@@ -44,11 +46,12 @@ pub(super) struct Problems {
     read: Stall,
     /// Why the log cannot be written at present.
     write_error: Option<String>,
-    /// This follower dropped entries, and its log is still too full to take them.
+    /// Whether this follower has dropped entries from the leader because its log was full, and the log is still full.
     lacks_entries: bool,
 }
 
-/// Measures how long a stage has made no progress although work is waiting.
+/// Measures how long one stage of processing (committing, applying or reading files) has made no progress although work
+/// is waiting.
 #[derive(Debug, Default)]
 struct Stall {
     /// The position, such as a log index, at which the stage is waiting, or `None` if it has no work.
@@ -72,8 +75,8 @@ impl Stall {
 struct Lag {
     /// The last entry that each other member is known to have applied.
     applied: BTreeMap<MemberId, Index>,
-    /// The index that this server must reach to end the current measurement: the greatest value in `applied` when the
-    /// measurement began.
+    /// A measurement takes the furthest index that another voter has applied, and times how long this server needs to
+    /// apply it too. This is the index of the current measurement.
     goal: Index,
     current: Duration,
     /// The duration of the previous measurement, or zero if this server had fully caught up when that measurement
@@ -84,12 +87,13 @@ struct Lag {
 impl Lag {
     fn tick(&mut self, elapsed: Duration, progress: Index, commit: Index) {
         let furthest = self.applied.values().copied().max().unwrap_or(Index::ZERO);
-        // Lower the goal if the member that set it has failed since, and no remaining member is that far.
+        // The goal is the index that this server is trying to catch up with. Lower it if the member that had applied it
+        // has failed since, and no remaining member has got that far.
         self.goal = self.goal.min(furthest);
         self.current += elapsed;
         if progress >= self.goal {
-            // Cap the goal at the local commit index. The state machine cannot apply later entries yet, so they must
-            // not count as its lag.
+            // This server has caught up with the goal, so begin the next measurement. Cap its goal at the local commit
+            // index. The state machine cannot apply later entries yet, so they must not count as its lag.
             self.goal = furthest.min(commit);
             self.previous = if progress < self.goal { self.current } else { Duration::ZERO };
             self.current = Duration::ZERO;
@@ -134,10 +138,11 @@ impl Problems {
         self.lag.applied.insert(member, index);
     }
 
-    /// Forgets the progress of all members except the voters in reach.
+    /// Forgets the applied index of all members except the reachable voters, so that this server measures its lag only
+    /// against those.
     ///
-    /// A member that has failed would otherwise make all survivors look slow. So would a learner that serves no clients,
-    /// while long queries keep all voters busy.
+    /// A member that was ahead and then failed would otherwise make all remaining servers look slow. A learner could
+    /// have the same effect: it may serve no clients, and so stay ahead while long queries keep all voters busy.
     pub(super) fn keep_pace_setters(&mut self, raft: &Raft, router: &Router) {
         let membership = raft.log().membership();
         self.lag.applied.retain(|&id, _| membership.is_voter(id) && router.reaches_member(id));
@@ -228,8 +233,9 @@ impl Problems {
         if !self.is_stalled(self.commit.time) {
             return None;
         }
-        // Waiting for a snapshot is only a warning. The same load fills the logs of all servers, so a problem would
-        // make all of them unready at once. If the wait lasts, `Space` reports the full log.
+        // Waiting for a snapshot is only a warning. The same load fills the logs of all servers, so reporting it as a
+        // problem would make all of them fail their readiness checks at once. If the wait lasts, `Space` reports the
+        // full log.
         if space.awaits_snapshot() && !space.is_low_on_space() {
             let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
                            is too slow";
@@ -272,8 +278,8 @@ fn without_leader(
 ) -> Condition {
     let is_lost = |id: &MemberId| {
         faults.iter().any(|fault| match fault {
-            // A peer that runs the other kind of state machine cannot have opened the member's data directory, so it
-            // lacks the member's data too.
+            // Count `OtherMachine` as lost data too. That peer runs the other kind of state machine (in memory or on
+            // disk), so it cannot be using the member's old data directory.
             ConnectivityFault::Peer(pid, PeerFault::LostData | PeerFault::OtherMachine { .. }) => {
                 *pid == membership.members[id].pid
             }

@@ -7,7 +7,7 @@ use crate::machine::SpaceUse;
 /// because it may be in a log and could still be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refusal {
-    /// The logs of too many voters are full, and wait for slow snapshots.
+    /// Too many voters have a full log, and are waiting for a slow snapshot to compact it.
     Busy,
     NoSpace,
     /// The cluster marked this process as diverged. It refuses linearizable reads too.
@@ -25,7 +25,8 @@ impl Refusal {
     }
 }
 
-/// Tells the queue of commands that a refusal begins or ends.
+/// Tells the application's command queue to begin rejecting commands for the given reason, or to accept them again if
+/// `refusal` is `None`.
 #[derive(Debug)]
 pub(crate) struct GateChange {
     pub refusal: Option<Refusal>,

@@ -1,4 +1,5 @@
-//! Addresses, forwards and admits packets.
+//! Adds the header to outgoing packets, relays packets for other servers, and decides which incoming packets the engine
+//! handles.
 
 mod routes;
 
@@ -14,16 +15,17 @@ use crate::consensus::{Body, Message, Raft};
 use crate::id::{ClusterId, Index, MemberId};
 use crate::membership::{Key, Membership};
 
-/// The only way in and out for packets. The other parts see no packet for another member. From outside the cluster,
-/// they see only join requests and their responses.
+/// All incoming and outgoing packets pass through the router. It filters the incoming ones, so the rest of the engine
+/// never sees a packet that is addressed to another member. From servers outside the cluster, it lets only join
+/// requests and their responses through.
 #[derive(Debug)]
 pub(super) struct Router {
     me: PeerIdentity,
     /// The cluster that this server belongs to, according to its log. While the log is empty, this is the cluster of
     /// the leader or candidate that has contacted the server.
     cluster: Option<ClusterId>,
-    /// This member stores entries of the cluster, or may be receiving its snapshot. From then on `cluster` never
-    /// changes, so one data directory cannot mix two clusters.
+    /// Whether this member stores entries of the cluster, or may be receiving its snapshot. Once this is set, `cluster`
+    /// never changes, so one data directory cannot mix two clusters.
     has_data: bool,
     clock: ClockReading,
     applied: Index,
@@ -56,7 +58,7 @@ impl Router {
             clock: ClockReading::default(),
             applied: Index::ZERO,
             progress: Index::ZERO,
-            // The first turn finds out whether the server works.
+            // Announce this server as unhealthy until the engine's first turn has determined its real state.
             fitness: Fitness::Unhealthy { has_space: true },
             pids: BTreeMap::from([(me.member, me.pid)]),
             routes: Routes::new(settings),
@@ -74,7 +76,8 @@ impl Router {
         self.cluster
     }
 
-    /// Forgets the cluster, unless this member stores any of its data.
+    /// Forgets which cluster this server belongs to, so that it can join another one. Does nothing once the server
+    /// stores any data of the cluster.
     pub(super) fn leave_if_empty(&mut self) {
         if !self.has_data {
             self.cluster = None;
@@ -166,7 +169,8 @@ impl Router {
         }
     }
 
-    /// Returns the packet if this member must handle it. Otherwise forwards, rejects or drops it.
+    /// Decides what happens to an incoming packet. Returns the packet if this member must handle it. Otherwise the
+    /// router relays it to its destination, answers it with a rejection, or drops it.
     pub(super) fn admit(&mut self, via: Neighbor, packet: Packet, raft: &Raft) -> Option<Packet> {
         let revoked = &raft.log().membership().revoked;
         if packet.from.pid == self.me.pid
@@ -218,7 +222,8 @@ impl Router {
         false
     }
 
-    /// Forwards a join request, since its sender may not know the leader.
+    /// Forwards a copy of a join request to the leader, because only the leader can add a member, and the sender's
+    /// configuration may not list the leader.
     fn forward_to_leader(&mut self, via: Neighbor, packet: &Packet, raft: &Raft) {
         let Some(leader) = self.leader(raft) else { return };
         let is_direct = via.pid == packet.from.pid;
@@ -249,7 +254,7 @@ impl Router {
         self.outgoing.extend(self.route(packet));
     }
 
-    /// Sends to any member that runs as this pid.
+    /// Sends a packet to the server with this pid, whatever its member id is.
     pub(super) fn send_to_pid(&mut self, to: Pid, content: Content) {
         let packet = self.packet(to, None, content);
         self.outgoing.extend(self.route(packet));
@@ -288,7 +293,8 @@ impl Router {
     fn route(&self, mut packet: Packet) -> Vec<(Pid, Packet)> {
         let hops = self.routes.next_hops(&packet);
         if hops.len() > 1 {
-            // List all hops as relays in advance, so that they do not forward further copies to each other.
+            // The packet goes to several neighbors at once. List all of them as its relays in advance, so that they do
+            // not forward further copies to each other.
             packet.relays.extend(&hops);
         }
         let copies = std::iter::repeat_n(packet, hops.len());

@@ -23,9 +23,9 @@ pub(crate) struct Setup {
     pub machine: MachineKind,
     /// The servers in the configuration file.
     pub listed: Servers,
-    /// The server never helps to bootstrap a cluster.
+    /// Whether the server only joins an existing cluster, and never takes part in bootstrapping a new one.
     pub is_join_only: bool,
-    /// A leader hands over to a fit voter with a higher priority.
+    /// This server's priority as a leader. A leader hands over to a healthy voter with a higher priority.
     pub leader_priority: u8,
     pub settings: Settings,
     /// A random seed, from which the process derives all of its random ids.
@@ -66,24 +66,27 @@ pub(crate) struct Settings {
     /// How many chunks may wait for the disk of a follower. This must be at least `chunks_in_flight`. Otherwise the
     /// useless chunks that follow a gap could displace each retransmission, and the transfer would never end.
     pub queued_chunks: usize,
-    /// How many confirmed reads wait for their own index. A further one waits together with the next read.
+    /// How many linearizable reads can wait for the state machine, each for its own read index. Further reads are
+    /// merged, and wait together for the latest of their indices.
     pub confirmed_reads: usize,
-    /// How many checksums of each process a server keeps, for others that are behind.
+    /// How many checksums of responses a server keeps for each process, so that it can still compare them with those of
+    /// a server that is behind.
     pub kept_checksums: usize,
-    /// About how many commands share a transaction at most. If its pages do not fit into the cache, redb must read and
-    /// write each of them again at the commit.
+    /// The approximate limit for the number of commands in one database transaction. If the changed pages of a
+    /// transaction do not fit into the cache, redb must read and write each of them again at the commit.
     pub transaction_commands: u64,
-    /// How many election timeouts pass between two trims while free space is ample. A database reuses its free pages, so
-    /// there is no hurry.
+    /// How many election timeouts pass between two trims, which give a database's unused space back to the file system,
+    /// while the disk has plenty of free space. A database reuses its free pages, so there is no hurry.
     pub trim_timeouts: u32,
-    /// How many entries the engine copies for a backup in one turn. A whole log could delay its heartbeats.
+    /// How many entries the engine copies for a backup in one turn. Copying the whole log at once could delay the
+    /// engine's heartbeats.
     pub excerpt_entries: usize,
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
     pub requests: RequestLimits,
     /// How much space is reserved per member, both on the disk and beyond the size limit of the log. It must hold the
-    /// commands that a member sends before it learns of a shortage: one full window, or one command of the maximum
-    /// size.
+    /// commands that a member sends before it learns of a shortage: as many as a proposer may have in flight, or one
+    /// command of the maximum size.
     pub reserve_bytes_per_member: usize,
     /// The additional disk space that is reserved for a database, or 0 for a state machine in memory. Until the next
     /// checkpoint, the database writes each changed page to a new place, so even a deletion needs space.
@@ -107,8 +110,8 @@ impl Settings {
     }
 
     /// Returns how many bytes a server reserves: one share per member, for at least three members, plus one extra
-    /// share. The extra share is for commands that free space, and for the entries of sessions, elections, canaries and
-    /// membership changes.
+    /// share. The extra share is for commands that free space, and for the entries that the library itself appends for
+    /// sessions, elections, health checks and membership changes.
     pub(crate) fn reserve_bytes(&self, membership: &Membership) -> usize {
         self.reserve_bytes_per_member * (membership.members.len().max(3) + 1)
     }

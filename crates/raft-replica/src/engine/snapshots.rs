@@ -47,7 +47,8 @@ pub(super) struct SnapshotCoordinator {
     compaction: Compaction,
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
-    /// The disk space of the committed entries after the latest snapshot.
+    /// How much disk space the committed entries after the latest snapshot take. The next snapshot will free this
+    /// space.
     replaceable_bytes: usize,
     scrub: Scrub,
     history: HistoryReader,
@@ -228,8 +229,8 @@ impl SnapshotCoordinator {
         if self.sender.handle_response(from, chunk, result) == Some(Transferred::Intact) {
             raft.handle_snapshot_sent(from, chunk.snapshot.last.index);
         }
-        // Verify the local file even if the transfer has already ended. The follower's check of the file may have taken
-        // longer than the transfer stayed open.
+        // The follower has found the snapshot corrupt, so verify the local file. Do so even if the transfer has already
+        // ended here, because the follower's check may have taken longer than the leader kept the transfer open.
         if result == ChunkResult::Corrupt && self.compaction.uses_file_of(chunk.snapshot) {
             self.scrub.suspect();
         }
@@ -282,8 +283,8 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Asks the state machine to capture its state, even if the preparation failed. If the error persists, the snapshot
-    /// itself will fail and report it.
+    /// Handles the end of a snapshot's first step, the preparation, by asking the state machine to capture its state.
+    /// This happens even if the preparation failed. If the error persists, the snapshot itself will fail and report it.
     pub(super) fn handle_prepared(&self, result: io::Result<()>, output: &mut Output) {
         debug_assert!(self.compaction.is_writing(), "no snapshot is under way");
         if let Err(error) = result {
@@ -307,8 +308,8 @@ impl SnapshotCoordinator {
             // A trim needs a new snapshot first. Take one early, because even a few deletions can free much space, long
             // before the log has grown enough for a regular snapshot.
             _ if schedule.needs_space => self.hurry(),
-            // Space is not needed, so wait for the regular snapshot. An early one would replace the latest commands,
-            // which the next backup would then no longer contain as entries.
+            // The disk has enough space, so wait for the regular snapshot. An early snapshot would compact the latest
+            // commands away, and the next backup would then no longer contain them as individual entries.
             _ => {}
         }
     }
@@ -401,7 +402,8 @@ impl SnapshotCoordinator {
         self.scrub.suspect();
     }
 
-    /// Restarts the scrub with a newly stored snapshot, unless a later snapshot has already replaced that one.
+    /// Restarts the background verification (the scrub) with a newly stored snapshot, unless a later snapshot has
+    /// already replaced that one.
     fn restart_scrub(&mut self, stored: SnapshotId) {
         if self.compaction.latest() == Some(stored) {
             self.scrub.handle_replaced();

@@ -109,7 +109,8 @@ impl Space {
         }
     }
 
-    /// Returns the members whose free space is below the level of a quorum of the voters.
+    /// Returns the members that are shorter of space than a quorum of the voters is. If all voters are equally short of
+    /// space, none of them is returned.
     pub(super) fn below_quorum(&self, raft: &Raft, router: &Router) -> BTreeSet<MemberId> {
         let Some(needed) = self.free_space_of_quorum(raft, router) else { return BTreeSet::new() };
         let members = raft.log().membership().members.keys().copied();
@@ -120,8 +121,8 @@ impl Space {
             .collect()
     }
 
-    /// Returns the level of free space that a quorum of the voters reaches, or `None` if no member is low on space or
-    /// no quorum is reachable.
+    /// Returns the best level of free space that a quorum of the voters has. For example, if two of three voters have
+    /// `Enough`, the result is `Enough`. Returns `None` if no member is low on space or no quorum is reachable.
     fn free_space_of_quorum(&self, raft: &Raft, router: &Router) -> Option<FreeSpace> {
         if !self.knows_of_shortage() {
             return None;
@@ -143,7 +144,8 @@ impl Space {
         self.disk.reserved_bytes()
     }
 
-    /// Returns how urgently this server trims its database, if it has one.
+    /// Returns how often this server should trim its database, which gives unused space back to the file system.
+    /// Returns `None` if it has no database.
     pub(super) fn trim_schedule(&self) -> Option<TrimSchedule> {
         let timeouts = self.disk.trim_interval_timeouts(self.settings.trim_timeouts)?;
         Some(TrimSchedule {

@@ -31,7 +31,8 @@ impl Engine {
         }
     }
 
-    /// Returns the response to a member's inquiry, without a baseline.
+    /// Returns this server's response to a status request. If this server is the leader, the caller may add the
+    /// baseline, the entry that healthy members must have reached.
     pub(super) fn response(&self, request: StatusRequest) -> StatusResponse {
         let status = self.status();
         StatusResponse {

@@ -23,7 +23,7 @@ impl Timer {
         self.0.is_zero()
     }
 
-    /// Returns whether the timer has expired. If so, it starts again.
+    /// Returns whether the timer has expired. If it has, restarts it with `interval`.
     pub(super) fn fire(&mut self, interval: Duration) -> bool {
         let has_expired = self.has_expired();
         if has_expired {

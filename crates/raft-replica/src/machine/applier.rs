@@ -87,13 +87,13 @@ pub(crate) struct Deadline {
     pub after: Index,
 }
 
-/// The progress of the state machine.
+/// The report that tells the engine how far the state machine has got.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     pub index: Index,
     /// The sequence number up to which this process's batches have received their outcomes.
     pub answered: u64,
-    /// The session of this process is open.
+    /// Whether the state machine has applied the entry that opened this process's session.
     pub has_session: bool,
     pub checksums: Checksums,
     pub deadline: Option<Deadline>,
@@ -137,8 +137,9 @@ impl Applier {
         }
     }
 
-    /// Records the responses and the deadlines of the entries before `backup_end` in a rehearsal. From that index on,
-    /// `on_deadline` is no longer called, so that the passing of time does not change the replayed state.
+    /// Starts a rehearsal, which replays a backup to compare two releases of a program. The responses and the deadlines
+    /// of the entries before `backup_end` are recorded in `rehearsal`. From that index on, `on_deadline` is no longer
+    /// called, so that the passing of time does not change the replayed state.
     pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal, backup_end: Index) {
         self.rehearsal = Some(rehearsal);
         self.backup_end = backup_end;
@@ -284,8 +285,9 @@ impl Applier {
                     outcomes.push(outcome, max_bytes);
                 }
                 Item::Once(request, command) => match self.answer(writer, request)? {
-                    // The request table has decided the outcome. Leave it out of the checksum, because some servers may
-                    // still store the original response while others have dropped it.
+                    // The command is a retry or its request id was refused, so the outcome comes from the request
+                    // table. Leave it out of the checksum, because some servers may still store the original response
+                    // while others have dropped it.
                     Some(answer) => {
                         outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
                     }
@@ -387,7 +389,8 @@ impl Applier {
         MachineError::catch(|| writer.on_deadline(&entry), on_panic)
     }
 
-    /// Returns the rehearsal, if there is one and the index belongs to its backup.
+    /// Returns the recorder of the rehearsal, if this server is replaying a backup in a rehearsal, and the entry at
+    /// `index` comes from that backup.
     fn rehearsal_at(&self, index: Index) -> Option<&Rehearsal> {
         self.rehearsal.as_ref().filter(|_| index < self.backup_end)
     }
@@ -478,7 +481,8 @@ impl Applier {
         Ok(self.transact(entries, u64::MAX)?.outcomes)
     }
 
-    /// Checks the header between two jobs. Forged entries and snapshots can break these invariants.
+    /// Checks that the applier's own state is consistent between two jobs. These checks hold only for genuine input,
+    /// because forged entries and snapshots can make them fail.
     pub(crate) fn check_invariants(&self) {
         let SnapshotHeader { last, sessions, responses, requests, terms, .. } = &self.header;
         assert!(self.header.is_consistent(), "a restore would refuse this state");

@@ -47,13 +47,17 @@ pub(crate) enum CodecError {
     PrivateKey,
 }
 
-/// Appends a command to a buffer, and returns it as `apply` will get it.
+/// Encodes a command at the end of a buffer. Then decodes it again, and returns the result, which is the value that
+/// `apply` will get.
 ///
-/// A command that cannot be decoded would stop all servers, so it is refused here, like one that decodes as another
-/// value. Only a change that `Serialize` hides goes unnoticed, such as the loss of a field with `skip_serializing`.
+/// This round trip catches bad commands before they enter the log. A command that cannot be decoded would stop all
+/// servers, so it is refused here. So is a command that decodes as a different value. The comparison sees only what
+/// `Serialize` writes, so it misses the loss of a field with `skip_serializing`.
 ///
-/// A [private key of serde_json](PRIVATE_KEY_PREFIX) is refused even where it decodes correctly, as in a `Map`, because
-/// `apply` may move it into a `Value`. [`decode_command`] must accept it, or such a command in a log would stop all servers.
+/// A command is also refused if it contains a map key that [serde_json reserves for itself](PRIVATE_KEY_PREFIX). That
+/// holds even if the command decodes correctly, because `apply` could move the key into a `serde_json::Value` in the
+/// state, which might then not survive a snapshot. [`decode_command`] must still accept such keys, or a command that is
+/// already in a log would stop all servers.
 pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
     command: &T,
     to: &mut Vec<u8>,
@@ -64,7 +68,9 @@ pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
         return Err(CodecError::PrivateKey);
     }
     let bytes = &to[start..];
-    // The decoder counts the depth of nested enums only if it does not know their type. Each level takes a byte.
+    // Check the nesting depth by decoding into `IgnoredAny`, because `rmp-serde` does not count nested enums towards
+    // its depth limit when it decodes the real type. Each level takes at least one byte, so a short command cannot be
+    // too deep.
     if bytes.len() >= MAX_DEPTH {
         decode_response::<IgnoredAny>(bytes)?;
     }
@@ -75,9 +81,9 @@ pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
 
 /// Decodes a command.
 ///
-/// A field that is nil means the same as an absent one, so a newer program can add an `Option` to a command. An unknown
-/// field with any other value is an error, because the servers that know it would apply a different command. That
-/// includes zero and `false`, since `Some(0)` is encoded like `0`.
+/// An unknown field is ignored if its value is nil, the encoding of `None`, so a newer program can add an `Option` to a
+/// command. An unknown field with any other value is an error, because the servers that know the field would apply a
+/// different command than this one. Even zero and `false` are errors, because `Some(0)` is encoded like `0`.
 pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut from = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
     from.set_max_depth(MAX_DEPTH);
@@ -90,9 +96,12 @@ pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
     to: &mut Vec<u8>,
 ) -> Result<(), CodecError> {
     let bytes = append(response, to)?;
-    // Checking the round trip costs a decode, so do it only if the response may contain a nil. Apart from serde
-    // attributes, which `Simulation` checks, only a nil can silently decode as another value, as in `Some(None)`. Any
-    // outright decoding error is reported by the proposer when it decodes the response.
+    // Check that the response decodes as the same value. Decoding is expensive, so do it only if the bytes may contain
+    // a nil: a nil is the only encoding that can silently change its meaning, as when `Some(None)` comes back as
+    // `None`.
+    //
+    // Other mistakes are caught elsewhere. `Simulation` finds changes that serde attributes cause, and the proposer
+    // reports a response that cannot be decoded at all.
     if size_of::<T>() > 0 && bytes.contains(&NIL) {
         compare(response, &decode_response(bytes)?)?;
     }
@@ -125,7 +134,8 @@ pub(super) fn write_state(
 /// Decodes a state from a file. The depth limit is high enough for everything that [`write_state`] can write.
 pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
     let mut from = rmp_serde::Deserializer::new(file).with_human_readable();
-    // A variant with fields is two levels in MessagePack, and the decoder's limit is exclusive.
+    // Double the limit, because an enum variant with fields counts as one level when the state is written, but takes
+    // two nested levels in MessagePack. Add a margin, because the decoder already fails when it reaches its limit.
     from.set_max_depth(2 * MAX_STATE_DEPTH + 2);
     T::deserialize(&mut from).map_err(io::Error::other)
 }
@@ -136,8 +146,9 @@ pub(crate) fn append<'a>(
     to: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], CodecError> {
     let start = to.len();
-    // Ignore the guard's finding. A serde attribute can make `Some(None)` survive the round trip, so only `compare` can
-    // tell whether the value really changes.
+    // The guard reports values such as `Some(None)`, which usually decode as something else. Ignore that report here,
+    // because a serde attribute can make such a value survive the round trip. Only `compare` can tell whether the value
+    // really changes.
     let _suspect = guard::serialize(value, &mut serializer(&mut *to))?;
     Ok(&to[start..])
 }

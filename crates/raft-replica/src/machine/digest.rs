@@ -36,8 +36,9 @@ impl Digest {
     /// even if it can choose both its name and its command. A hash keyed with the cluster's secret is not an option,
     /// because a restore replaces the secret but keeps the request ids.
     pub(super) fn owned_by(self, owner: &str) -> Self {
-        // All callers without a name share the empty owner. Setting a fixed bit distinguishes their digests from those
-        // without an owner, and saves the cost of SHA-256.
+        // All anonymous clients share the empty owner name, so there is nobody to protect them from, and the cost of
+        // SHA-256 can be saved. Setting the top bit is enough to distinguish their digests from those of requests that
+        // have no owner at all.
         if owner.is_empty() {
             return Self((u128::from_le_bytes(self.0) | 1 << 127).to_le_bytes());
         }
@@ -52,7 +53,8 @@ impl Digest {
 #[derive(PartialEq, Eq)]
 struct Hash(u64);
 
-/// Seeds a hash, so that values of different kinds differ.
+/// The kind of a MessagePack value. It seeds the value's hash, so that values of different kinds get different hashes
+/// even if their bytes are equal.
 #[derive(Clone, Copy)]
 enum Kind {
     Nil = 0,
@@ -113,7 +115,7 @@ impl<'de> Visitor<'de> for Hasher {
         Ok(Hash::new(Kind::Bytes, value))
     }
 
-    /// MessagePack's extension types arrive here.
+    /// `rmp-serde` presents MessagePack's extension types as newtype structs, so this hashes their content.
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Hash, D::Error> {
         Hash::deserialize(from)
     }

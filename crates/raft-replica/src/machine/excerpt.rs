@@ -97,7 +97,7 @@ impl<'de> Visitor<'de> for Printer {
         }
     }
 
-    /// MessagePack's extension types arrive here.
+    /// `rmp-serde` presents MessagePack's extension types as newtype structs, so this prints their content.
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
         from.deserialize_any(self)
     }

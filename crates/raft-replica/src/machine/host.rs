@@ -68,13 +68,15 @@ pub(crate) trait DynMachine: Send + Sync + 'static {
     /// Returns [`Host::VERSION`].
     fn version(&self) -> u32;
 
-    /// Calls `change` once. Readers see all of the change, or nothing.
+    /// Calls `change` once, with write access to the state. The change is atomic: readers see either all of it or none
+    /// of it.
     fn write(&self, change: &mut Change<'_>) -> Result<(), MachineError>;
 
     /// Returns how many bytes on the disk changed since the last checkpoint, including those of an open transaction.
     fn changed_bytes(&self) -> u64;
 
-    /// Captures the current state for a snapshot. `header` is the library's part of that same state.
+    /// Captures the current state for a snapshot. `header` holds the library's own replicated data, such as the
+    /// sessions, as of the same entry.
     fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError>;
 
     /// Makes the open reads of a database fail, so that they no longer keep its old pages from being freed. The
@@ -103,7 +105,8 @@ pub(crate) trait StateWriter {
         buffer: &'a mut Vec<u8>,
     ) -> Result<EncodedResponse<'a>, MachineError>;
 
-    /// Calls the application's `deadline`. If that fails, the error names `last_change` as the `Entry::index`.
+    /// Calls the application's `deadline` method. `last_change` is the `Entry::index` that last changed the state,
+    /// which the error names if the call fails.
     fn deadline(&self, last_change: u64) -> Result<Option<SystemTime>, MachineError>;
 
     fn on_deadline(&mut self, entry: &Entry) -> Result<(), MachineError>;

@@ -16,11 +16,11 @@ use crate::request_id::RequestId;
 
 const MARK: u8 = 0xc1;
 
-/// One element of a batch. It takes one index and produces one outcome.
+/// One element of a batch. Each item has a log index of its own, and produces one outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Item<'a> {
     Command(&'a [u8]),
-    /// A command that is applied only if its request is new.
+    /// A command with a request id. It is applied only if no earlier command had the same id.
     Once(Request, &'a [u8]),
 }
 
@@ -58,7 +58,7 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Appends an [`Item::Once`] with the command that `encode` appends.
+/// Encodes an [`Item::Once`] at the end of the buffer `to`. The closure `encode` must write the command itself.
 pub(super) fn encode_once(
     owner: Option<&str>,
     id: RequestId,

@@ -21,7 +21,8 @@ pub(crate) enum NoResponse {
     NotUpgraded(Vec<Pid>),
     /// The request id was already used for a different command.
     Reused,
-    /// The request id is too old: it is at or below the floor of the request table, so it may have been forgotten.
+    /// The request id is so old that the request table may have evicted it, so the servers cannot tell whether its
+    /// command was already applied.
     Expired,
     /// The timestamp in the request id is too far ahead of the time of its entry.
     WrongClock,

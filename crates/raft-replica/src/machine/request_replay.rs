@@ -17,12 +17,13 @@ use crate::timestamp::Timestamp;
 /// What the servers do with a command in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum CommandOutcome {
-    /// They pass it to `apply`.
+    /// The servers pass the command to `apply`.
     Applied,
-    /// They skip it, because they have applied an earlier attempt with the same request id.
+    /// The servers skip the command, because they have applied an earlier attempt with the same request id.
     Retry,
-    /// They skip it, and its client gets [`Reused`](crate::ProposeError::Reused), [`Expired`](crate::ProposeError::Expired),
-    /// [`WrongClock`](crate::ProposeError::WrongClock) or [`NotUpgraded`](crate::ProposeError::NotUpgraded).
+    /// The servers skip the command, and its client gets [`Reused`](crate::ProposeError::Reused),
+    /// [`Expired`](crate::ProposeError::Expired), [`WrongClock`](crate::ProposeError::WrongClock) or
+    /// [`NotUpgraded`](crate::ProposeError::NotUpgraded).
     Refused,
 }
 

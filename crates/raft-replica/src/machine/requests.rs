@@ -7,9 +7,9 @@
 //! its copy of a command when it returns, however late that is. The only exception is [`RequestTable::reset_time`],
 //! which gives up this guarantee for the ids that it drops.
 //!
-//! The table evicts ids only when it contains too many, never because of their age. This matters if the log's time is
-//! far ahead of the true time, which makes ids from correct clocks look old. Such ids keep working until other clients
-//! fill the table with ids that are based on the log's time.
+//! The table evicts ids only when it contains too many, never because of their age. This matters if the log time is far
+//! ahead of the true time. Ids from clients with correct clocks then look old, but they keep working until clients that
+//! take their time from the log have filled the table with later ids.
 //!
 //! The ids and the floor depend only on the log, so all servers make the same decisions. The stored responses can
 //! differ between servers, because their sizes depend on the version of the program. Responses therefore have a
@@ -34,7 +34,8 @@ use crate::timestamp::Timestamp;
 const RESPONSE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
 /// How far the timestamp in an id may be ahead of the time of its entry. Without this limit, one busy client with a
-/// fast clock could raise the floor above the ids of all other clients.
+/// fast clock could fill the table with ids from the future, and the ids of all other clients would then be rejected as
+/// too old.
 const MAX_AHEAD: Duration = Duration::from_secs(2);
 
 /// The most expired responses that one command drops. Without this limit, the first command after an idle day would
@@ -63,11 +64,11 @@ pub(crate) struct Request {
     pub digest: Digest,
 }
 
-/// The part of the table that the header of a snapshot stores. A clone shares the maps, so a capture takes constant
-/// time.
+/// The request table, as the header of a snapshot stores it. Clones share the maps, so capturing the table for a
+/// snapshot takes constant time.
 ///
-/// A machine on disk leaves both maps empty and keeps its own in the database, so that a checkpoint
-/// writes only their changes.
+/// With a state machine on disk, both maps here stay empty. Their content is stored in the application's database
+/// instead, so that a checkpoint writes only the rows that have changed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requests {
     #[serde(deserialize_with = "decode_map")]
@@ -77,13 +78,14 @@ pub(crate) struct Requests {
     summary: Summary,
 }
 
-/// The floor and the counters of the table. A forged backup may contain any numbers here, so no value may cause a
-/// panic.
+/// The counters of the request table, and its floor, at or below which unknown ids are rejected as too old. A forged
+/// backup may contain any numbers here, so no value may cause a panic.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Summary {
     /// The greatest id that the table evicted, or that a restore dropped.
     floor: Option<RequestId>,
-    /// The greatest id that the table recorded. It becomes the floor if the table is deleted.
+    /// The greatest id that the table recorded. If the application deletes the table from its database, this id becomes
+    /// the floor.
     greatest: Option<RequestId>,
     /// How many ids the table recorded in total.
     recorded: u64,
@@ -127,7 +129,8 @@ pub(crate) trait SortedMap<K, V> {
     fn remove(&mut self, key: K) -> Result<Option<V>, MachineError>;
 }
 
-/// The maps of a machine that stores the request ids itself, in the transaction of their commands.
+/// The two maps of the request table for a state machine on disk. They are tables in its database, so an id is recorded
+/// in the same transaction as the effects of its command.
 pub(crate) struct StoredRequests<'a> {
     pub records: Box<dyn SortedMap<RequestId, RequestRecord> + 'a>,
     pub responses: Box<dyn SortedMap<ResponseKey, Response> + 'a>,
@@ -141,7 +144,7 @@ pub(super) struct RequestTable<'a> {
     summary: &'a mut Summary,
 }
 
-/// The outcome of a request whose command must not be applied.
+/// The outcome of a request that is answered without applying its command, because it is a retry or its id is refused.
 pub(super) type KnownOutcome = Result<Arc<[u8]>, NoResponse>;
 
 impl Requests {
@@ -151,7 +154,7 @@ impl Requests {
         RequestTable { records, responses, summary }
     }
 
-    /// Returns the table of a machine that stores the maps itself.
+    /// Returns the table of a state machine on disk, whose maps `stored` are in its database.
     pub(super) fn table_with<'a>(
         &'a mut self,
         stored: &'a mut StoredRequests<'_>,
@@ -215,9 +218,9 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Updates the summary if the application has deleted the maps, which it can do with a machine on disk, where they
-    /// are tables in its database. The floor then rises to the greatest recorded id, so that no forgotten id is applied
-    /// again. All servers apply the same deletion, so they still agree.
+    /// Detects that the application has deleted the request table. That is possible with a state machine on disk, where
+    /// the table is part of the application's database. All ids up to the greatest recorded one are then refused as too
+    /// old, so that no forgotten id is applied again. All servers apply the same deletion, so they still agree.
     fn forget_deleted(&mut self) -> Result<(), MachineError> {
         if self.records.count()? == 0 {
             self.summary.floor = self.summary.floor.max(self.summary.greatest);
@@ -228,7 +231,8 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Returns the outcome of a request whose command must not be applied. Returns `None` if the request is new.
+    /// Looks up a request. For a retry, returns the outcome of the first attempt, and for an id that must be refused,
+    /// returns the reason. Returns `None` if the request is new, so that its command must be applied.
     pub(super) fn answer(
         &self,
         request: Request,
@@ -303,8 +307,9 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Adjusts the table after an operator has reset the log's time to the earlier time `now`. Lowers the floor to that
-    /// time and drops all later ids, so a retry with such an id could be applied again.
+    /// Adjusts the table after an operator has reset the log's time to the earlier time `now`. Lowers the floor (the
+    /// greatest id that is refused as too old) to that time, and drops all later ids, so a retry with such an id could
+    /// be applied again.
     ///
     /// Without this, a floor in the future would refuse all new ids, and the ids from the future would occupy the table
     /// until the time had caught up with them.
@@ -390,7 +395,7 @@ impl Requests {
         // A machine on disk keeps the maps elsewhere.
         let Some((greatest, _)) = records.get_max() else { return };
         assert!(Some(*greatest) <= self.greatest(), "a restore would not refuse {greatest:?}");
-        // The table evicts before it records.
+        // The table can exceed its limit by one, because it evicts old ids before it records a new one.
         assert!(records.len() <= limits.max_ids + 1, "the ids are unbounded");
         assert!(responses.len() <= records.len(), "a response outlives its id");
         let bytes: usize = responses.values().map(Response::size).sum();

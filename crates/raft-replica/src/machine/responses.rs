@@ -22,7 +22,7 @@ pub(super) struct Responses(BTreeMap<SessionId, Kept>);
 /// The latest responses of one session.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Kept {
-    /// The responses up to this sequence number are gone.
+    /// The sequence number of the last batch whose responses were dropped. `responses` begins with the next batch.
     dropped: u64,
     responses: VecDeque<Arc<Outcomes>>,
     bytes: usize,

@@ -14,8 +14,8 @@ use crate::membership::{Key, Member, Membership, Suffrage};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     by_member: BTreeMap<MemberId, Seat>,
-    /// The servers in the target that are not members yet, because they are joining or rejoining. The versions of their
-    /// programs are unknown.
+    /// The servers in the cluster's server list that are not members yet, because they are joining or rejoining. The
+    /// versions of their programs are unknown.
     joining: Vec<Pid>,
     version: u32,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Session {
     pub version: u32,
     /// The newest version of the protocol that it speaks.
     pub protocol: u8,
-    /// The sequence number of the last batch.
+    /// The sequence number of the session's last batch of commands in the log.
     pub last: u64,
     /// The sequence number up to which the process has received its responses. It never exceeds `last`, even if an
     /// entry claims more.

@@ -18,9 +18,9 @@ struct Guarded<M> {
 /// Why the state machine cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unreadable {
-    /// A change did not finish in time.
+    /// The read timed out, because another thread was still changing the state machine.
     Locked,
-    /// A change failed halfway.
+    /// A change of the state machine failed or panicked halfway, so the state may be inconsistent.
     Poisoned,
 }
 
@@ -60,7 +60,7 @@ pub(crate) fn assert_outside() {
 }
 
 thread_local! {
-    /// This thread runs code of the state machine, or a closure that reads it.
+    /// Whether this thread is running code of the state machine, or a closure that reads it.
     static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
 }
 

@@ -61,7 +61,8 @@ impl Snapshot {
         self
     }
 
-    /// Returns a snapshot whose closure also reports a value that the encoding changes.
+    /// Like `new`, but the closure also returns the location of any value that would decode as a different one, such as
+    /// `Some(None)`.
     pub(super) fn encoded(
         write: impl FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>> + Send + 'static,
     ) -> Self {
@@ -130,7 +131,8 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// The library's part of the replicated state.
+/// The replicated data that the library keeps beside the application's state, such as the membership and the sessions.
+/// Each snapshot begins with it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     /// The last applied entry.
@@ -139,8 +141,8 @@ pub(crate) struct SnapshotHeader {
     pub time: Timestamp,
     pub membership: Arc<Membership>,
     pub sessions: Sessions,
-    /// The terms of the committed entries. Old log segments may also contain entries that were later overwritten, and
-    /// their terms tell the two apart.
+    /// The term of each committed entry. Old log segments may still contain uncommitted entries that a later leader
+    /// overwrote, and comparing the terms tells those from the committed ones.
     pub terms: Terms,
     pub(super) responses: Responses,
     /// The request table. Only the applier updates this field and `responses`. Tools that advance a header without a
@@ -180,7 +182,8 @@ impl SnapshotHeader {
         self.membership.origin.entry_index(index)
     }
 
-    /// Returns the greatest request id that was recorded, or the floor of the request table if that is greater.
+    /// Returns the greatest request id that the request table has recorded, or that it refuses as too old, whichever is
+    /// greater.
     pub(crate) fn greatest_request_id(&self) -> Option<RequestId> {
         self.requests.greatest()
     }
@@ -201,7 +204,8 @@ impl SnapshotHeader {
         self.unfinished = Some(Box::new(batch));
     }
 
-    /// Returns the part of the entry after `last` that the state includes, if any.
+    /// If the snapshot was taken in the middle of a batch, returns that batch's entry, cut down to the commands that
+    /// were applied.
     pub(crate) fn unfinished_entry(&self) -> Option<&LogEntry> {
         self.unfinished.as_ref().map(|batch| &batch.entry)
     }
@@ -276,8 +280,8 @@ impl StoredSnapshot {
     pub(crate) fn open(snapshots: &SharedStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut state = snapshots.open(id)?;
         let header = SnapshotHeader::read(&mut state.bytes)?;
-        // The engine decides by the id whether to install a snapshot, but then continues from its header. Both come
-        // from the sender of the snapshot, so check that they agree.
+        // The engine uses `id` to decide whether to install a snapshot, but afterwards continues from the entry that
+        // the header names. The sender of the snapshot supplies both, so check that they agree.
         if header.last != id.last {
             let message = "the header of the snapshot names another entry than its file";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));

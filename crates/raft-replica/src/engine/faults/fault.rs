@@ -7,17 +7,19 @@ use crate::status::{Condition, ConditionKind};
 
 /// An observation that explains why a server cannot talk to another one.
 ///
-/// The cluster may work despite a fault. Each one is therefore only a warning.
+/// The cluster may work despite such a fault, so the status reports it only as a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectivityFault {
     /// The fault concerns this peer.
     Peer(Pid, PeerFault),
-    /// The server has rejected a connection whose key it does not list. Any stranger can cause that, so it is reported
-    /// only while a listed peer fails the handshake or has left.
+    /// This server has rejected a connection that used a key which it does not list. Anyone who can reach the port can
+    /// cause that, so the fault is reported only when it may explain a listed peer's trouble: while that peer fails the
+    /// handshake or has left.
     UnlistedKey,
-    /// A peer proved its identity, but rejects the key of the server.
+    /// A peer proved its identity, but rejects this server's key.
     OwnKeyRejected,
-    /// The server rejects connections without keys. It is reported like [`UnlistedKey`](Self::UnlistedKey).
+    /// This server has rejected a connection that used no key. Like [`UnlistedKey`](Self::UnlistedKey), this is
+    /// reported only while a listed peer fails the handshake or has left.
     MissingKey,
     /// The server rejects a peer whose configuration specifies a different cluster name.
     ClusterName,
@@ -44,13 +46,13 @@ pub(crate) enum PeerFault {
     Handshake,
     /// The peer and the server share no version of this library's protocol.
     ProtocolVersion {
-        /// The newest version of the server.
+        /// The newest protocol version that this server speaks.
         own: u8,
-        /// The newest version of the peer.
+        /// The newest protocol version that the peer speaks.
         peer: u8,
-        /// The oldest version of the server.
+        /// The oldest protocol version that this server speaks.
         own_oldest: u8,
-        /// The oldest version of the peer.
+        /// The oldest protocol version that the peer speaks.
         peer_oldest: u8,
     },
     /// Two processes run with the peer's pid.
@@ -68,7 +70,7 @@ pub(crate) enum PeerFault {
         /// The [`VERSION`](crate::StateMachine::VERSION) of the peer's program.
         program: u32,
     },
-    /// The peer asks to join, but its program runs the other kind of machine.
+    /// The peer asks to join, but its program runs the other kind of state machine (in memory or on disk).
     OtherMachine { own: MachineKind, peer: MachineKind },
 }
 

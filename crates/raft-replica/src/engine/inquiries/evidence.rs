@@ -1,4 +1,5 @@
-//! Derives the health of each member, and the answers to `ready` and `can_stop`, from the responses to one inquiry.
+//! Derives the health of each member, and the answers to `ready` and `can_stop`, from the responses to one inquiry (a
+//! round of status requests to all members).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -58,8 +59,8 @@ impl Evidence {
         })
     }
 
-    /// Checks that this server reports no problem, has shown the `needed` capability, and has the role (voter or
-    /// learner) that the target lists for it.
+    /// Checks that this server reports no problem, has the `needed` capability (for example, that it has written a
+    /// recent entry of the leader), and has the role (voter or learner) that the cluster's server list gives it.
     pub(super) fn ready(
         &self,
         needed: Capability,
@@ -110,7 +111,8 @@ impl Evidence {
         })
     }
 
-    /// Returns each pair of respondents where the first received no probe from the second.
+    /// Returns the links that are not known to carry large packets. These are the pairs of responding members in which
+    /// the first member has not recently received a link probe from the second.
     fn unproven_links(&self) -> BTreeSet<(MemberId, MemberId)> {
         let mut links = BTreeSet::new();
         for (&member, response) in &self.responses {
@@ -179,8 +181,9 @@ impl Evidence {
         }
     }
 
-    /// Returns the baseline if a quorum of the voters has responded in the baseline's term. As with a linearizable
-    /// read, that proves that no later leader had committed anything when the inquiry began (Ongaro's thesis, §6.4).
+    /// Returns the baseline (the entry that healthy members must have reached), but only if a quorum of the voters has
+    /// responded in the term of the leader that chose it. As with a linearizable read, that proves that no later leader
+    /// had committed anything when the inquiry began (Ongaro's thesis, §6.4).
     fn confirmed(&self) -> Option<&Baseline> {
         let baseline = self.baseline.as_ref()?;
         let is_in_term = |id| {
@@ -199,8 +202,8 @@ impl Evidence {
         let baseline = self.confirmed()?;
         let response = self.responses.get(&id)?;
         let report = &response.report;
-        // Compare indices only within the baseline's term. In another term, the member may have a different entry at
-        // the same index.
+        // Compare the member's indices with the baseline entry only if the member is in the same term as the leader
+        // that chose that entry. In another term, the member may have a different entry at the same index.
         if Term(report.term) != baseline.term {
             return None;
         }

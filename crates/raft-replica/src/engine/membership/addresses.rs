@@ -68,9 +68,9 @@ struct Peer {
     link: Link,
     /// The time since the url was chosen, or since the link went down.
     tried_for: Duration,
-    /// How long the link has been one-way with this url. This is separate from `tried_for`, which includes the time
-    /// before the peer started. A distant peer is heard well before the connection to it is established, so counting
-    /// that time would abandon a correct url too early.
+    /// How long this server has heard the peer without being heard by it, while using the current url. `tried_for`
+    /// cannot serve for this, because it includes the time before the peer started. A distant peer is heard well before
+    /// the connection to it is established, so with that extra time, a correct url would be abandoned too early.
     one_way_for: Duration,
     /// How many times a url has timed out while the peer was heard, since the link was last up. Each such failure
     /// doubles the timeouts. A peer that is not running causes no backoff, so it is found quickly when it returns.
@@ -106,7 +106,8 @@ impl AddressBook {
         self.peers.get(&pid).filter(|peer| peer.url.is_some()).map(|peer| &peer.keys[..])
     }
 
-    /// Returns the servers that the file describes differently than the log.
+    /// Returns the servers whose entry in the configuration file differs from their entry in the cluster's server list,
+    /// or that only one of the two lists.
     pub(in crate::engine) fn mismatches(&self) -> Vec<Pid> {
         let file = &self.file;
         let target = &self.log.target;
@@ -151,7 +152,7 @@ impl AddressBook {
         }
     }
 
-    /// Returns the peers if they changed.
+    /// Returns the peers that the transport should connect to, if that list has changed since the last call.
     pub(super) fn poll_peers(&mut self) -> Option<PeerChange> {
         self.try_other_urls();
         if self.published.as_ref().is_some_and(|published| self.matches(published)) {

@@ -36,8 +36,8 @@ pub(in crate::engine) struct Joining {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The server never stored data of a cluster. If that holds for all listed servers, and they agree on the list and
-    /// on the kind of machine, the voter with the lowest pid bootstraps a cluster.
+    /// The server has never stored data of a cluster. If that holds for all listed servers, and they agree on the list
+    /// and on the kind of machine, the voter with the lowest pid bootstraps a cluster.
     MayBootstrap,
     /// The server waits for an existing cluster.
     JoinOnly,
@@ -130,7 +130,8 @@ impl Joining {
         is_due.then(|| self.request(None))
     }
 
-    /// Returns the first members, if this server must bootstrap the cluster now.
+    /// Returns the initial members of a new cluster, if this server is the one that bootstraps it, and all listed
+    /// servers have agreed.
     pub(super) fn poll_bootstrap(
         &self,
         applicants: &Applicants,

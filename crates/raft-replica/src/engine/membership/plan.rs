@@ -17,10 +17,11 @@ pub(super) struct Survey {
     /// Whether each member has only written the *canary*, a recent entry of the leader, or has also applied it. The map
     /// omits members that have not written the canary or are now silent.
     pub capabilities: BTreeMap<MemberId, Capability>,
-    /// The members that are silent, or did not write the canary in time. A member that is missing both here and in
-    /// `capabilities` may still have time to write it.
+    /// The members that are silent, or that did not write the leader's recent test entry (the canary) in time. A member
+    /// that is missing both here and in `capabilities` may still have time to write it.
     pub unfit: BTreeSet<MemberId>,
-    /// The members that lost entries, or whose pid a new server took over.
+    /// The members that have lost data: either their log lacks entries that they had acknowledged, or their server has
+    /// come back with an empty data directory and asks to join as a new member.
     pub lost: BTreeSet<MemberId>,
     /// The servers that ask to join.
     pub applicants: BTreeMap<Pid, MemberId>,
@@ -61,7 +62,7 @@ pub(super) enum Waiting {
     ToApply(Vec<Pid>),
     /// The remaining voters reach each other only through these servers, which the step would remove.
     ForLinks(Vec<Pid>),
-    /// After the step, each quorum would need one of these servers, which are low on space.
+    /// After the step, every possible quorum would include one of these servers, which are low on space.
     ForSpace(Vec<Pid>),
 }
 
@@ -101,9 +102,10 @@ pub(super) fn next_step(
 /// Chooses the most urgent step, in this order:
 ///
 /// 1. Remove members that have lost their data.
-/// 2. Remove unlisted members that are unfit or are only learners, unless they are needed as relays.
+/// 2. Remove the members that the target no longer lists, if they do not work or are only learners, unless they are
+///    needed as relays.
 /// 3. Add new servers as learners, so that they can catch up without affecting the quorum (§4.2.1).
-/// 4. Promote the learners that have applied the canary.
+/// 4. Promote the learners that have applied the canary, a recent entry of the leader.
 /// 5. Remove the other unlisted members, the leader and the relays last.
 ///
 /// A voter that the target lists as a permanent learner is treated like an unlisted member, except that it is demoted
@@ -131,8 +133,9 @@ fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membershi
         return Ok(Some(with(current, id, learner)));
     }
 
-    // A promotion needs only `Apply`, not `Serve`. In a restored cluster, no server has a session and all report a
-    // problem until enough voters are promoted, so requiring `Serve` would block the restore forever.
+    // To be promoted, a learner only has to apply entries (`Capability::Apply`), and need not be able to serve clients
+    // (`Capability::Serve`). In a restored cluster, no server can serve clients until enough voters have been promoted,
+    // so requiring that would block the restore forever.
     let caught_up = to_promote(current).filter(|id| survey.can(*id, Capability::Apply));
     if let Some(id) = caught_up.min_by_key(|id| !survey.availability.has_space(*id)) {
         let voter = Member { suffrage: Suffrage::Voter, ..current.members[&id] };
@@ -156,12 +159,14 @@ fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Re
     }
 
     let is_promoted = |id| !current.is_voter(id) && next.is_voter(id);
-    // Skip this check in a restored cluster that awaits its voters. It accepts no commands yet, not even those that
-    // free space, so waiting for free space would not help.
+    // Check that a promotion leaves a quorum that is connected and has enough space. Skip this check in a restored
+    // cluster that still waits for its voters to join. Such a cluster accepts no commands yet, not even those that free
+    // space, so waiting for free space would not help.
     if next.voters().any(is_promoted) && !current.awaits_voters {
         return match check_availability(next, survey, |_| true) {
             Err(Obstacle::LowOnSpace(voters)) => Err(Waiting::ForSpace(voters)),
-            // The new voters would not be connected: the learner has lost its relay since it applied the canary.
+            // The voters would have no connected quorum after the promotion. The learner was reachable a moment ago, so
+            // it must have lost the relay through which it received entries.
             Err(_) => Err(Waiting::ToCatchUp(current.pids(to_promote(current)))),
             Ok(()) => Ok(()),
         };
@@ -189,8 +194,9 @@ fn check_removal(
     if is_needed_as_relay(current, taken, survey) {
         return Err(Waiting::ForLinks(current.pids([taken])));
     }
-    // An unfit member contributes nothing except as a relay, so removing it needs no further evidence. In particular, a
-    // slow state machine on another server must not block this repair.
+    // A member that is silent or does not write entries contributes nothing except as a relay, so it can be removed
+    // without checking the health of the others. In particular, a slow state machine on another server must not block
+    // this repair.
     if survey.unfit.contains(&taken) {
         return Ok(());
     }
@@ -237,7 +243,7 @@ pub(super) fn waiting(current: &Membership) -> Option<Waiting> {
         .or_else(|| any(current.leaving.keys().copied().collect()).map(Waiting::ToLeave))
 }
 
-/// Returns the servers of the target that need a promotion.
+/// Returns the learners that the target lists as voters.
 fn to_promote(current: &Membership) -> impl Iterator<Item = MemberId> {
     in_other_role(current).filter(|id| !current.is_voter(*id))
 }

@@ -1,4 +1,5 @@
-//! Collects the evidence that a leader needs for each step of a membership change.
+//! Finds out which members work before each step of a membership change, so that the leader never takes a step that
+//! leaves the cluster without a working quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,7 +14,8 @@ use crate::machine::Sessions;
 use crate::membership::Membership;
 use crate::status::Capability;
 
-/// The initial and the maximum time for which a canary counts as recent, in election timeouts.
+/// The initial and the maximum time for which a canary (an entry that tests the members) counts as recent, in election
+/// timeouts.
 const MIN_LIFETIME: u32 = 4;
 const MAX_LIFETIME: u32 = 128;
 
@@ -42,7 +44,8 @@ struct Canary {
 pub(super) enum Decision {
     Done,
     Wait(Waiting),
-    /// Append an empty entry, and pass it to [`Reconfigurer::handle_canary`].
+    /// Append an empty entry to test which members can write and apply it, and pass that entry to
+    /// [`Reconfigurer::handle_canary`].
     Canary,
     /// Append this membership, and pass its entry to [`Reconfigurer::handle_step`].
     Step(Membership),
@@ -66,8 +69,8 @@ impl Reconfigurer {
         }
     }
 
-    /// Records a new canary. If the previous canary has expired, the new one gets twice its lifetime, so that even slow
-    /// servers eventually pass.
+    /// Records a new canary, the entry that members must write and apply to show that they work. If the previous canary
+    /// has expired, the new one gets twice its lifetime, so that even slow servers eventually pass.
     pub(super) fn handle_canary(&mut self, entry: LogId) {
         let min = self.settings.election_timeouts(MIN_LIFETIME);
         let max = self.settings.election_timeouts(MAX_LIFETIME);
@@ -78,7 +81,8 @@ impl Reconfigurer {
         self.applied.clear();
     }
 
-    /// Records that the leader appends a step. The entry of that step serves as the canary for the next step.
+    /// Records that the leader appends a step. The entry of that step also tests which members work before the next
+    /// step, so it becomes the new canary.
     pub(super) fn handle_step(&mut self, entry: LogId) {
         self.canary = self.canary.map(|canary| Canary { entry, age: Duration::ZERO, ..canary });
     }
@@ -89,13 +93,13 @@ impl Reconfigurer {
         self.applied.clear();
     }
 
-    /// Returns whether this leader's canary has expired without leading to a step. The leader must then append a new
-    /// canary before it can take any step.
+    /// Returns whether the membership change is stuck: this leader's test entry (the canary) has expired without
+    /// leading to a step. The leader must then append a new canary before it can take any step.
     pub(super) fn is_stuck(&self, raft: &Raft) -> bool {
         self.canary.is_some_and(|it| it.entry.term == raft.term() && it.age >= it.lifetime)
     }
 
-    /// Returns what a leader does next.
+    /// Returns what this leader does next to move the membership towards its target.
     pub(super) fn decide(
         &self,
         availability: &Availability,
@@ -151,8 +155,9 @@ impl Reconfigurer {
         for (id, progress) in raft.progress() {
             let silent_for = progress.since_last_contact();
             let is_silent = silent_for >= self.settings.peer_timeout();
-            // Replace a silent member only if a new process at its pid has answered a challenge that was issued after
-            // the member fell silent. A delayed join request can therefore never evict a healthy member.
+            // Treat a silent member as replaced only if a new process with its pid has asked to join, and has echoed a
+            // random challenge that was issued after the member fell silent. That proves that the request is recent, so
+            // a delayed join request can never evict a healthy member.
             let successor = current.members.get(&id).and_then(|member| applicant(member.pid));
             let is_replaced = is_silent && successor.is_some_and(|new| new.age <= silent_for);
             if is_replaced || progress.has_lost_entries() {

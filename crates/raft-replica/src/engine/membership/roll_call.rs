@@ -104,14 +104,16 @@ impl RollCall {
         own.target.keys().copied().filter(is_foreign).collect()
     }
 
-    /// Returns whether the leader may take a step. The roll call delays only steps that add or promote a member.
+    /// Returns whether the leader may take the step of a membership change that leads from `current` to `next`. The
+    /// roll call delays only steps that add or promote a member.
     pub(super) fn allows(&self, current: &Membership, next: &Membership) -> bool {
         if !current.awaits_voters {
             return true;
         }
         let Some(pid) = admitted(current, next) else { return true };
-        // Require a recent answer from the admitted server itself. A server stays an applicant for longer than its
-        // answer is valid, so a leader that is cut off from all servers could otherwise still add it.
+        // Require a recent answer from the server that is about to be added or promoted. The leader remembers a join
+        // request for longer than an answer to the roll call, so without this check, a leader that has lost contact
+        // with all servers could still add that server.
         if !self.answers.contains_key(&pid) {
             return false;
         }

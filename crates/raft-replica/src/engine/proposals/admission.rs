@@ -101,8 +101,8 @@ impl ProposalFilter {
         assert_eq!(self.index, raft.log().last().index, "the log has all admitted entries");
     }
 
-    /// Applies the next entry to the sessions. Returns `false` if it would change nothing, in which case it must not be
-    /// appended.
+    /// Applies a proposed entry to the filter's session table. Returns `false` if the entry has no effect, for example
+    /// because it is a duplicate. Such an entry must not be appended.
     fn include(&mut self, payload: &Payload) -> bool {
         let takes_effect = self.sessions.apply(payload);
         if takes_effect {

@@ -1,20 +1,22 @@
-//! Keeps a fast leader from leaving the state machines of the majority behind.
+//! Slows down new commands when the state machines of a majority cannot keep up with the leader's.
 //!
-//! A commit needs only the disks of a majority, and a client gets its response as soon as its own server has applied the
-//! command. So if the leader applies twice as fast as the others, an import through the leader leaves them further behind
-//! every second. Their logs fill up, and after a failover nobody can answer until the backlog is gone.
+//! A commit needs only the disks of a majority, and a client gets its response as soon as its own server has applied
+//! the command. So if the leader applies twice as fast as the others, an import through the leader leaves them further
+//! behind every second. Their logs fill up, and after a failover, no server can respond to clients until it has applied
+//! its backlog.
 //!
-//! The leader therefore *holds* commands while a majority of all voters lags: it appends only one command for every two
-//! that this majority applies, so the backlog shrinks while clients still get answers. These rules keep a hold from
-//! doing harm:
+//! While a majority of the voters lags, the leader therefore puts new commands into a queue. This state is called a
+//! *hold*. During a hold, the leader appends only one command for every two that the lagging majority applies, so the
+//! backlog shrinks while clients still get responses. These rules keep a hold from doing harm:
 //!
-//! - A voter counts only while it is reachable and advances. Waiting for one that is down, blocked by a query, or loading
-//!   a snapshot would stop a cluster that works without it.
+//! - A voter counts as lagging only while it is reachable and makes progress. Waiting for a voter that is down, blocked
+//!   by a query, or loading a snapshot would stop a cluster that works without that voter.
 //! - Only commands wait. Reads, sessions, deadlines and membership changes do not.
-//! - The commands of all servers wait in one queue, in the order of their arrival. If the leader dropped them instead, its
-//!   own clients would always be quicker than a retransmission.
-//! - The leader appends an empty entry now and then. All servers thus see that the cluster still commits, and none of
-//!   them reports `no_progress`.
+//! - The commands of all servers wait in one queue, in the order of their arrival. If the leader dropped commands
+//!   instead, the other servers would have to retransmit theirs, and the leader's own clients would always get in
+//!   first.
+//! - While commands wait, the leader appends an empty entry from time to time. That shows all servers that the cluster
+//!   still commits entries, so none of them reports the problem `no_progress`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,11 +29,12 @@ use crate::entry::{CommandBatch, ENTRY_OVERHEAD};
 use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 
-/// How far a voter may be behind the leader before it lags, in election timeouts. This is well below the lag at which
-/// the voter would report a problem.
+/// How far a voter's state machine may be behind the leader's before the voter counts as lagging, in election timeouts.
+/// This is well below the lag at which the voter would report a problem.
 const MAX_LAG: u32 = 4;
 
-/// During a hold, the majority must apply this many commands for each new one.
+/// While the leader holds commands back, the lagging majority must apply this many commands for each new command that
+/// the leader appends.
 const APPLIED_PER_APPENDED: u64 = 2;
 
 #[derive(Debug)]
@@ -39,13 +42,14 @@ pub(in crate::engine) struct FlowControl {
     settings: Settings,
     /// The time since the start of the process.
     now: Duration,
-    /// This server's own progress, about once per heartbeat. Only the first mark can be older than [`MAX_LAG`].
+    /// Samples of how far this server's state machine had got, taken about once per heartbeat, oldest first. Only the
+    /// first sample can be older than [`MAX_LAG`]. A voter that has not reached that sample is lagging.
     own: VecDeque<Mark>,
     others: BTreeMap<MemberId, MemberProgress>,
     hold: Option<Hold>,
     queue: VecDeque<HeldCommands>,
     queued_bytes: usize,
-    /// When the queue last caused an entry.
+    /// When the leader last appended an entry on behalf of the queue: either a released command, or an empty entry.
     quiet_since: Duration,
 }
 
@@ -57,21 +61,21 @@ struct Mark {
 
 #[derive(Debug)]
 struct MemberProgress {
-    /// The greatest index that the member reported. A member that restarts and replays its log stays below it, and so
-    /// does not count as advancing.
+    /// The greatest index that the member has ever reported as applied. A member that restarts and replays its log
+    /// stays below this index for a while, and does not count as making progress until it passes it.
     furthest: Index,
     advanced_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Hold {
-    /// The progress of the fastest voter in the lagging majority.
+    /// How far the lagging majority has applied the log, measured at the fastest voter of that majority.
     pace: Index,
-    /// The next commands may leave the queue once the pace has reached this index.
+    /// The next commands may leave the queue once `pace` has reached this index.
     release_at: Index,
 }
 
-/// A proposal that waits at the leader.
+/// A proposal that the leader holds back until the lagging voters have made enough progress.
 #[derive(Debug)]
 pub(in crate::engine) struct HeldCommands {
     /// The server that sent it, or `None` for the leader itself.
@@ -93,7 +97,8 @@ impl FlowControl {
         }
     }
 
-    /// Lets time pass. `progress` is the last command that this server's state machine completed.
+    /// Advances the time by `elapsed`, and samples this server's own progress. `progress` is the last command that this
+    /// server's state machine completed.
     pub(in crate::engine) fn tick(&mut self, elapsed: Duration, progress: Index) {
         self.now += elapsed;
         let interval = self.settings.heartbeat_interval();
@@ -109,7 +114,8 @@ impl FlowControl {
         self.now - mark.at >= self.settings.election_timeouts(MAX_LAG)
     }
 
-    /// Records the progress in a packet, whatever the health of its sender is. A lagging voter is often unhealthy.
+    /// Records how far a member's state machine has got, according to its latest packet. Unhealthy members are
+    /// included, because lagging is itself a common reason for being unhealthy.
     pub(in crate::engine) fn handle_progress(&mut self, from: MemberId, index: Index, raft: &Raft) {
         match self.others.get_mut(&from) {
             Some(member) if index > member.furthest => {
@@ -124,10 +130,11 @@ impl FlowControl {
         }
     }
 
-    /// Begins, continues or ends a hold.
+    /// Decides whether the leader must hold commands back, which it does while a majority of the voters lags.
     pub(in crate::engine) fn update(&mut self, raft: &Raft, router: &Router) {
         if !raft.is_leader() {
-            // The proposers send their commands to the next leader.
+            // Only a leader queues commands. Dropping them is safe, because their proposers will retransmit them to the
+            // next leader.
             self.queue.clear();
             self.queued_bytes = 0;
             self.hold = None;
@@ -140,7 +147,8 @@ impl FlowControl {
         });
     }
 
-    /// Returns the lowest index that a majority of the voters has not passed, if a majority lags.
+    /// If a majority of the voters lags, returns how far that majority has applied the log: the index of the fastest
+    /// voter among the slowest majority. Returns `None` if no majority lags.
     fn pace_of_lagging_majority(&self, membership: &Membership, router: &Router) -> Option<Index> {
         let expected = self.own.front().filter(|mark| self.is_old(mark))?.progress;
         let progress_if_lagging = |id: MemberId| {
@@ -154,12 +162,14 @@ impl FlowControl {
         lagging.get(membership.voters().count() / 2).copied()
     }
 
-    /// Returns whether new commands must wait. After a hold, they must not overtake those that are still in the queue.
+    /// Returns whether new commands must go through the queue. That is the case while a majority lags, and afterwards
+    /// until the queue is empty, so that new commands do not overtake queued ones.
     pub(in crate::engine) fn is_holding(&self) -> bool {
         self.hold.is_some() || !self.queue.is_empty()
     }
 
-    /// Adds commands to the queue. It has room for the window of each member, and any further proposal counts as lost.
+    /// Adds commands to the queue, or drops them if the queue is full. The queue is large enough for all the commands
+    /// that the members may have in flight, and a proposer retransmits dropped commands like any lost packet.
     pub(in crate::engine) fn push(&mut self, held: HeldCommands, membership: &Membership) {
         if self.queued_bytes >= self.settings.reserve_bytes(membership) {
             return;
@@ -168,7 +178,8 @@ impl FlowControl {
         self.queue.push_back(held);
     }
 
-    /// Returns the next commands that may be appended. [`handle_appended`](Self::handle_appended) must follow.
+    /// Takes the next commands from the queue, if they may be appended now. The caller must append them, and then call
+    /// [`handle_appended`](Self::handle_appended).
     pub(in crate::engine) fn poll_commands(&mut self) -> Option<HeldCommands> {
         if self.hold.is_some_and(|hold| hold.pace < hold.release_at) {
             return None;
@@ -178,7 +189,8 @@ impl FlowControl {
         Some(held)
     }
 
-    /// Records how many of the released commands were new to the log.
+    /// Records how many of the commands from `poll_commands` were appended, not counting duplicates. The lagging voters
+    /// must apply `APPLIED_PER_APPENDED` times as many before the queue releases further commands.
     pub(in crate::engine) fn handle_appended(&mut self, commands: u64) {
         if commands > 0 {
             self.postpone(commands * APPLIED_PER_APPENDED);
@@ -191,7 +203,8 @@ impl FlowControl {
         if self.queue.is_empty() || !is_quiet {
             return false;
         }
-        // Applying this entry takes no time, so it must not earn the release of a command.
+        // The empty entry will advance the voters' applied index by one without any real work. Raise the threshold for
+        // the next release by one as well, so that empty entries do not release commands.
         self.postpone(1);
         true
     }
@@ -205,7 +218,8 @@ impl FlowControl {
 }
 
 impl HeldCommands {
-    /// Returns about how many bytes the proposal takes. A probe has no commands, but takes memory too.
+    /// Returns roughly how many bytes of memory the proposal takes. The result is never zero, so that proposals without
+    /// commands (probes) cannot grow the queue without limit.
     fn size(&self) -> usize {
         let bytes: usize = self.commands.commands.iter().map(CommandBatch::size).sum();
         bytes.max(ENTRY_OVERHEAD)

@@ -35,11 +35,11 @@ pub(in crate::engine) struct Proposer {
     sent: usize,
     /// How many of the pending batches were ever sent, in any attempt. Only these can be in some server's log.
     ever_sent: usize,
-    /// The refusal that was last reported to the command queue.
+    /// Why new commands are being rejected, if they are, as last reported to the application's command queue.
     refusal: Option<Refusal>,
     in_flight_bytes: usize,
     attempt: u64,
-    /// This process received the responses up to this sequence number.
+    /// The sequence number of the last batch whose responses this process has received.
     answered: u64,
     /// The term of the leader that got the last proposal.
     term: Term,
@@ -108,9 +108,9 @@ impl Proposer {
         self.pending.push_back(batch);
     }
 
-    /// Returns a change for the command queue if `refusal` differs from the last call. When a refusal begins, the
-    /// change also hands back the batches that were never sent, so that the queue can apply the refusal to their
-    /// commands.
+    /// Tells the application's command queue to begin or stop rejecting commands, if `refusal` has changed since the
+    /// last call. When a refusal begins, the result also hands back the batches that were never sent to a leader, so
+    /// that the queue can reject their commands too.
     pub(in crate::engine) fn poll_gate(&mut self, refusal: Option<Refusal>) -> Option<GateChange> {
         if self.refusal == refusal {
             return None;
@@ -184,7 +184,8 @@ impl Proposer {
         self.in_flight_bytes = self.pending.range(..self.sent).map(CommandBatch::size).sum();
     }
 
-    /// Returns the next proposal for the leader of a term.
+    /// Returns the next proposal to send to the current leader, whose term is `term`. A new term makes a proposal due
+    /// at once, because the new leader may lack the earlier ones.
     pub(in crate::engine) fn poll_proposal(&mut self, term: Term) -> Option<Proposal> {
         let is_due = self.term != term || self.timer.has_expired();
         self.term = term;
@@ -246,7 +247,8 @@ impl Proposer {
         }
     }
 
-    /// Compares with the sessions after the last committed entry. A forged proposal can break these invariants.
+    /// Checks that this proposer agrees with the session table as of the last committed entry. These checks are
+    /// separate from `check_invariants` because a forged proposal can make them fail.
     pub(in crate::engine) fn check_session(&self, sessions: &Sessions) {
         let last = sessions.get(self.session).map_or(0, |session| session.last);
         assert_eq!(self.committed, last, "the proposer and the log count different batches");

@@ -36,8 +36,9 @@ enum State {
 impl Compaction {
     pub(in crate::engine) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        // The head start is needed only once to stagger the servers. A server that restarts with a snapshot has usually
-        // had its head start already.
+        // The head start makes the first snapshot due early, by a different amount on each server, so that the servers
+        // do not all take their snapshots at once. It is needed only once, and a server that restarts with a snapshot
+        // has usually had it already.
         let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,
@@ -143,8 +144,9 @@ impl Compaction {
         self.head_start_bytes = self.settings.head_start_bytes;
     }
 
-    /// Returns the size limit of the log. Besides the trailing entries, it allows one interval until a snapshot is due,
-    /// and a second one so that commands can continue while that snapshot is written.
+    /// Returns the size limit of the log in memory. The limit is the sum of three parts: the entries that are kept
+    /// after a snapshot for lagging followers, the entries that make the next snapshot due, and the same amount again,
+    /// so that commands can continue while that snapshot is written.
     pub(in crate::engine) fn max_log_bytes(&self) -> usize {
         let intervals = self.interval_bytes().saturating_mul(2);
         intervals.saturating_add(self.settings.trailing_bytes)

@@ -1,10 +1,11 @@
-//! Limits the chunks that wait for the disk of a follower.
+//! Applies backpressure on a follower that receives a snapshot faster than its disk can write it.
 
 use std::time::Duration;
 
 use crate::engine::timer::Timer;
 
-/// The leader notices a dropped chunk, and sends it again.
+/// Counts the snapshot chunks that are queued for writing, and rejects further chunks when there are too many. Dropping
+/// a chunk is safe, because the leader notices the gap and retransmits.
 #[derive(Debug)]
 pub(super) struct SnapshotReceiver {
     queued: usize,
@@ -21,7 +22,8 @@ impl SnapshotReceiver {
         self.pause.tick(elapsed);
     }
 
-    /// Returns whether another chunk may be written. If so, [`handle_written`](Self::handle_written) must follow.
+    /// Returns whether another chunk may be queued for writing, and if so, counts it as queued. The caller must call
+    /// [`handle_written`](Self::handle_written) when that write has ended.
     pub(super) fn admit(&mut self) -> bool {
         let has_capacity = self.queued < self.max_queued && !self.is_paused();
         if has_capacity {
@@ -38,7 +40,8 @@ impl SnapshotReceiver {
         self.queued -= 1;
     }
 
-    /// Drops all chunks for a while, so that a full disk does not keep the link busy.
+    /// Rejects all chunks for the given time after a failed write. Otherwise a follower with a full disk would make the
+    /// leader retransmit the snapshot at full speed, and saturate the link.
     pub(super) fn pause(&mut self, time: Duration) {
         self.pause = Timer::after(time);
     }

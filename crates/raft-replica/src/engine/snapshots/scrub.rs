@@ -8,7 +8,7 @@ use crate::engine::timer::Timer;
 use crate::id::SnapshotId;
 use crate::storage::Verified;
 
-/// How many election timeouts pass between two parts of the file.
+/// How many election timeouts the scrub pauses after it has verified one piece of the file.
 const INTERVAL: u32 = 10;
 
 /// Reads the snapshot file piece by piece, in an endless loop. Only the scrub declares the file corrupt. Other readers
@@ -17,7 +17,7 @@ const INTERVAL: u32 = 10;
 pub(super) struct Scrub {
     interval: Duration,
     integrity: Integrity,
-    /// Where the next part begins.
+    /// The offset in the file of the next piece to verify.
     offset: u64,
     pause: Timer,
     is_reading: bool,
@@ -80,7 +80,8 @@ impl Scrub {
         Some(SnapshotJob::Verify { snapshot, offset: self.offset, is_suspect })
     }
 
-    /// Handles the result for a part of a snapshot.
+    /// Handles the result of verifying the piece of `snapshot` at `offset`. Ignores the result if the file was
+    /// replaced, or the scrub has started over, in the meantime.
     pub(super) fn handle_verified(
         &mut self,
         snapshot: SnapshotId,

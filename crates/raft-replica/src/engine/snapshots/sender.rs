@@ -15,8 +15,12 @@ use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::id::{MemberId, SnapshotId};
 
-/// The transfer of a replaced snapshot may stall for one election timeout per this many bytes, within the limits below. A
-/// large snapshot costs more to send again, and the follower is silent for longer while it checks the file.
+/// Determines how long the leader keeps a stalled transfer alive after a newer snapshot has replaced the one that is
+/// being sent. It waits one election timeout for every `BYTES_PER_STALLED_TIMEOUT` bytes of the snapshot, clamped to
+/// the two limits below.
+///
+/// A large snapshot gets more time because it costs more to send again, and because the follower is silent for longer
+/// while it verifies the file.
 const BYTES_PER_STALLED_TIMEOUT: u64 = 1 << 20;
 const MIN_STALLED_TIMEOUTS: u32 = 60;
 const MAX_STALLED_TIMEOUTS: u32 = 1_200;
@@ -216,7 +220,8 @@ impl SnapshotTransfer {
 
 #[cfg(test)]
 impl SnapshotSender {
-    /// `open_files` are the files that the read worker was asked to read, and not yet to close.
+    /// Checks the transfers against the jobs in flight. `open_files` are the snapshots that the read worker was asked
+    /// to read, and has not been asked to close yet.
     pub(super) fn check_invariants(
         &self,
         jobs: usize,

@@ -26,7 +26,7 @@ pub(in crate::engine) struct TrimSchedule {
 /// would gain nothing.
 #[derive(Debug, Default)]
 pub(super) struct Trim {
-    /// The snapshot of the last trim, unless that trim failed.
+    /// The snapshot that was the latest one when the last trim began, or `None` if that trim did not succeed.
     last: Option<SnapshotId>,
     /// The time since the last trim ended, or since the start.
     idle_for: Duration,

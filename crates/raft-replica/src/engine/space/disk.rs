@@ -2,10 +2,12 @@
 
 use crate::storage::{DiskSpace, DiskUsage};
 
-/// A large database is trimmed at most once per election timeout for each of these many bytes.
+/// Scales the interval between two trims, which give a database's unused space back to the file system, with the size
+/// of the database. While free space is ample, the interval is at least one election timeout for every
+/// `TRIMMED_BYTES_PER_TIMEOUT` bytes.
 const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
 
-/// A server at `Level::Low` trims this many times as often.
+/// When the disk is low on space (`Level::Low`), the interval between two trims is divided by this factor.
 const LOW_TRIM_FACTOR: u32 = 120;
 
 /// How many election timeouts pass between two trims while the server has only its reserved space left.
@@ -16,8 +18,8 @@ pub(super) struct Disk {
     /// The last measurement of the disk. The size of the entries that were logged since then is subtracted from its
     /// free space.
     usage: DiskUsage,
-    /// The free space plus the size of the latest snapshot and of the entries after it. This is not updated during a
-    /// compaction, whose temporary files would distort it.
+    /// The space that is available to this server's data in total: the free space, plus the size of the latest snapshot
+    /// and of the entries after it. This is not updated during a compaction, whose temporary files would distort it.
     capacity_bytes: u64,
     /// The level is `AlmostFull` when the free space falls to this many bytes.
     reserved_bytes: u64,
@@ -35,7 +37,7 @@ pub(super) enum Level {
     AlmostFull,
 }
 
-/// The sizes that decide the level, in bytes.
+/// The sizes, in bytes, that decide whether the free space of a disk counts as ample, low or almost full.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Needs {
     /// The reserve for the log.

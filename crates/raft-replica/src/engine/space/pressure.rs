@@ -16,9 +16,9 @@ pub(in crate::engine) enum Pressure {
     /// The log is within its limit. During a shortage of space, it may also extend into its reserve, because the
     /// proposers then send only commands that free space.
     Normal,
-    /// The log is full, but too few of its entries are committed for a snapshot to be due. The leader appends nothing,
-    /// because new entries would only wait behind the uncommitted ones. The server may still take over as leader,
-    /// because a new leader could commit them.
+    /// The log is full, but mostly of uncommitted entries, so no snapshot is due. A leader appends nothing in this
+    /// state, because new entries would only wait behind the uncommitted ones. A follower may still take over as
+    /// leader, because a new leader might be able to commit those entries.
     AwaitingCommit,
     /// Only a snapshot can free space for further commands.
     AwaitingSnapshot,
@@ -35,7 +35,8 @@ pub(in crate::engine) enum Work {
     Commands,
     /// A follower takes over the leadership.
     Leadership,
-    /// A leader opens a session, marks a diverged one, or appends a canary.
+    /// A leader appends one of the library's own entries: to open a session, to mark a session as diverged, or to test
+    /// which members can write.
     Bookkeeping,
     /// A follower stores entries. It does so even if its uncommitted entries exceed all limits,
     /// because it may need the next entry to commit them.
@@ -43,7 +44,8 @@ pub(in crate::engine) enum Work {
 }
 
 impl Pressure {
-    /// Returns the pressure of a server with this level of free space.
+    /// Returns how full the log is. `free_space` is this server's level of free space, which decides whether commands
+    /// may use the reserve.
     pub(super) fn of(
         log: &Log,
         compaction: &Compaction,

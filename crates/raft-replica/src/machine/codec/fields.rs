@@ -14,10 +14,10 @@ use super::fingerprint::Fingerprint;
 /// The checksum of each part of a state, by a name such as `state.jobs`.
 pub(crate) type StateChecksums = BTreeMap<String, u64>;
 
-/// The name of a state that has no named parts.
+/// The name under which the checksum of the whole state is reported, if the state has no named fields.
 pub(crate) const WHOLE_STATE: &str = "state";
 
-/// Returns the name of a field or a table.
+/// Returns the name under which the checksum of a field or a database table is reported, such as `state.jobs`.
 pub(crate) fn part_name(part: &str) -> String {
     format!("{WHOLE_STATE}.{part}")
 }

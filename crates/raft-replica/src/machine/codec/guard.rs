@@ -21,7 +21,7 @@ pub(crate) struct ChangedValue {
     pub within: &'static str,
 }
 
-/// The parts of a value that may not survive the encoding.
+/// What the guard noticed while it serialized a value: the parts that may decode as something else.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub changed: Cell<Option<ChangedValue>>,
@@ -29,7 +29,7 @@ pub(super) struct Findings {
     pub has_private_key: Cell<bool>,
 }
 
-/// Serializes a value, and reports its suspect parts.
+/// Serializes a value, and reports the parts of it that may decode as something else.
 pub(super) fn serialize<T: Serialize, S: Serializer>(
     value: &T,
     serializer: S,
@@ -46,7 +46,8 @@ pub(super) fn serialize<T: Serialize, S: Serializer>(
 struct Place<'a> {
     depth: usize,
     within: &'static str,
-    /// The value shares its encoding with a `Some` around it.
+    /// Whether the value is directly inside a `Some`. MessagePack encodes `Some(x)` like `x`, so if this value is
+    /// encoded as nil, the `Some` decodes as `None`.
     is_in_some: bool,
     /// The value is the key of a map, or a part of one.
     is_key: bool,
@@ -69,7 +70,8 @@ impl<'a> Place<'a> {
         Ok(Self { depth: self.depth + 1, is_in_some: false, ..self })
     }
 
-    /// Notes a value that is encoded like `None`.
+    /// Handles a value that is encoded as nil. Inside a `Some`, the whole would decode as `None`, so that is recorded
+    /// as a changed value.
     fn handle_nil(self) {
         if self.is_in_some {
             self.findings.changed.set(Some(ChangedValue { within: self.within }));
@@ -77,7 +79,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Wraps a value or a serializer, and passes the place on to each nested value.
+/// Wraps a value or a serializer, and wraps each nested value in turn, so that every value knows its depth and location
+/// (its `Place`).
 struct Guard<'a, T> {
     inner: T,
     place: Place<'a>,
@@ -187,7 +190,8 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
         name: Name,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        // A newtype is encoded like its content.
+        // A newtype is encoded exactly like its content, so a `Some` around the newtype is also directly around that
+        // content. Keep `is_in_some`, which `descend` would clear.
         let place = Place { is_in_some: self.place.is_in_some, ..self.place.descend()? };
         self.inner.serialize_newtype_struct(name, &place.guard(value))
     }

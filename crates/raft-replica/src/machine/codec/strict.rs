@@ -19,7 +19,7 @@ use serde::de::{
 /// program can enable these features, so commands must never bring such a key into the state.
 pub const PRIVATE_KEY_PREFIX: &str = "$serde_json::private::";
 
-/// What happens to a field that the type lacks.
+/// What the decoder does with a field in the input that the target type does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownFields {
     /// The field is an error.
