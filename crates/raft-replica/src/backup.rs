@@ -4,10 +4,11 @@
 //! not decode its content, so they need none of your types.
 //! [`Replica::backup`](crate::Replica::backup) writes the backup of a running server.
 //!
-//! A backup is not encrypted. Beside the state, it contains the secret from which the cluster derives each
+//! A backup is not encrypted. Besides the state, it contains the secret from which the cluster derives each
 //! [`Entry::seed`](crate::Entry::seed), including future ones.
 //!
-//! After the loss of a majority, continue from a remaining data directory:
+//! If a majority of the servers has lost its data, back up one of the remaining data directories, and start a new
+//! cluster from that backup:
 //!
 //! ```no_run
 //! use std::fs::File;
@@ -79,16 +80,16 @@ use crate::storage::Directory;
 /// unchanged.
 ///
 /// The backup contains all readable commands, even those that were never answered. It lacks answered commands that this
-/// server had not received. Of several directories, take the one with the greatest [`term`](BackupInfo::term), and then
-/// with the greatest [`index`](BackupInfo::index).
+/// server had not received. If you have several directories to choose from, take the one whose backup has the greatest
+/// [`term`](BackupInfo::term), and among those, the greatest [`index`](BackupInfo::index).
 ///
-/// The snapshot is streamed. The entries after it are held in memory, as the server holds them. If the snapshot is lost
-/// and the old segments reach back far enough, their entries are streamed in its place.
+/// The snapshot is streamed. The entries after it are held in memory, as they are in a running server. If the snapshot
+/// is lost, but old log segments still contain the entries that it replaced, the backup contains those entries instead.
 ///
 /// # Errors
 ///
-/// If the directory is in use, contains nothing readable or is [no longer a member](BackupError::Stale), or if a write
-/// fails. Discard the output then.
+/// Fails if the directory is in use, contains nothing readable or is [no longer a member](BackupError::Stale), or if a
+/// write fails. Discard the output then.
 pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
     let source = Source::stopped(locked.clone())?;
@@ -102,7 +103,7 @@ pub fn from_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, Ba
 ///
 /// # Errors
 ///
-/// If the directory is in use or contains nothing readable, or if a write fails. Discard the output then.
+/// Fails if the directory is in use or contains nothing readable, or if a write fails. Discard the output then.
 #[doc(hidden)]
 pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
@@ -112,10 +113,10 @@ pub fn from_stale_directory(directory: &Path, to: impl Write) -> Result<BackupIn
 
 /// Like [`from_directory`], but continues an earlier backup of the same cluster.
 ///
-/// The result is a complete backup: the snapshot and the entries of `base`, followed by all later entries of this server.
-/// A restore can thus go back to [before](RestoreOptions::before) a command that the server's own snapshot includes.
-/// Entries at the end of `base` that the cluster has overwritten are left out. For a running server, use
-/// [`Client::backup_with_base`](crate::admin::Client::backup_with_base).
+/// The result is a complete backup: the snapshot and the entries of `base`, followed by all later entries of this
+/// server. A restore can therefore go back to the point [before](RestoreOptions::before) a command, even if the server
+/// has already compacted that command into its snapshot. Entries at the end of `base` that the cluster has overwritten
+/// are left out. For a running server, use [`Client::backup_with_base`](crate::admin::Client::backup_with_base).
 ///
 /// # Errors
 ///
@@ -137,8 +138,8 @@ pub fn from_directory_with_base(
 ///
 /// # Errors
 ///
-/// If the directory is in use, is empty or cannot be opened. [Corruption](BackupInfo::corruption) is not an error, even if the
-/// disk reports it as a read error.
+/// Fails if the directory is in use, is empty or cannot be opened. [Corruption](BackupInfo::corruption) is not an
+/// error, even if the disk reports it as a read error.
 #[doc(hidden)]
 pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
@@ -164,8 +165,8 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
 ///
 /// # Errors
 ///
-/// If the directory is in use, is corrupt or contains no database, or if the disk is full. Neither an error nor a crash
-/// loses data. But until a compaction or a checkpoint succeeds, a start may then need to read the whole database.
+/// Fails if the directory is in use, is corrupt or contains no database, or if the disk is full. Neither an error nor a
+/// crash loses data. But until a compaction or a checkpoint succeeds, a start may then need to read the whole database.
 #[doc(hidden)]
 pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
     Ok(data_directory::compact(&Directory::open_existing(directory)?)?)
@@ -179,7 +180,7 @@ pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
 ///
 /// # Errors
 ///
-/// If the backup is corrupt, incomplete or invalid, or cannot be read.
+/// Fails if the backup is corrupt, incomplete or invalid, or cannot be read.
 pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
     Reader::new(from)?.finish()
 }
@@ -239,7 +240,7 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
     export::export(from, to, RequestLimits::default())
 }
 
-/// Fills an empty or missing directory for server `pid`, which becomes the first server of a new
+/// Restores a backup into an empty or missing data directory for server `pid`, which becomes the first server of a new
 /// cluster. Returns a description of the backup.
 ///
 /// Stop the old cluster first, and restore on one server only. Start the others with empty
@@ -251,7 +252,7 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
 /// Commands, deadlines and linearizable reads wait until a majority of the listed voters join and are promoted.
 /// `reconfigure` and `backup` work, so you can shrink the list.
 ///
-/// During that time, the new cluster admits no server while a listed one stores the data of another cluster. Its
+/// During that time, the new cluster admits no server as long as any listed server has the data of another cluster. Its
 /// [status](crate::ConditionKind::ForeignCluster) names these servers. This keeps a wiped server from joining a backup
 /// that was restored by mistake next to a working cluster. The new cluster waits four election timeouts for servers
 /// that do not respond, so it cannot detect a cluster that is unreachable for longer.
@@ -263,10 +264,11 @@ pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupE
 ///
 /// # Fencing tokens
 ///
-/// [`Entry::index`](crate::Entry::index) always continues above the indexes in the backup. Earlier clusters may have
-/// handed out later ones: after the backup, or after another restore. The index also continues above these, if the
-/// clock of the restoring machine is right at this restore, and was not ahead at any earlier one. Other clocks and the
-/// time of the log do not matter.
+/// Applications use [`Entry::index`](crate::Entry::index) as a fencing token, so a restored cluster must not repeat an
+/// index. The index always continues above those in the backup. But the old cluster may have handed out higher indexes
+/// after the backup was taken, and so may a cluster from an earlier restore. To get above these too, the index jumps to
+/// the current time in nanoseconds since 1970. That works if the clock of the restoring machine is correct now, and was
+/// not ahead during any earlier restore. Other clocks and the time of the log do not matter.
 ///
 /// Check the clock of the restoring machine first. If it is ahead, later restores can repeat indexes until the true
 /// time catches up.

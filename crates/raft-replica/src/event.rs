@@ -14,9 +14,11 @@ use crate::status::{Condition, list};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// This server follows another leader now, or leads itself. `None` means that it knows no leader.
+    /// The leader has changed to this server id, which may be the replica's own. `None` means that the replica knows of
+    /// no leader.
     Leader(Option<Pid>),
-    /// The cluster consists of these servers now. A new server is among them once it catches up and becomes a voter.
+    /// The voters of the cluster have changed to these servers. A new server is among them once it catches up and
+    /// becomes a voter.
     Members(Vec<Pid>),
     /// This server wrote a snapshot that contains all entries up to this position.
     Snapshot(LogPosition),

@@ -1,4 +1,4 @@
-//! The traits that users implement, and the code that applies entries to them.
+//! The traits that applications implement, and the code that applies entries to them.
 
 mod applier;
 mod checksum;
@@ -76,16 +76,18 @@ use crate::request_id::RequestId;
 ///
 /// # Encoding
 ///
-/// Commands, responses and snapshots are MessagePack with the names of fields and variants, so you can reorder and add
-/// them, but not rename them. Types with a text form, such as a UUID, use that, as in JSON. Use
-/// [`Bytes`](crate::Bytes) for binary data: `Vec<u8>` is encoded byte by byte.
+/// Commands, responses and snapshots are encoded as MessagePack, including the names of fields and variants. You can
+/// therefore reorder and add fields and variants, but not rename them. Types that have a text form, such as a UUID, are
+/// encoded as that text, as in JSON. Use [`Bytes`](crate::Bytes) for binary data, because a `Vec<u8>` is encoded as a
+/// list of numbers.
 ///
 /// As in JSON, `Some(None)` and `Some(())` are encoded like `None`. A command or response with such a value gets an
-/// error. In the state, it causes a [warning](crate::ConditionKind::SnapshotChangesValue) at the next snapshot.
-/// [`State`] lists the other limits of a state.
+/// error. In the state, such a value causes a [warning](crate::ConditionKind::SnapshotChangesValue) at the next
+/// snapshot. [`State`] lists the other limits of a state.
 ///
-/// A command is also refused if an attribute of serde makes it decode as another value. Only `Simulation` finds the
-/// changes that `Serialize` hides, such as a skipped or redacted field, and `untagged` variants that look alike.
+/// A command is also refused if a serde attribute makes it decode as a different value. The server compares only what
+/// `Serialize` writes, so it cannot notice a skipped or redacted field, or `untagged` variants that look alike. Test
+/// your state machine with `Simulation` to find those.
 ///
 /// A command must not have a map with a key that begins with `$serde_json::private::`, because serde_json can decode such a
 /// map as another value, or fail to. The server refuses these commands, but if `apply` turns strings from clients into
@@ -100,7 +102,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// For that reason, respond with a `BTreeMap` rather than a `HashMap`, whose order differs between servers.
     type Response: Serialize + DeserializeOwned;
 
-    /// The version of this program. Raise it when you add a command or a field: see
+    /// The version of this program. Raise it when you add a command or a field. See
     /// [`required_version`](Self::required_version).
     const VERSION: u32 = 0;
 
@@ -122,12 +124,13 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// [version of the cluster](Entry::version), even if its [request id](crate::Replica::propose_once) then keeps it
     /// from being applied. From then on, older programs refuse to run.
     ///
-    /// A new version must apply old commands as before, as long as `entry.version` is the old one.
+    /// During a rolling upgrade, old and new programs apply the same entries. A new program must therefore apply old
+    /// commands exactly as the old one does, for as long as `entry.version` is the old version.
     ///
-    /// A new field must be an `Option`, and `Some` must require the new version. An old server ignores the field while it is
-    /// `None`, and stops at any other value. Serde hides unknown fields in types with `tag`, `untagged` or `flatten`, where
-    /// only `Simulation::upgrade_from` finds a mistake. [`writing/changing.md`] in the book covers each
-    /// kind of change.
+    /// A new field must be an `Option`, and `Some` must require the new version. An old server ignores the field while
+    /// it is `None`, and stops if it has any other value. That safeguard does not work for types with `tag`, `untagged`
+    /// or `flatten`, because serde silently drops their unknown fields. For those, only `Simulation::upgrade_from`
+    /// finds a mistake. [`writing/changing.md`] in the book covers each kind of change.
     ///
     #[doc = concat!("[`writing/changing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/changing.md")]
     fn required_version(_command: &Self::Command) -> u32 {
@@ -140,8 +143,8 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// some space, both on its disk and within the size limit of its log. When a quorum responds, but too few of those voters
     /// have space beyond their reserve, ordinary commands fail with [`NoSpace`](crate::ProposeError::NoSpace).
     ///
-    /// Commands that free space are still accepted then. A server that is low on space tries a snapshot soon afterwards,
-    /// and normal work resumes by itself.
+    /// Commands that free space are still accepted then. A server that is low on space tries to take a snapshot soon
+    /// after such a command, and once there is enough space again, ordinary commands are accepted automatically.
     ///
     /// Only the proposing server calls this, so the result may change between versions. Each such command uses a part of the
     /// reserve until a snapshot succeeds, even if it frees nothing. Once the reserve is used up, all commands wait.
@@ -174,24 +177,26 @@ pub trait StateMachine: State + Send + Sync + 'static {
 ///
 /// # Failed snapshots
 ///
-/// A snapshot replaces the log, so the server first reads it back. It drops the clone, and decodes the file. The
-/// snapshot fails if the state:
+/// A snapshot replaces the log, so a snapshot that cannot be loaded would lose data. The server therefore checks each
+/// new snapshot first: it drops the clone of the state, and decodes the file. The snapshot fails if the state:
 ///
 /// - cannot be encoded, such as a [`SystemTime`] before 1970.
 /// - cannot be decoded, such as a field with `skip_serializing_if` but without `default`, or a `u128` under `flatten`.
 /// - nests deeper than 1,024 levels. Each struct, enum, tuple, collection and `Some` is a level.
 ///
-/// The server then keeps its log, reports a [warning](crate::ConditionKind::SnapshotFailed), and tries again. A panic while
-/// it captures, writes or checks the snapshot has the same effect. Roll out a corrected program, or remove the value
-/// by a command. Once the log is full, that must be a command that [frees space](StateMachine::frees_space).
+/// The server then keeps its log, reports a [warning](crate::ConditionKind::SnapshotFailed), and tries again. A panic
+/// while it captures, writes or checks the snapshot has the same effect. Roll out a corrected program, or remove the
+/// offending value with a command. Once the log is full, that must be a command that [frees
+/// space](StateMachine::frees_space).
 ///
-/// The check has limits. It does not compare the decoded state with the original, so it misses a field with `skip`.
-/// The server watches the free memory while it decodes, and [abandons the check](crate::ConditionKind::SnapshotUnchecked) before
-/// that runs out. To finish, the check needs memory for a second state, and about the size of the process to spare.
+/// The check has limits. It does not compare the decoded state with the original, so it misses a field with `skip`. The
+/// server watches the free memory while it decodes, and [abandons the check](crate::ConditionKind::SnapshotUnchecked)
+/// before that runs out. To finish, the check needs enough memory for a second copy of the state, plus a margin of
+/// about the size of the process.
 ///
-/// `clone` and `drop` recurse without a limit. The server runs them on [large stacks](crate::large_stack_thread), and your
-/// own threads that copy a deep part of the state need one too. An overflow aborts the process, so let `apply` limit the
-/// depth that clients cause.
+/// `clone` and `drop` recurse without a limit. The server runs them on [large stacks](crate::large_stack_thread), and
+/// your own threads that copy a deep part of the state need one too. An overflow aborts the process, so make `apply`
+/// limit how deeply clients can nest the state.
 ///
 /// # Shared values
 ///
@@ -209,10 +214,12 @@ pub trait StateMachine: State + Send + Sync + 'static {
 ///
 /// # Your own format
 ///
-/// **Do not put a database behind this trait.** A start applies the log to the state that it gets, so commands would take
-/// effect twice. Each snapshot would also copy the whole database. Implement `DiskMachine` instead.
+/// **Do not put a database behind this trait.** A starting server replays its log onto the state that you pass to it,
+/// so commands whose effects are already in the database would take effect twice. Each snapshot would also copy the
+/// whole database. Implement `DiskMachine` instead.
 ///
-/// Other types implement the trait themselves. Add a [check](Snapshot::with_check) if `restore` can reject a file.
+/// If your state does not use serde, implement this trait yourself. Add a [check](Snapshot::with_check) if `restore`
+/// can reject a file.
 ///
 /// ```
 /// use std::io::{self, Read};
@@ -265,16 +272,17 @@ pub trait StateMachine: State + Send + Sync + 'static {
     note = "derive `Clone`, `Serialize` and `Deserialize` for `{Self}`, or implement `State`"
 )]
 pub trait State {
-    /// Captures the state. Another thread writes it to a file later. No command is applied until this returns.
+    /// Captures the state, so that another thread can write it to a file later. Keep this quick, because no command is
+    /// applied until it returns.
     ///
     /// A panic fails the snapshot, and the server keeps running.
     fn snapshot(&self) -> Snapshot;
 
-    /// Replaces the whole state by that of a snapshot. The reader is buffered.
+    /// Replaces the whole state with the state in a snapshot. The reader is buffered.
     ///
     /// # Errors
     ///
-    /// If the file cannot be read or decoded. The server stops then.
+    /// Return an error if the file cannot be read or decoded. The server then stops.
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()>;
 
     /// Implements [`Replica::state_checksums`](crate::Replica::state_checksums). The library does not know the parts of a
@@ -309,7 +317,7 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> State for T {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry {
-    /// The number of the entry. It grows with each entry, but not always by one. It is not a
+    /// The number of the entry. It increases from one entry to the next, but not always by one. It is not a
     /// [`LogPosition`](crate::LogPosition), which tells how far a server has got.
     ///
     /// In a cluster that [starts from a backup](crate::backup::restore), it jumps to the nanoseconds since 1970, so
@@ -318,20 +326,21 @@ pub struct Entry {
     pub index: u64,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///
-    /// It follows the clocks of a majority of the voters. A wrong clock on a minority cannot move it ahead by more than two
-    /// [election timeouts](crate::Builder::election_timeout), even if that clock belongs to the leader. If the clocks of
-    /// a majority were ahead and are corrected, it runs a tenth slower until they have caught up, and the status
-    /// [warns](crate::ConditionKind::TimeAhead).
+    /// It follows the clocks of a majority of the voters. A wrong clock on a minority cannot move it ahead by more than
+    /// two [election timeouts](crate::Builder::election_timeout), even if that clock belongs to the leader. If the
+    /// clocks of a majority were ahead and are then corrected, this time runs 10% slower until they have caught up, and
+    /// the status [warns](crate::ConditionKind::TimeAhead).
     ///
     /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it when a
-    /// cluster starts from a backup. For that case, do not panic if a time in your state is later than this one.
+    /// cluster starts from a backup. Your code must therefore not panic if a time in your state is later than this one.
     pub time: SystemTime,
     /// A random number that clients cannot predict. Use it to seed a random generator.
     ///
-    /// It comes from a keyed pseudorandom function and a secret of the cluster, so it follows neither from other seeds nor
-    /// from any id, status or log line. `Debug` omits it. It suits a draw, or a code that an attacker can only guess by
-    /// asking your service. Its 64 bits are too few for a key or a long-lived token, so generate those outside `apply`.
-    /// With most generators, one output also reveals the others from the same seed.
+    /// The seed is derived from a secret of the cluster with a keyed pseudorandom function, so it cannot be computed
+    /// from other seeds, or from any id, status or log line. `Debug` omits it. It is good enough for a lottery, or for
+    /// a code that an attacker can only guess by asking your service. Its 64 bits are too few for a key or a long-lived
+    /// token, so generate those outside `apply`. Also note that with most random generators, one output reveals the
+    /// other outputs from the same seed.
     ///
     /// **Every data directory and every backup contains the secret.** A cluster that starts from a backup replays the
     /// old entries with their seeds, and generates a new secret for its own.

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 /// the default one comes before the first entry.
 ///
 /// Positions from all servers of a cluster are comparable. For example, a server has applied a command once its
-/// [`applied_position`](crate::Replica::applied_position) reaches the one that the proposing server had after the response:
+/// [`applied_position`](crate::Replica::applied_position) reaches the position that the proposing server had when the
+/// response arrived:
 ///
 /// ```no_run
 /// # use raft_replica::{Replica, StateMachine};
@@ -26,9 +27,9 @@ use serde::{Deserialize, Serialize};
 ///
 /// # Not an entry's index
 ///
-/// [`Entry::index`](crate::Entry::index) is another numbering. The two agree in a new cluster, but after a restore the
-/// index is ahead by more than 10<sup>18</sup>. A comparison of the two would pass every test and then fail in production,
-/// so it does not compile:
+/// [`Entry::index`](crate::Entry::index) numbers the entries differently. The two agree in a new cluster, but after a
+/// restore the index is ahead by more than 10<sup>18</sup>. A comparison of the two would pass every test and then fail
+/// in production, so it does not compile:
 ///
 /// ```compile_fail,E0308
 /// # use raft_replica::{Entry, Replica, StateMachine};

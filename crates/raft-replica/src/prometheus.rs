@@ -37,7 +37,7 @@ use crate::runtime::Shared;
 use crate::status::{Condition, ConditionKind, Role, Status};
 use crate::storage::allocated_size;
 
-/// How long a scrape waits for the engine thread. That thread can hang, for example in a subscriber of `tracing`.
+/// How long a scrape waits for the engine thread. That thread can hang, for example if a `tracing` subscriber blocks.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves the metrics of a replica and of its connections to Prometheus, at `http://ADDRESS/metrics`, until

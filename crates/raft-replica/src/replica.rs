@@ -45,21 +45,23 @@ use crate::runtime::{Rejection, SnapshotError, large_stack_thread};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 use crate::timestamp::Timestamp;
 
-/// The largest command in bytes.
+/// The size limit of an encoded command, in bytes.
 pub(crate) const MAX_COMMAND: usize = 8 << 20;
 
 /// For how many election timeouts [`Replica::wait_for`] waits for its last read.
 const LAST_READ: u32 = 2;
 
-/// A server with a copy of the state machine.
+/// A running server of a cluster, with its own copy of the state machine.
 ///
 /// All methods take `&self`, so threads can share a replica in an [`Arc`]. The server runs until
 /// [`shutdown`](Self::shutdown) or until the handle is dropped.
 ///
-/// The state machine, and closures that read it, must not call the replica. Such a call panics.
+/// The state machine, and closures that read it, must not call the replica. Such a call could deadlock, so it panics
+/// instead.
 #[must_use = "a replica stops when its handle is dropped"]
 pub struct Replica<M: Machine> {
-    /// The first field, so that `running` holds the last reference to the state.
+    /// This must be the first field. Fields are dropped in order, so `running` then holds the last reference to the
+    /// state, and can drop it on a large stack.
     machine: Arc<M::Host>,
     running: BoxedRunning,
 }
@@ -68,14 +70,14 @@ impl<M: Machine> Replica<M> {
     /// Proposes a command, and blocks until this server has applied it. Returns the response of
     /// [`StateMachine::apply`](crate::StateMachine::apply).
     ///
-    /// This works on every server. The command is applied exactly once, whatever happens to leaders and connections.
-    /// When this returns, the command is on the disks of a majority of the voters.
+    /// This works on every server. A leader change or a broken connection neither loses the command nor applies it
+    /// twice. When this returns a response, the command is on the disks of a majority of the voters.
     ///
     /// # Errors
     ///
-    /// See [`ProposeError`]. Propose the command again only if the error says that it
-    /// [cannot have been applied](ProposeError::may_have_been_applied). After a timeout, for example, the command is still
-    /// in flight. This loop outlasts an overload:
+    /// See [`ProposeError`]. Propose the command again only if the error says that it [cannot have been
+    /// applied](ProposeError::may_have_been_applied). After a timeout, for example, the command is still in flight.
+    /// `Busy` is safe to retry, so this loop waits until an overload has passed:
     ///
     /// ```no_run
     /// # use raft_replica::{ProposeError, Replica, StateMachine};
@@ -98,8 +100,8 @@ impl<M: Machine> Replica<M> {
         self.submit(command)?.wait(self.running().timeout)
     }
 
-    /// Proposes a command without waiting for the response. Commands of one server are applied in the
-    /// order of the calls.
+    /// Proposes a command without waiting for the response. The commands that are submitted on one server are applied
+    /// in the order of the calls.
     ///
     /// ```no_run
     /// # use raft_replica::{ProposeError, Replica, StateMachine};
@@ -114,11 +116,12 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// `Busy`, `NoSpace`, `Diverged`, `TooLarge`, `InvalidCommand` or `Stopped`. Nothing was proposed then. If the server is busy,
-    /// wait for an earlier command before you repeat the call.
+    /// Returns `Busy`, `NoSpace`, `Diverged`, `TooLarge`, `InvalidCommand` or `Stopped`. In all these cases, nothing
+    /// was proposed. After `Busy`, wait for the response to an earlier command before you repeat the call.
     ///
-    /// A command that is still queued in this server can get `Busy` or `NoSpace` later, instead of its response. Later
-    /// commands may be applied without it.
+    /// Even after this call has succeeded, a command that has not left this server's queue can still fail with `Busy`
+    /// or `NoSpace`. Its [`Pending`] then returns that error, and commands that were submitted later may be applied
+    /// without it.
     ///
     /// # Panics
     ///
@@ -133,8 +136,9 @@ impl<M: Machine> Replica<M> {
         self.enqueue(command, space_use)
     }
 
-    /// Proposes a command as [`propose`](Self::propose) does, but applies it at most once for its id. A client that gets
-    /// no response retries the command with the same id, on any server, and gets the outcome of the first attempt.
+    /// Proposes a command as [`propose`](Self::propose) does, but makes retries idempotent: the cluster applies at most
+    /// one command for each request id. A client that gets no response can retry the command with the same id, on any
+    /// server, and then gets the outcome of the first attempt.
     ///
     /// ```no_run
     /// # use raft_replica::{Replica, RequestId, StateMachine};
@@ -150,26 +154,28 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Limits
     ///
-    /// The cluster remembers the 262,144 ids with the latest times. It keeps their responses for a day, up to 32 MiB
-    /// in all. Both are part of each snapshot. A forgotten id is refused, however late it arrives.
+    /// The cluster remembers the 262,144 ids with the latest timestamps. It keeps their responses for a day, up to 32
+    /// MiB in total. The ids and the responses are part of each snapshot. A retry with an id that the cluster has
+    /// forgotten is refused, however late it arrives, so its command is never applied twice.
     ///
-    /// An id contains a timestamp, which may be at most 2 s ahead of the cluster's time. An id from a slow clock expires
-    /// earlier, and on a busy cluster at once. [`cluster_time`](Self::cluster_time) helps a client with a wrong clock.
+    /// An id contains a timestamp, which may be at most 2 s ahead of the cluster's time. The oldest ids are forgotten
+    /// first, so an id from a client with a slow clock expires earlier, and on a busy cluster it may be expired on
+    /// arrival. A client with a wrong clock can take the time for its ids from [`cluster_time`](Self::cluster_time).
     ///
     /// A cluster that [starts from a backup](crate::backup::restore) knows the ids in that backup. A
-    /// [reset](crate::backup::RestoreTime::Reset) of its time drops those that are then in the future. If the restore
-    /// [drops commands](crate::backup::RestoreOptions::before), their ids expire.
+    /// [reset](crate::backup::RestoreTime::Reset) of its time makes it forget the ids whose timestamps are then in the
+    /// future. If the restore [drops commands](crate::backup::RestoreOptions::before), their ids expire.
     ///
     /// # Errors
     ///
-    /// Those of `propose`, and [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired),
+    /// Returns the errors of `propose`, and also [`Reused`](ProposeError::Reused), [`Expired`](ProposeError::Expired),
     /// [`AlreadyApplied`](ProposeError::AlreadyApplied) and [`WrongClock`](ProposeError::WrongClock).
     ///
     /// The check for `Reused` is lenient, because it must never refuse an honest retry, even one that passes through a
     /// version of the program that adds a field. It compares a digest that ignores the order within maps, sequences and
-    /// tuples, and all values that are `None`. It therefore takes `Transfer(2, 1)` for a retry of `Transfer(1, 2)`, and
-    /// `Close(None)` for one of `Open(None)`. Under the same id, such a command is not applied, and gets the response of the
-    /// first one. So give each command its own id, and do not rely on this check.
+    /// tuples, and all values that are `None`. It therefore mistakes `Transfer(2, 1)` for a retry of `Transfer(1, 2)`,
+    /// and `Close(None)` for a retry of `Open(None)`. Under the same id, such a command is not applied, and gets the
+    /// response of the first one. So give each command its own id, and do not rely on this check.
     ///
     /// **An error says nothing about other attempts**, apart from `NotUpgraded`, `InvalidResponse`, `AlreadyApplied` and `Reused`. For
     /// example, a retry can get `NoSpace` although the first attempt was applied, so keep the id until you have a response.
@@ -189,7 +195,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// As for [`submit`](Self::submit). The id takes 33 bytes of the limit for a command.
+    /// As for [`submit`](Self::submit). The id counts as 33 bytes towards the size limit of the command.
     ///
     /// # Panics
     ///
@@ -205,15 +211,16 @@ impl<M: Machine> Replica<M> {
         self.enqueue(command, space_use)
     }
 
-    /// Submits the command of a client. This works like [`submit_once`](Self::submit_once), or without an id like
-    /// [`submit`](Self::submit).
+    /// Submits a command on behalf of a client, after validating it with `check`. This works like
+    /// [`submit_once`](Self::submit_once), or without an id like [`submit`](Self::submit).
     ///
-    /// `check` gets the command as `apply` will, which is after its [encoding](crate::StateMachine#encoding).
+    /// `check` sees exactly the value that `apply` will get, which is the command after it has been [encoded and
+    /// decoded](crate::StateMachine#encoding).
     ///
-    /// The id belongs to the `owner` of its first attempt, such as the name of an authenticated user. An attempt of
-    /// another owner, or one without an owner, gets [`Reused`](ProposeError::Reused) even if its command is the same.
-    /// Keep the owner across retries, since that error does not mean that the first attempt failed. The cluster
-    /// compares cryptographic hashes, so no client can choose a name that passes for another.
+    /// The id belongs to the `owner` of its first attempt, such as the name of an authenticated user. An attempt by
+    /// another owner, or without an owner, gets [`Reused`](ProposeError::Reused) even if its command is the same. Use
+    /// the same owner for all retries, because that error does not mean that the first attempt failed. Owners are
+    /// compared by a cryptographic hash, so a client cannot choose a name that is mistaken for another client's.
     ///
     /// # Errors
     ///
@@ -237,7 +244,8 @@ impl<M: Machine> Replica<M> {
         Ok(self.enqueue(batch, SpaceUse::of::<M>(command))?)
     }
 
-    /// Returns the [time of the log](crate::Entry::time), after a linearizable read. It writes nothing to disk.
+    /// Returns the [time of the log](crate::Entry::time), which is the cluster's clock. The call first performs a
+    /// linearizable read, so that the result is up to date. It writes nothing to disk.
     ///
     /// A request id with this time is accepted even if the client's clock, or the time of the log, is wrong.
     ///
@@ -289,14 +297,15 @@ impl<M: Machine> Replica<M> {
 
     /// Reads the state. The closure sees every command that was answered before this call, on any server.
     ///
-    /// This waits for the leader to confirm that it still leads, but writes nothing to disk. The closure runs in this
-    /// thread. Keep it quick, because a machine in memory applies no commands while it runs. For a machine on disk, the
-    /// closure gets a transaction, and runs beside `apply`.
+    /// The read is linearizable: it waits for the leader to confirm that it still leads, but writes nothing to disk.
+    /// The closure runs in the calling thread. Keep it quick, because a state machine in memory applies no commands
+    /// while the closure runs. For a state machine on disk, the closure gets a read transaction, and runs concurrently
+    /// with `apply`.
     ///
     /// # Errors
     ///
-    /// If the [timeout](Builder::timeout) passes without a leader or while `apply` hangs. Also if the server has
-    /// stopped or [diverged](crate::ConditionKind::Diverged).
+    /// Fails if the [timeout](Builder::timeout) expires, because there is no leader or `apply` hangs. Also fails if the
+    /// server has stopped or [diverged](crate::ConditionKind::Diverged).
     ///
     /// # Panics
     ///
@@ -315,13 +324,14 @@ impl<M: Machine> Replica<M> {
         Ok(self.machine.read(timeout.saturating_sub(begun.elapsed()), read)?)
     }
 
-    /// Blocks until a closure finds something in the state, and returns that.
+    /// Blocks until the closure `find` returns `Some` for the state, and returns that value.
     ///
-    /// The closure first runs as in [`read`](Self::read), and again whenever this server's copy changes. It may not see
-    /// each intermediate state, so look for something that stays, such as a later revision.
+    /// The closure first runs as in [`read`](Self::read), and again whenever this server's copy changes. It may skip
+    /// intermediate states, so test for a condition that stays true once it is reached, such as "the revision is at
+    /// least 7".
     ///
-    /// All waiters wake together, and then pause for 0.1 ms per other waiter, which keeps many waiters from starving
-    /// the commands.
+    /// All waiting callers are woken together. The next wake-up then comes after a pause of at least 0.1 ms for each
+    /// additional waiter, so that many waiters cannot take all the CPU time from the commands.
     ///
     /// ```no_run
     /// # use raft_replica::{ReadError, Replica, StateMachine};
@@ -334,10 +344,10 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// When the timeout expires, this makes one more linearizable read, for at most two
-    /// [election timeouts](Builder::election_timeout). If that finds nothing, the error is
-    /// [`NotFound`](ReadError::NotFound). If the read is not confirmed, it is [`TimedOut`](ReadError::TimedOut). A
-    /// server that is cut off therefore never reports that nothing changed. `Duration::MAX` waits without a limit.
+    /// When the timeout expires, this makes one more linearizable read, for at most two [election
+    /// timeouts](Builder::election_timeout). If that finds nothing, the error is [`NotFound`](ReadError::NotFound). If
+    /// no leader confirms the read, the error is [`TimedOut`](ReadError::TimedOut). A server that is cut off therefore
+    /// never reports that nothing changed. `Duration::MAX` waits without a limit.
     ///
     /// The call also fails if the server stops or has [diverged](crate::ConditionKind::Diverged).
     ///
@@ -353,7 +363,8 @@ impl<M: Machine> Replica<M> {
             Err(ReadError::TimedOut) => {}
             result => return result,
         }
-        // The copy may have fallen behind while this server watched it.
+        // This server may have been cut off while it waited, so its copy may be stale. Only a linearizable read can
+        // prove that the awaited state has not appeared.
         let last_read = self.running().shared.settings.election_timeouts(LAST_READ);
         self.read_within(last_read, find)?.ok_or(ReadError::NotFound)
     }
@@ -381,10 +392,12 @@ impl<M: Machine> Replica<M> {
 
     /// Waits as [`wait_for`](Self::wait_for) does, but in a task of any async runtime. It needs no thread.
     ///
-    /// The closure runs in that task, which blocks meanwhile as in [`read_local`](Self::read_local).
+    /// The closure runs in that task, and the task blocks while it accesses the state, as it would in
+    /// [`read_local`](Self::read_local).
     ///
-    /// The future has no timeout of its own. If your own timeout expires, this server may have been cut off. Only a
-    /// [`barrier`](Self::barrier) and one more read can then confirm that nothing changed.
+    /// The future has no timeout of its own. If you add a timeout and it expires, do not conclude that nothing has
+    /// changed, because this server may have been cut off from the cluster. To be sure, await a
+    /// [`barrier`](Self::barrier) and read once more.
     ///
     /// ```no_run
     /// # use raft_replica::{ReadError, Replica, StateMachine};
@@ -396,7 +409,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If the server stops, or has [diverged](crate::ConditionKind::Diverged).
+    /// Fails if the server stops, or has [diverged](crate::ConditionKind::Diverged).
     ///
     /// # Panics
     ///
@@ -412,7 +425,8 @@ impl<M: Machine> Replica<M> {
                 return Ok(found);
             }
             let changed = self.changed_since(seen);
-            // A slow closure would always find a new change, and never give its thread back.
+            // Yield explicitly. With a slow closure, the next change would always be ready already, so this task would
+            // never give its thread back to the runtime.
             yield_now().await;
             changed.await?;
         }
@@ -437,10 +451,14 @@ impl<M: Machine> Replica<M> {
         self.barrier().wait(timeout)
     }
 
-    /// Reads the copy of this server at once. It can be behind, by some milliseconds or by as long as the server is cut
-    /// off. After a start, it stays in the initial state until the server reads its data directory and hears from the
-    /// leader. The call blocks while a machine in memory applies commands or loads a snapshot. For a machine on disk,
-    /// the transaction may return errors once the server has stopped.
+    /// Reads this server's copy of the state, without contacting any other server.
+    ///
+    /// The copy can be stale: normally by a few milliseconds, but by any amount while the server is cut off from the
+    /// cluster. After a start, the copy stays in the initial state until the server has read its data directory and
+    /// heard from the leader.
+    ///
+    /// The call blocks while a state machine in memory applies commands or loads a snapshot. For a state machine on
+    /// disk, the transaction may return errors once the server has stopped.
     ///
     /// # Errors
     ///
@@ -456,18 +474,20 @@ impl<M: Machine> Replica<M> {
     /// Returns the position of the last entry that this server's copy has applied, without blocking. It never goes back
     /// within a process.
     ///
-    /// A read that begins after this call sees at least that entry. After a [`barrier`](Self::barrier), each copy at
-    /// this position reflects every command that was answered before the barrier, so requests can share the result of one
-    /// read.
+    /// A read that begins after this call sees at least that entry. If you call this after a
+    /// [`barrier`](Self::barrier), any read at the returned position reflects every command that was answered before
+    /// the barrier. You can therefore use the position to cache the result of a read, and share it between requests.
     pub fn applied_position(&self) -> LogPosition {
         self.running().shared.changes.applied().position()
     }
 
-    /// Waits until this server's copy has applied an entry after an [`applied_position`](Self::applied_position). The result
-    /// may also be ready without such an entry, and an entry need not change the state.
+    /// Waits until this server has applied an entry after `position`, which is an earlier result of
+    /// [`applied_position`](Self::applied_position). Spurious wake-ups are possible, and an entry does not necessarily
+    /// change the state, so check the state again afterwards.
     ///
-    /// [`wait_for`](Self::wait_for) is built from this, and the same pauses apply. Use it to share one read between many
-    /// watchers, or to choose the thread that reads. The result is an error if the server stops or has diverged.
+    /// [`wait_for`](Self::wait_for) is built on this method, and the same pauses between wake-ups apply. Use this
+    /// method directly to share one read between many watchers, or to choose the thread that reads. The result is an
+    /// error if the server stops or has diverged.
     ///
     /// ```no_run
     /// # use raft_replica::{ReadError, Replica, StateMachine};
@@ -484,31 +504,32 @@ impl<M: Machine> Replica<M> {
         PendingRead::new(self.running().shared.changes.since(Index::from(position)))
     }
 
-    /// Makes another server the leader, for example before maintenance. Works on every server.
+    /// Makes the server `to` the leader, for example before maintenance. You can call this on any server.
     ///
     /// The new leader hands over again if another voter is healthier or has a higher
     /// [priority](Builder::leader_priority).
     ///
     /// # Errors
     ///
-    /// If the server does not lead within the [timeout](Builder::timeout). The old leader then continues.
+    /// Fails if `to` has not become the leader within the [timeout](Builder::timeout). The old leader then continues.
     pub fn transfer_leadership(&self, to: Pid) -> Result<(), TransferError> {
         self.operator().transfer_leadership(to)
     }
 
-    /// Makes the cluster consist of the servers in this configuration. Works on every server, while the
-    /// cluster works.
+    /// Changes the members of the cluster to the servers in this configuration. You can call this on any server, but
+    /// the cluster must have a leader.
     ///
-    /// The servers change one after the other. New ones first get the whole state. Start each of them with
-    /// the new configuration and [`join_only`](Builder::join_only), before or after this call. It returns `Ok`
-    /// when the members are as listed. Keys that the configuration no longer lists are revoked permanently.
+    /// The leader adds and removes one server at a time, and a new server receives the whole state before it may vote.
+    /// Start each new server with the new configuration and [`join_only`](Builder::join_only), either before or after
+    /// this call. The call returns `Ok` when the members match the configuration. Keys that the configuration no longer
+    /// lists are revoked permanently.
     ///
     /// A server with `"voter": false` is a permanent learner. Change that field to promote or demote a member.
     ///
-    /// At least one server must stay. To replace all of them, call this twice.
+    /// At least one of the current members must stay. To replace all of them, call this twice.
     ///
     /// The members are part of the replicated state, so this call does not depend on the configuration files of the
-    /// other servers. Update them anyway, since a server finds the others by its file when it starts.
+    /// other servers. Update them anyway, because a starting server uses its file to find the others.
     ///
     /// # Errors
     ///
@@ -523,15 +544,17 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If `reconfigure` would refuse the configuration, or if the [timeout](Builder::timeout) passes without a leader.
+    /// Fails if `reconfigure` would refuse the configuration, or if the [timeout](Builder::timeout) expires without a
+    /// leader.
     pub fn plan(&self, config: &Config) -> Result<Plan, ReconfigureError> {
         self.operator().plan(config)
     }
 
-    /// Writes a [backup](crate::backup) with every command that was answered before this call. Works on every server.
-    ///
-    /// This thread copies the latest snapshot and the entries after it. A slow or blocked writer does not delay the
+    /// Writes a [backup](crate::backup) with every command that was answered before this call. You can call this on any
     /// server.
+    ///
+    /// The calling thread copies the latest snapshot and the entries after it. A slow or blocked writer does not delay
+    /// the server.
     ///
     /// ```no_run
     /// # fn example<M: raft_replica::StateMachine>(replica: &raft_replica::Replica<M>) -> Result<(), Box<dyn std::error::Error>> {
@@ -544,8 +567,8 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If the [timeout](Builder::timeout) passes without a leader, if the snapshot is unreadable, or if a write fails.
-    /// Discard the output then.
+    /// Fails if the [timeout](Builder::timeout) expires without a leader, if the snapshot is unreadable, or if a write
+    /// fails. The output is then incomplete, so discard it.
     pub fn backup(&self, to: impl Write) -> Result<BackupInfo, BackupError> {
         assert_outside();
         self.running().shared.backup(to, self.running().timeout)
@@ -553,18 +576,19 @@ impl<M: Machine> Replica<M> {
 
     /// Takes a snapshot of this server now, and returns the position of its last entry. This needs no leader.
     ///
-    /// Servers take snapshots by themselves. An extra one shortens the next restart.
+    /// Servers take snapshots automatically. An extra snapshot shortens the next restart, because fewer entries have to
+    /// be replayed.
     ///
     /// # Errors
     ///
-    /// If the snapshot fails, or takes longer than the [timeout](Builder::timeout).
+    /// Fails if the snapshot cannot be written, or takes longer than the [timeout](Builder::timeout).
     pub fn snapshot(&self) -> Result<LogPosition, SnapshotError> {
         assert_outside();
         self.running().shared.control.snapshot(self.running().timeout)
     }
 
-    /// Returns a checksum for each part of this server's state, with which a [rehearsal](crate::backup::Rehearsal)
-    /// compares two states without revealing them.
+    /// Returns a checksum for each part of this server's state. A [rehearsal](crate::backup::Rehearsal) of an upgrade
+    /// uses the checksums to compare two states without revealing their content.
     ///
     /// The parts are the fields of a struct, or the declared tables of a machine on disk, with names such as
     /// `state.jobs`. Any other state is a single part with the name `state`.
@@ -577,7 +601,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     ///
-    /// If the state cannot be read or encoded.
+    /// Fails if the state cannot be read or encoded.
     pub fn state_checksums(&self) -> io::Result<BTreeMap<String, u64>> {
         assert_outside();
         let machine: &dyn DynMachine = &*self.machine;
@@ -601,36 +625,41 @@ impl<M: Machine> Replica<M> {
         self.operator().cluster_status()
     }
 
-    /// Returns whether this server runs, and its engine thread does not hang. Use this for liveness probes: it never
-    /// blocks, and depends neither on the other servers nor on the state machine.
+    /// Returns whether this server is running, and its main thread (the engine thread) is responsive. Use this for
+    /// liveness probes: it never blocks, and depends neither on the other servers nor on the state machine.
     pub fn is_live(&self) -> bool {
         self.running().shared.is_live()
     }
 
-    /// Checks that this server is in its listed role, is up to date, and reports no [problem](crate::Severity::Problem).
+    /// Checks that this server is ready for clients: it is up to date, reports no [problem](crate::Severity::Problem),
+    /// and has the role (voter or learner) that the cluster's configuration gives it. Use this for readiness probes.
     ///
-    /// The call waits until the server has applied everything that was committed before. Slow commands delay all servers
-    /// alike, so after four election timeouts it is enough that the server stores these entries, and caught up once since
-    /// its start. Lagging far behind a voter is a problem.
+    /// The call waits until the server has applied everything that was committed before the call. Slow commands delay
+    /// all servers alike, and should not make all of them unready. After four election timeouts, it is therefore enough
+    /// that the server has stored these entries, and has caught up at least once since it started. A server that lags
+    /// far behind another voter still fails the check, because it reports that as a problem.
     ///
     /// # Errors
     ///
-    /// If the leader and a majority do not confirm that within four election timeouts.
+    /// Fails if the server is not ready, or if the leader and a majority do not confirm within four election timeouts
+    /// that it is up to date.
     pub fn ready(&self) -> Result<(), CheckError> {
         self.operator().check(Question::Ready)
     }
 
     /// Checks that the cluster keeps working without this server: a majority of the voters stays healthy and connected,
-    /// and still accepts the commands that the cluster accepts now. During a membership change, the check fails unless
-    /// that change is stuck, and leads from several voters to at least three.
+    /// and still accepts the commands that the cluster accepts now.
     ///
-    /// The answer reserves nothing, so check and stop one server at a time. It does not know of a link that failed
-    /// within the last two election timeouts.
+    /// During a membership change, the check fails. The exception is a change that is stuck, provided that the cluster
+    /// has more than one voter now, and will have at least three.
+    ///
+    /// A successful check is not a lock: two servers that check at the same time can both succeed. Check and stop one
+    /// server at a time. The check may also miss a link that has failed within the last two election timeouts.
     ///
     /// # Errors
     ///
-    /// If too few of the others write and apply a new entry within four election timeouts, if they need this server to
-    /// reach each other, or if too few of them have free space.
+    /// Fails if too few of the other voters write and apply a new entry within four election timeouts, if they need
+    /// this server to reach each other, or if too few of them have free space.
     pub fn can_stop(&self) -> Result<(), CheckError> {
         self.operator().check(Question::CanStop)
     }
@@ -672,10 +701,10 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Stops the server, and waits until it ends. A leader first transfers its leadership, for at most one election
-    /// timeout. Later calls fail with `Stopped`.
+    /// timeout. Calls that are made after the shutdown fail with `Stopped`.
     ///
-    /// If the disk or the state machine hangs, this returns three seconds later, and the report says so. The
-    /// data directory stays locked until the blocked thread ends.
+    /// If the disk or the state machine hangs, this gives up after three more seconds, and the [`ExitReport`] says so.
+    /// The data directory stays locked until the blocked thread ends.
     ///
     /// Dropping the replica does the same.
     pub fn shutdown(&self) -> ExitReport {
@@ -709,6 +738,7 @@ async fn yield_now() {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ExitReport {
-    /// Why the server had stopped by itself before, such as a disk that failed, or which thread did not end.
+    /// Why the server had already stopped by itself, for example because its disk failed, or which of its threads did
+    /// not end in time. This is `None` after a clean shutdown.
     pub failure: Option<String>,
 }

@@ -18,8 +18,8 @@ const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 /// time in milliseconds, and random bits. Clients in any language can therefore create one. Its
 /// text and its JSON are those of a UUID.
 ///
-/// The time lets the cluster forget old ids safely. Make an id right before the first attempt, and use it for one
-/// command only.
+/// The timestamp lets the cluster forget old ids safely, because it can recognize and refuse an id that is too old to
+/// be remembered. Create an id right before the first attempt, and use it for one command only.
 ///
 /// ```
 /// use raft_replica::RequestId;
@@ -34,7 +34,7 @@ const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 #[serde(try_from = "Uuid", into = "Uuid")]
 pub struct RequestId(Uuid);
 
-/// A text or a UUID is not a [`RequestId`].
+/// The error returned when a string or a UUID is not a valid [`RequestId`].
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a request id must be a version 7 UUID, such as 017f22e2-79b0-7cc3-98c4-dc0c0c07398f")]
 #[non_exhaustive]

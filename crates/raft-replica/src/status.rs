@@ -1,4 +1,4 @@
-//! The state of a replica, for people.
+//! The types that describe a replica to its operator.
 
 mod capability;
 mod cluster;
@@ -45,11 +45,11 @@ pub struct Status {
     /// The approximate free space on the disk of the data directory in bytes, if its file system
     /// reports it.
     pub free_bytes: Option<u64>,
-    /// The other servers. Only a leader knows them; on other servers, the list is empty.
+    /// The replication progress of the other members. Only a leader tracks it, so on other servers the list is empty.
     pub peers: Vec<PeerStatus>,
     /// The committed members, in the order of their pids.
     pub members: Vec<MemberStatus>,
-    /// The servers that the cluster's configuration lists.
+    /// The servers that the cluster's configuration lists. During a membership change, they can differ from `members`.
     pub target: Vec<Pid>,
     /// Everything that an operator may need to know at present, with the most severe conditions first.
     pub conditions: Vec<Condition>,
@@ -79,7 +79,7 @@ pub enum Role {
 pub struct MemberStatus {
     /// The server.
     pub pid: Pid,
-    /// Whether it counts for a majority. A new member is a learner until it catches up.
+    /// Whether it votes, and so counts towards a majority. A new member is a learner until it catches up.
     pub voter: bool,
 }
 
@@ -174,7 +174,8 @@ pub(crate) fn first_problem(conditions: &[Condition]) -> Option<&Condition> {
 
 /// Names some servers in a message, for example as "servers 1, 2 and 3".
 pub(crate) fn list(pids: &[Pid]) -> String {
-    // The simulation formats each condition that it reaches, so it finds a caller that passes no server.
+    // The simulation formats every condition that it encounters, so this assertion catches any caller that passes an
+    // empty list.
     debug_assert!(!pids.is_empty(), "a message must name at least one server");
     let numbers: Vec<String> = pids.iter().map(Pid::to_string).collect();
     match numbers.as_slice() {

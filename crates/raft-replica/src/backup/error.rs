@@ -9,7 +9,7 @@ use raft_cluster::Pid;
 use crate::position::LogPosition;
 use crate::storage::OpenError;
 
-/// Why a backup was not written, verified or restored.
+/// The error returned when a backup cannot be written, verified or restored.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
@@ -41,7 +41,8 @@ pub enum BackupError {
         .0.as_secs()
     )]
     InTheFuture(Duration),
-    /// The entry of [`before`](super::RestoreOptions::before) is too old to be dropped.
+    /// The entry that was passed to [`before`](super::RestoreOptions::before) cannot be dropped, because the backup's
+    /// snapshot already includes its effects.
     #[error(
         "the snapshot in the backup already includes entry {index}; use an earlier backup, or an index of at least {first}"
     )]
@@ -52,7 +53,8 @@ pub enum BackupError {
         /// The first index after the snapshot.
         first: u64,
     },
-    /// The backup lacks the entry of [`before`](super::RestoreOptions::before), so it may lack earlier commands too.
+    /// The backup does not contain the entry that was passed to [`before`](super::RestoreOptions::before), so it may
+    /// lack earlier commands too.
     #[error(
         "the backup has no entry {index}, and ends at {last}; check the index, or back up a server that has this entry"
     )]
@@ -63,15 +65,17 @@ pub enum BackupError {
         /// The index of the last entry.
         last: u64,
     },
-    /// The earlier backup that a new one should continue is unreadable or invalid.
+    /// The *base*, an earlier backup that the new one should continue, is unreadable or invalid.
     #[error("cannot use the base: {0}")]
     Base(Box<BackupError>),
-    /// The base comes from another cluster. Each restore starts a new one.
+    /// The earlier backup that the new one should continue comes from another cluster. Each restore starts a new
+    /// cluster, so a backup from before a restore causes this error too.
     #[error(
         "the base comes from another cluster, or from before a restore; use a backup of this cluster"
     )]
     OtherCluster,
-    /// The server no longer stores the entries that follow the base.
+    /// The earlier backup that the new one should continue is too old: the server no longer stores the entries that
+    /// follow it.
     #[error(
         "the history of this server goes back only to index {oldest}, and the base does not reach that; use a later \
          base, or try another server"
@@ -81,7 +85,8 @@ pub enum BackupError {
         /// The least [`index`](super::BackupInfo::index) that the committed entries of a base must reach.
         oldest: LogPosition,
     },
-    /// The base contains entries that the server has not received, and that may be committed.
+    /// The earlier backup that the new one should continue contains entries that the server has not received, and that
+    /// may be committed.
     #[error("this server is behind the base; back up a server that is up to date")]
     BehindBase,
     /// The backup contains no database to export, for this reason.
@@ -90,7 +95,8 @@ pub enum BackupError {
     /// The file of an export cannot be written.
     #[error("cannot write the exported database: {0}")]
     Export(io::Error),
-    /// The temporary copy of a database cannot be written, from which `raftctl log` reads the request ids.
+    /// The backup's database cannot be copied to a temporary file. `raftctl log` needs that copy to read the request
+    /// ids.
     #[error(
         "cannot copy the backup's database to a temporary file: {0}; set TMPDIR to a larger disk"
     )]
@@ -109,8 +115,8 @@ pub enum BackupError {
     /// The data directory contains no readable snapshot or entry, for this reason.
     #[error("there is nothing to back up: {0}; try another server")]
     NoData(String),
-    /// The data directory is no longer a member, for this reason. Its cluster may be far ahead of it.
-    /// `raftctl backup --allow-stale` accepts that.
+    /// The data directory no longer belongs to a member of its cluster, for the given reason, so its data may be far
+    /// out of date. `raftctl backup --allow-stale` backs it up anyway.
     #[error(
         "the data may be stale: {0}; back up another server, or use `raftctl backup --allow-stale` if none is left"
     )]

@@ -15,7 +15,7 @@ use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BackupInfo {
-    /// The server that had the data, unless its identity is unreadable.
+    /// The server that the data comes from, or `None` if its identity file is unreadable.
     pub pid: Option<Pid>,
     /// The random id of its data directory.
     pub member_id: String,
@@ -23,7 +23,8 @@ pub struct BackupInfo {
     pub cluster_id: Option<String>,
     /// The members at the last entry, in the order of their pids.
     pub members: Vec<BackupMember>,
-    /// The snapshot includes all entries up to this position. It is the default without a snapshot.
+    /// The snapshot includes all entries up to this position. If there is no snapshot, this is the default position,
+    /// before the first entry.
     pub snapshot: LogPosition,
     /// The position of the last entry in the log.
     pub index: LogPosition,
@@ -35,7 +36,8 @@ pub struct BackupInfo {
     pub version: u32,
     /// The size of the backup in bytes.
     pub size: u64,
-    /// The first corruption in the data directory. The server may have had entries after `index`.
+    /// Describes the first corruption that was found in the data directory, if any. In that case, the server may have
+    /// had entries after `index` that the backup lacks.
     pub corruption: Option<String>,
 }
 
@@ -45,15 +47,15 @@ pub struct BackupInfo {
 pub struct BackupMember {
     /// The server.
     pub pid: Pid,
-    /// Whether it counts for a majority.
+    /// Whether it votes, and so counts towards a majority.
     pub voter: bool,
     /// Its url in the log.
     pub url: String,
 }
 
 impl BackupInfo {
-    /// Returns whether the last entry is more than a minute ahead of the wall clock. A restore on this machine then
-    /// needs a choice of its [time](super::RestoreTime).
+    /// Returns whether the last entry is more than a minute ahead of the wall clock. To restore such a backup on this
+    /// machine, you must choose the [time](super::RestoreTime) at which the new cluster continues.
     pub fn is_in_the_future(&self) -> bool {
         self.time > Timestamp::wall_clock().to_system_time() + MAX_TIME_AHEAD
     }

@@ -23,7 +23,7 @@ use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 /// How many bytes of entries are written at once.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Where [`Entry::time`](crate::Entry::time) continues after a [restore](super::RestoreOptions::time).
+/// The value at which [`Entry::time`](crate::Entry::time) continues after a [restore](super::RestoreOptions::time).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RestoreTime {
@@ -32,9 +32,10 @@ pub enum RestoreTime {
     Check,
     /// Continues at the wall clock. Choose this if the clocks of the old cluster were ahead.
     ///
-    /// The time goes back once. Times in your state stay as they are, so leases last longer by the same amount. The
-    /// cluster drops the [request ids](crate::Replica::propose_once) that are then in the future. A client that repeats
-    /// one when its time comes applies the command again.
+    /// The time of the log jumps backwards once. The times that are stored in your state do not change, so existing
+    /// leases last longer by the size of the jump. The cluster also forgets the [request
+    /// ids](crate::Replica::propose_once) whose timestamps are then in the future. If a client retries with such an id
+    /// after the time has caught up with it, the command is applied a second time.
     Reset,
     /// Continues at the time of the backup, or at the wall clock if that is later, so that the time
     /// never goes back.

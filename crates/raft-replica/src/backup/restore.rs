@@ -48,7 +48,7 @@ impl RestoreOptions {
         Self::default()
     }
 
-    /// Chooses where the time of the log continues.
+    /// Chooses the time at which the log of the new cluster continues: that of the backup, or that of the wall clock.
     pub fn time(mut self, time: RestoreTime) -> Self {
         self.time = time;
         self
@@ -57,8 +57,8 @@ impl RestoreOptions {
     /// Drops the entry with this [`Entry::index`](crate::Entry::index), and all later ones. The entry must be in the
     /// backup, after its snapshot. This replaces an earlier call of [`without_state`](Self::without_state).
     ///
-    /// **The dropped commands may have been answered**, unless no server has ever got past this entry.
-    /// Deadlines that fired from this entry on run again, and their [events](crate::Feed) get new ids.
+    /// **Clients may already have received responses to the dropped commands**, unless no server has ever applied this
+    /// entry. Deadlines that fired from this entry on run again, and their [events](crate::Feed) get new ids.
     ///
     /// The version of the cluster returns to its value before the entry, so an older program may run again. Revoked
     /// keys, fencing tokens and the time still continue from the end of the backup.
@@ -70,8 +70,9 @@ impl RestoreOptions {
         self
     }
 
-    /// Drops the whole state, and prepares the directory for this kind of machine. Use it before you copy the state to a
-    /// new program by commands. This replaces an earlier call of [`before`](Self::before).
+    /// Drops the whole state, and prepares the directory for this kind of machine. Use this to migrate to a program
+    /// that cannot load the old state: restore without the state, and then propose the old data as commands. This
+    /// replaces an earlier call of [`before`](Self::before).
     ///
     /// Unlike a cluster that bootstraps, the new one continues `Entry::index` and `Entry::time` from the end of the backup,
     /// so it repeats no id or fencing token of the copied state. It keeps the version and the revoked keys, and answers the
@@ -127,7 +128,8 @@ impl RestoreOptions {
     }
 }
 
-/// A restore that lacks only its last step. Dropping it removes everything that it wrote.
+/// A restore that has written its files, and takes effect when you [commit](Self::commit) it. Dropping it removes
+/// everything that it wrote.
 #[derive(Debug)]
 #[must_use = "the directory counts as empty until `commit`"]
 pub struct PreparedRestore {
@@ -146,7 +148,7 @@ impl PreparedRestore {
     ///
     /// # Errors
     ///
-    /// If the directory cannot be written. Nothing is changed then.
+    /// Fails if the directory cannot be written. In that case, nothing is changed.
     pub fn commit(mut self) -> Result<BackupInfo, BackupError> {
         let info = self.prepared.commit()?;
         self.created.keep();

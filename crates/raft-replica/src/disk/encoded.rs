@@ -13,9 +13,9 @@ use crate::machine::codec;
 /// The value of a row, which holds any serde type as MessagePack with the names of its fields.
 ///
 /// A [`DiskFeed`](crate::DiskFeed) stores its events in the same way. A later release can rename `T` or add an optional
-/// field, because the table records only that it is encoded. All servers must write the same bytes, so `T` must not
-/// contain a `HashMap`. The [limits of the encoding](crate::StateMachine#encoding) apply, but nothing checks them here: for
-/// example, `Some(None)` silently becomes `None`.
+/// field, because the table's type information says only `Encoded`, and does not name `T`. All servers must write the
+/// same bytes, so `T` must not contain a `HashMap`. The [limits of the encoding](crate::StateMachine#encoding) apply,
+/// but nothing checks them here: for example, `Some(None)` silently becomes `None`.
 ///
 /// ```
 /// use raft_replica::Encoded;

@@ -35,7 +35,8 @@ type EventPage<T> = Vec<(EventId, T)>;
 /// A [`Feed`](crate::Feed) in a table of a [`DiskMachine`], with the same methods, ids and rules for
 /// [cursors](crate::Feed#cursors).
 ///
-/// Like a [`TableDefinition`], it is only a name. Declare it with [`OnDisk::feed`]. The events are [`Encoded`].
+/// Like a [`TableDefinition`], a `DiskFeed` only names a table and holds no data, so it can be a constant. Declare it
+/// with [`OnDisk::feed`]. The events are [`Encoded`].
 ///
 /// ```
 /// use raft_replica::redb::{self, WriteTransaction};
@@ -72,7 +73,7 @@ pub struct DiskFeed<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
-    /// Names the table of a feed.
+    /// Returns a feed that is stored in the table with this name.
     ///
     /// # Panics
     ///
@@ -180,7 +181,7 @@ impl<T: Serialize + DeserializeOwned> DiskFeed<T> {
 }
 
 impl<D: DiskMachine> OnDisk<D> {
-    /// Creates the table of a feed if it is missing, as [`table`](Self::table) does.
+    /// Declares the table of a feed, as [`table`](Self::table) does.
     pub fn feed<T>(self, feed: DiskFeed<T>) -> Self {
         self.table(feed.table)
     }

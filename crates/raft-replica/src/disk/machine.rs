@@ -36,7 +36,7 @@ use crate::storage::{Files, SharedStore, SnapshotContent};
 /// measurement of the free space sees them, and the next checkpoint writes them all at once.
 const RESERVE_PER_CACHE: u64 = 8;
 
-/// How commands change a state that is in a database. The state may be larger than memory.
+/// A state machine whose state is in a database on disk, and may therefore be larger than memory.
 ///
 /// The library owns the [`redb`] database. It commits your changes together with their position in the log, so each command
 /// takes effect exactly once, even if the server crashes. [`writing/on-disk.md`] in the book compares this with a
@@ -87,7 +87,7 @@ pub trait DiskMachine: 'static {
     /// The result of a command. The servers compare it, as for a [machine in memory](crate::StateMachine::Response).
     type Response: Serialize + DeserializeOwned;
 
-    /// The version of this program. Raise it when you add a command or a field: see
+    /// The version of this program. Raise it when you add a command or a field. See
     /// [`required_version`](Self::required_version).
     const VERSION: u32 = 0;
 
@@ -100,16 +100,17 @@ pub trait DiskMachine: 'static {
     /// Do not touch the tables whose names begin with `raft_replica::`, which `list_tables` also returns. If you delete
     /// them, retries of earlier requests get [`Expired`](crate::ProposeError::Expired) instead of their response.
     ///
-    /// Each changed page takes extra disk space until the next checkpoint, which comes only between two commands. One
-    /// command should therefore change at most 64 MiB, and split a migration or a mass deletion into several commands.
+    /// Each changed page takes extra disk space until the next checkpoint, and a checkpoint can only be taken between
+    /// two commands. One command should therefore change at most 64 MiB. Split a migration or a mass deletion into
+    /// several commands.
     ///
-    /// A single command cannot be rolled back. To reject one, check it before you write, and respond with an error of
-    /// your own.
+    /// The writes of a single command cannot be rolled back, because its transaction is shared. To reject a command,
+    /// validate it before you write anything, and respond with an error of your own.
     ///
     /// # Errors
     ///
-    /// Pass on each error of the database. It stops the server, as a panic does. After a restart, it continues from the
-    /// last checkpoint.
+    /// Return every error that the database reports. An error stops the server, as a panic does. After a restart, the
+    /// server continues from its last checkpoint.
     fn apply(
         tx: &WriteTransaction,
         command: Self::Command,
@@ -153,10 +154,10 @@ pub trait DiskMachine: 'static {
 
 /// A [`DiskMachine`], with the tables of its database. Pass it to [`Replica::start`](crate::Replica::start).
 ///
-/// The closures of [`read`](crate::Replica::read) and [`wait_for`](crate::Replica::wait_for) get a
-/// [`ReadTransaction`], and run beside `apply`. Keep none of its tables after the closure: the file grows for as long as
-/// a transaction is open. If the disk is about to fill up, a long read makes the server end all reads in
-/// progress, even short ones. Their tables then return errors.
+/// The closures of [`read`](crate::Replica::read) and [`wait_for`](crate::Replica::wait_for) get a [`ReadTransaction`],
+/// and run concurrently with `apply`. Do not keep any of the transaction's tables after the closure returns, because
+/// the database file grows for as long as a transaction is open. If a long read is about to fill up the disk in this
+/// way, the server aborts all reads in progress, even short ones. Their tables then return errors.
 #[must_use = "pass it to `Replica::start`"]
 pub struct OnDisk<D> {
     tables: Vec<Arc<dyn Table>>,
@@ -164,15 +165,16 @@ pub struct OnDisk<D> {
 }
 
 impl<D: DiskMachine> OnDisk<D> {
-    /// Declares no table yet. The database of a new server is empty.
+    /// Creates a machine without any declared tables. The database of a new server starts empty.
     pub fn new() -> Self {
         Self { tables: Vec::new(), machine: PhantomData }
     }
 
-    /// Creates a table if it is missing. Otherwise reads fail with `TableDoesNotExist` until a command opens it.
+    /// Declares a table, which the server creates if it is missing. Reads of an undeclared table fail with
+    /// `TableDoesNotExist` until a command has opened it.
     ///
-    /// The server does not start if the table exists with other types. A command must not delete a declared table: it
-    /// would return at the next start, and so only on some servers.
+    /// The server does not start if the table exists with other types. A command must not delete a declared table. Each
+    /// server would create the table again at its next start, so the servers' states would differ.
     pub fn table<K, V>(mut self, table: TableDefinition<'static, K, V>) -> Self
     where
         K: Key + Send + Sync + 'static,
@@ -182,7 +184,7 @@ impl<D: DiskMachine> OnDisk<D> {
         self
     }
 
-    /// Creates a multimap table if it is missing, as [`table`](Self::table) does.
+    /// Declares a multimap table, as [`table`](Self::table) does.
     pub fn multimap_table<K, V>(mut self, table: MultimapTableDefinition<'static, K, V>) -> Self
     where
         K: Key + Send + Sync + 'static,

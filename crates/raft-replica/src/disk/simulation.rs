@@ -87,7 +87,7 @@ struct Expected {
 impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
     /// Returns a simulation. `command` returns a random command for a state.
     ///
-    /// Choose from few keys and clients, so that the commands meet each other.
+    /// Draw keys and client names from a small set, so that the commands often interact with each other.
     pub fn new(
         machine: OnDisk<D>,
         command: impl Fn(&ReadTransaction, &mut Rng) -> D::Command + 'static,
@@ -119,8 +119,8 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
         self
     }
 
-    /// Adds a copy that alternates between an older version and this one, as in upgrades and rollbacks. It leaves with the
-    /// first command that [requires](DiskMachine::required_version) a later version.
+    /// Adds a copy that alternates between an older version and this one, as in upgrades and rollbacks. That copy takes
+    /// part until the first command that [requires](DiskMachine::required_version) a later version.
     ///
     /// Until then, both versions must respond alike, open each other's database, and write the same rows. Commands are
     /// checked as by [`Simulation::upgrade_from`](crate::testing::Simulation::upgrade_from), and your generator must
@@ -131,7 +131,7 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
         self
     }
 
-    /// Sets the seeds. Each one gives a log. The default is `0..50`.
+    /// Sets the seeds. Each seed generates one random log. The default is `0..50`.
     pub fn seeds(mut self, seeds: Range<u64>) -> Self {
         self.seeds = seeds;
         self

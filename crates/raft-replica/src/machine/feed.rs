@@ -1,4 +1,4 @@
-//! Events in the state, which readers follow with a cursor.
+//! A sequence of events that is part of the replicated state, and that readers follow with a cursor.
 
 mod id;
 #[cfg(feature = "schemars")]
@@ -51,18 +51,21 @@ use super::Entry;
 /// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the reader had seen. A
 ///   counter would not reveal this, because the new cluster would give the same numbers to other events.
 ///
-/// A new reader begins at [`EventId::START`], or at a cursor that it fetches once. Never replace a missing cursor by the
-/// current [`floor`](Self::floor), which moves while the reader waits and would hide the dropped events.
+/// A new reader begins at [`EventId::START`], or at a cursor that it fetches once. Never fall back to the current
+/// [`floor`](Self::floor) in each read that has no cursor. The floor moves whenever events are dropped, so the reader
+/// would skip those events without noticing.
 ///
 /// After `CursorGone`, fetch the whole state together with [`last`](Self::last) in one read, and continue from there.
-/// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags also reports `CursorGone`.
+/// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags behind may not have the
+/// cursor's event yet, and would wrongly report `CursorGone`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feed<T: Clone> {
     floor: EventId,
     events: OrdMap<EventId, T>,
 }
 
-/// A [`Feed`] cannot continue at a cursor: it dropped later events, or a restore undid that event.
+/// The error returned when a [`Feed`] cannot continue at a cursor. Either the feed has dropped events that come after
+/// the cursor, or a restore has undone the event that the cursor names.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the feed cannot continue at this cursor; read the whole state again")]
 pub struct CursorGone;

@@ -24,7 +24,8 @@ use crate::id::MachineKind;
 use crate::id::SnapshotId;
 use crate::storage::{Files, SharedStore, SnapshotContent};
 
-/// A state machine of either kind: each [`StateMachine`], and with the feature `redb` each `OnDisk<D>`.
+/// A state machine of either kind, in memory or on disk. Every [`StateMachine`] implements this trait, and so does
+/// `OnDisk<D>` with the feature `redb`.
 ///
 /// You cannot implement this trait. Use it as a bound, for code that works with both kinds.
 pub trait Machine: Sized + 'static {

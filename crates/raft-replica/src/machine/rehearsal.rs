@@ -53,8 +53,8 @@ impl Rehearsal {
         self.0.lock().responses.clone()
     }
 
-    /// Returns each new result of [`deadline`](crate::StateMachine::deadline), with the `Entry::index` of the first entry
-    /// that it applied to.
+    /// Returns each change in the result of [`deadline`](crate::StateMachine::deadline), with the `Entry::index` of the
+    /// first entry for which the new deadline was in effect.
     ///
     /// This reveals a wrong timer even if it leaves no trace in the final state, such as the lease of a job that has
     /// been finished since.

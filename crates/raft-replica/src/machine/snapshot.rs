@@ -32,7 +32,8 @@ type WriteState = dyn FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>>
 type CheckState = dyn FnOnce(&mut dyn Read) -> io::Result<()> + Send;
 
 impl Snapshot {
-    /// Returns a snapshot that this closure writes. The writer is buffered.
+    /// Creates a snapshot from a closure that writes the state. The closure runs later, on another thread, and gets a
+    /// buffered writer.
     ///
     /// If any write fails, the server discards the snapshot, even if the closure returns `Ok`.
     pub fn new(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Self {
@@ -42,8 +43,9 @@ impl Snapshot {
     /// Adds a check that the written file must pass before it replaces the log. The reader is buffered.
     ///
     /// The check should reject each file that [`restore`](crate::State::restore) would reject. It runs after the
-    /// closure that writes was dropped. The server assumes that it builds a second state while it reads. If memory
-    /// runs low, the reader fails, and the server keeps the snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
+    /// closure that writes the state has been dropped. The server assumes that the check builds a second copy of the
+    /// state while it reads, and watches the free memory. If memory runs low, the reader fails, and the server keeps
+    /// the snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
     ///
     /// ```
     /// use raft_replica::Snapshot;

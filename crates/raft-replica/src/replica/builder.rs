@@ -16,12 +16,13 @@ use crate::runtime::workers::CheckPolicy;
 impl<M: Machine> Replica<M> {
     /// Starts server `pid` of the cluster with the default options.
     ///
-    /// `directory` holds the log and the snapshots. It is created if it is missing. Each server needs its
-    /// own. `machine` is the state before the first command. It is not replicated, so it must be the same on all
-    /// servers and at every start. To load existing data, propose it as commands.
+    /// `directory` holds the log and the snapshots. It is created if it is missing. Each server needs its own.
+    /// `machine` is the initial state, before the first command. That initial state is not replicated, so it must be
+    /// the same on all servers and at every start. To load existing data, propose it as commands.
     ///
     /// This does not wait for the other servers. A new cluster begins once all listed servers run. After that, a
-    /// majority is enough. If the directory of a member is empty or corrupt, the server rejoins by itself.
+    /// majority is enough. If a member starts with an empty or corrupt directory, it automatically rejoins the cluster,
+    /// and gets its data from the other servers.
     ///
     /// # Errors
     ///
@@ -96,16 +97,17 @@ impl<M: Machine> Builder<M> {
     ///
     /// All other intervals scale with it. For example, heartbeats are sent five times per timeout.
     ///
-    /// Use the same value on all servers, and raise it if they often pause for longer. Slow disks and distant servers
-    /// work with the default.
+    /// Use the same value on all servers, and raise it if their processes are often paused for longer than the timeout.
+    /// Slow disks and distant servers work with the default.
     pub fn election_timeout(mut self, timeout: Duration) -> Self {
         self.options.settings.raft.election_timeout =
             timeout.clamp(Duration::from_millis(10), Duration::from_secs(3_600));
         self
     }
 
-    /// Sets how many bytes of new entries trigger a snapshot. The default is 64 MiB, or 32 MiB for a machine
-    /// on disk. An entry counts with the memory that it takes, which is its commands plus 320 bytes, and 64 for each command.
+    /// Sets how many bytes of new entries trigger a snapshot. The default is 64 MiB, or 32 MiB for a machine on disk.
+    /// Entries are measured by the memory that they take: the size of their commands, plus 320 bytes per entry and 64
+    /// bytes per command.
     ///
     /// A smaller value needs less memory and shortens a restart, but writes the state more often. For a machine in memory,
     /// the threshold is never below a quarter of the size of the last snapshot.
@@ -121,8 +123,9 @@ impl<M: Machine> Builder<M> {
 
     /// Turns off the [check](crate::State#failed-snapshots) that decodes each new snapshot before it replaces the log.
     ///
-    /// This saves the time and the memory of a second state. But if the state cannot be decoded, all servers replace
-    /// their logs with such a snapshot, and none can restart. The server still verifies the checksums of the file.
+    /// This saves the time and the memory that decoding a second copy of the state takes. The risk is a state that can
+    /// be encoded but not decoded: all servers would then replace their logs with an unreadable snapshot, and none of
+    /// them could restart. The server still verifies the checksums of the file.
     pub fn skip_snapshot_check(mut self) -> Self {
         self.options.snapshot_check = CheckPolicy::Never;
         self
@@ -144,7 +147,8 @@ impl<M: Machine> Builder<M> {
     /// Makes the server part of a temporary copy, in which to examine a backup or to [rehearse](Rehearsal) an upgrade.
     ///
     /// The server replays the commands and deadlines of the backup that was [restored](crate::backup::restore) into its
-    /// directory, but **runs no later deadlines**. Use this on all servers of the copy, or their states diverge.
+    /// directory, but **runs no later deadlines**. That keeps the state as it was in the backup, instead of letting its
+    /// leases expire. Use this on all servers of the copy, or their states diverge.
     pub fn rehearsal(mut self, rehearsal: &Rehearsal) -> Self {
         self.options.rehearsal = Some(rehearsal.clone());
         self
@@ -156,7 +160,8 @@ impl<M: Machine> Builder<M> {
     ///
     /// [`StartError`] lists all causes.
     pub fn start(self, machine: M) -> Result<Replica<M>, StartError> {
-        // If the start fails, the state must be dropped while the directory is still locked.
+        // Keep only a weak reference here. If the start fails, the state must be dropped while the data directory is
+        // still locked.
         let mut opened = Weak::new();
         let database_reserve_bytes = self.options.settings.database_reserve_bytes;
         let running = self.options.start(Box::new(|snapshots| {

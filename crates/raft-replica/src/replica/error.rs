@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 
 use crate::machine::Unreadable;
 
-/// Why a server does not start.
+/// The error returned when a server cannot start.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -29,7 +29,8 @@ pub enum StartError {
         /// The cause.
         source: raft_cluster::StartError,
     },
-    /// The cluster needs a later [`VERSION`](crate::StateMachine::VERSION) of the program, or it needs keys.
+    /// The cluster requires a later [`VERSION`](crate::StateMachine::VERSION) of the program, or it uses keys and this
+    /// server has none.
     #[error("{reason}")]
     #[non_exhaustive]
     Incompatible {
@@ -48,7 +49,7 @@ pub enum StartError {
     },
 }
 
-/// Why a read failed.
+/// The error returned when a read fails.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
@@ -66,7 +67,7 @@ pub enum ReadError {
     Stopped,
 }
 
-/// Why the leadership was not transferred.
+/// The error returned when a leadership transfer fails.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
@@ -74,7 +75,7 @@ pub enum TransferError {
     #[error("server {to} has not become the leader in time")]
     #[non_exhaustive]
     TimedOut {
-        /// The server that should lead.
+        /// The server that was asked to take over.
         to: Pid,
     },
     /// This server has stopped.

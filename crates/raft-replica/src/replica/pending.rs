@@ -14,9 +14,10 @@ use crate::machine::{CodecError, NoResponse, Outcome, assert_outside, decode_res
 use crate::runtime::Claim;
 use crate::status::list;
 
-/// The response to a [submitted](crate::Replica::submit) command. Dropping it cancels nothing.
+/// The response to a [submitted](crate::Replica::submit) command. Dropping it does not cancel the command.
 ///
-/// A thread calls [`wait`](Self::wait). An async task awaits it, on any runtime. The future has no timeout of its own.
+/// In a thread, call [`wait`](Self::wait). In an async task, await it, which works on any runtime. The future has no
+/// timeout of its own.
 #[must_use = "the response is lost if this is dropped"]
 pub struct Pending<R> {
     claim: Claim,
@@ -32,8 +33,8 @@ impl<R: DeserializeOwned> Pending<R> {
     ///
     /// # Errors
     ///
-    /// [`TimedOut`](ProposeError::TimedOut) gives the pending command back. Each [`ProposeError`] says whether the command
-    /// [may have been applied](ProposeError::may_have_been_applied).
+    /// [`TimedOut`](ProposeError::TimedOut) contains this handle, so that you can continue to wait. Each
+    /// [`ProposeError`] says whether the command [may have been applied](ProposeError::may_have_been_applied).
     ///
     /// # Panics
     ///
@@ -70,8 +71,8 @@ impl<R: DeserializeOwned> Pending<R> {
     /// Returns the [`Entry::index`](crate::Entry::index) of the command, for example to log it.
     /// Call this after [`wait_until_ready`](Self::wait_until_ready), or after `(&mut pending).await`.
     ///
-    /// Each attempt with a request id gets its own index. The result is `None` while the command is under way, if it
-    /// was never proposed, or if this server took the response from a snapshot.
+    /// Each retry of a request gets an index of its own. The result is `None` while the command is in flight, if it was
+    /// never proposed, or if this server caught up from a snapshot instead of applying the command itself.
     ///
     /// After [`Stopped`](ProposeError::Stopped), only the command at which `apply` panicked or failed has an index.
     pub fn index(&self) -> Option<u64> {
@@ -107,15 +108,15 @@ impl<R> fmt::Debug for Pending<R> {
     }
 }
 
-/// Why there is no response to a command. `R` is the type of the response.
+/// The error returned when a command gets no response. `R` is the type of the response.
 ///
 /// "Nothing was proposed" describes only this call. An earlier attempt with the same
 /// [request id](crate::Replica::propose_once) may have been applied, or may still be.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError<R> {
-    /// Too many commands wait for their responses, or the logs are full until a slow snapshot ends. Nothing was proposed.
-    /// Try again later.
+    /// Too many commands are waiting for their responses, or the servers' logs are full and must wait for a slow
+    /// snapshot to compact them. Nothing was proposed. Try again later.
     #[error("the server or the cluster is overloaded; nothing was proposed, so try again later")]
     Busy,
     /// A quorum of the voters responds, but too few of them have free disk space and working snapshots. Nothing was
@@ -138,7 +139,7 @@ pub enum ProposeError<R> {
     TooLarge {
         /// The size of the command in bytes.
         size: usize,
-        /// The size of the largest command in bytes.
+        /// The size limit of a command in bytes.
         limit: usize,
     },
     /// The command does not survive [encoding and decoding](crate::StateMachine#encoding). Nothing was proposed.
@@ -147,7 +148,8 @@ pub enum ProposeError<R> {
     /// These servers are not known to run the version that the command
     /// [requires](crate::StateMachine::required_version). The command was not applied.
     ///
-    /// A request id keeps this outcome, so no late attempt is applied either. After the upgrade, use a new id.
+    /// If the command has a request id, the cluster remembers this outcome, so a delayed attempt with that id is not
+    /// applied either. Use a new id to send the command after the upgrade.
     #[error("the command needs a later version of the program on {}; it was not applied", list(.0))]
     NotUpgraded(Vec<Pid>),
     /// The command was applied, but its response does not survive
@@ -164,9 +166,9 @@ pub enum ProposeError<R> {
     /// day, or until the responses to later commands take 32 MiB.
     #[error("an earlier attempt with this request id was applied, but its response is gone")]
     AlreadyApplied,
-    /// The request id is older than any id that the cluster remembers. This attempt did nothing,
-    /// and no later one will. An earlier attempt may have been applied, so look at the state before
-    /// you use a new id.
+    /// The request id is older than any id that the cluster remembers. This attempt was not applied, and no later
+    /// attempt with this id will be. An earlier attempt may have been applied, so look at the state before you use a
+    /// new id.
     #[error(
         "the request id has expired, but an earlier attempt may have been applied; look at the state before you use a new id"
     )]
@@ -178,14 +180,15 @@ pub enum ProposeError<R> {
         "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock that has made the id"
     )]
     WrongClock,
-    /// The response did not arrive in time. The command is still under way, and is never applied twice.
-    /// [`wait`](Pending::wait) again, or drop it.
+    /// The response did not arrive in time. The command is still in flight, and may yet be applied, but never twice.
+    /// Call [`wait`](Pending::wait) on the contained handle to keep waiting, or drop it.
     #[error(
         "there is no response yet, but the command may still be applied; check that enough servers run, or see `Replica::status`"
     )]
     TimedOut(Pending<R>),
-    /// The command was committed, but its response is gone. This server caught up from a snapshot, which keeps only 16
-    /// MiB of its responses. The lost outcome may also have been an error such as `NotUpgraded`.
+    /// The command was committed, but its response is gone. This server fell behind and caught up from a snapshot
+    /// instead of applying the command, and a snapshot keeps only 16 MiB of responses for each server. The lost outcome
+    /// may also have been an error such as `NotUpgraded`.
     #[error(
         "the command was committed, but its response is gone, since this server was far behind"
     )]

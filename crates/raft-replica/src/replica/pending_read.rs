@@ -1,4 +1,4 @@
-//! A wait until this server's copy of the state is worth reading.
+//! A handle that waits until this server's copy of the state is up to date, or has changed.
 
 use std::fmt;
 use std::pin::Pin;
@@ -12,7 +12,8 @@ use crate::runtime::Claim;
 
 /// Waits for the end of a [barrier](crate::Replica::barrier), or for the next [change](crate::Replica::changed_since).
 ///
-/// A thread calls [`wait`](Self::wait). An async task awaits it, on any runtime. The future has no timeout of its own.
+/// In a thread, call [`wait`](Self::wait). In an async task, await it, which works on any runtime. The future has no
+/// timeout of its own.
 #[must_use = "this waits only if you call `wait` or await it"]
 pub struct PendingRead(Claim);
 

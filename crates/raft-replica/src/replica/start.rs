@@ -62,12 +62,14 @@ pub(crate) struct Running {
     pub monitor: raft_cluster::Monitor,
     #[cfg(feature = "prometheus")]
     pub directory: PathBuf,
-    /// The last field, so it drops the last reference. A deep state would overflow the stack of the caller.
+    /// This must be the last field, so that it holds the last reference to the state and drops it on a large stack.
+    /// Dropping a deeply nested state could overflow the stack of the caller.
     _machine: DropOnLargeStack<Arc<dyn DynMachine>>,
 }
 
-/// A box whose destructor is a virtual call. Rust generates the destructor of a known type again in each crate that drops
-/// it, and the one of [`Running`] would be a quarter of the code of a small service.
+/// Hides [`Running`] behind a trait object, so that its destructor is compiled only once, in this library. Rust
+/// generates the destructor of a concrete type again in each crate that drops it, and this one would make up a quarter
+/// of the code of a small service.
 pub(super) type BoxedRunning = Box<dyn Borrow<Running> + Send + Sync>;
 
 impl StartOptions {
@@ -94,7 +96,7 @@ impl StartOptions {
         open_machine: Box<OpenMachine<'_>>,
     ) -> Result<BoxedRunning, StartError> {
         let pid = self.pid;
-        // A mistake in the pid must not create a directory.
+        // Check the pid first, so that a mistyped pid does not leave a new data directory behind.
         let own_config = Network::own_config(&self.config, pid).build().map_err(|_| {
             let listed = self.config.pids().to_vec();
             StartError::Network { pid, source: raft_cluster::StartError::NotListed { pid, listed } }
@@ -143,7 +145,8 @@ impl StartOptions {
         let mut threads = Threads::start(pid, parts, network, shutdown_timeout)
             .map_err(|source| StartError::Threads { source })?;
 
-        // A full disk, or a file system without sockets, must not cost the cluster a voter.
+        // Start even if the admin socket cannot be created, for example on a full disk or on a file system without
+        // sockets. The server can work without the socket, and the cluster may need its vote.
         if let Err(error) = admin::serve(directory, self.config.clone(), &mut threads) {
             let kind = ConditionKind::AdminSocketFailed;
             let message = format!("cannot open the socket for `raftctl`: {error}");

@@ -39,7 +39,8 @@ pub enum SnapshotError {
     /// The snapshot failed for this reason, such as a full disk.
     #[error("the snapshot cannot be written: {0}")]
     Failed(String),
-    /// The snapshot takes longer. [`Event::Snapshot`](crate::Event::Snapshot) reports its end.
+    /// The snapshot did not finish within the timeout, and is still being written.
+    /// [`Event::Snapshot`](crate::Event::Snapshot) reports its end.
     #[error("the snapshot is not written yet; the server continues with it")]
     TimedOut,
     /// The server has stopped.

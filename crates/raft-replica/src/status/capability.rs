@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::Index;
 
-/// How far a server got with a recent entry from the leader. Each capability includes the ones before it.
+/// How much of its work a server has shown that it can do, judged by how far it has processed a recent entry from the
+/// leader. Each capability includes the ones before it.
 ///
 /// A server that stores the entries is not necessarily useful. Its state machine may hang, or may fail to load a
 /// snapshot.
@@ -21,8 +22,8 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// Returns the capability that a server demonstrated with the entry at index `recent`. The indexes say nothing
-    /// about serving.
+    /// Returns the capability that a server demonstrated with the entry at index `recent`. The result is at most
+    /// `Apply`, because the indexes do not show whether the server can serve clients.
     pub(crate) fn shown(recent: Index, durable: Index, applied: Index) -> Option<Self> {
         if durable < recent {
             None

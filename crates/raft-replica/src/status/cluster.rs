@@ -16,12 +16,12 @@ pub struct ClusterStatus {
     pub pid: Pid,
     /// The status of that server.
     pub local: Status,
-    /// The members and the servers that shall join, in the order of their pids.
+    /// The members and the servers that are listed but have not joined yet, in the order of their pids.
     pub servers: Vec<ServerStatus>,
     /// How many more servers may fail, or `None` if no majority is known to be [healthy](ServerStatus::healthy).
     ///
     /// This applies the rules of [`can_stop`](crate::Replica::can_stop) to the worst combination of failures. For
-    /// example, three healthy voters tolerate none if one of them relays the packets between the other two.
+    /// example, three healthy voters tolerate no failure if one of them relays the packets between the other two.
     pub failure_tolerance: Option<usize>,
 }
 
@@ -36,14 +36,15 @@ pub struct ServerStatus {
     pub url: String,
     /// Whether it is a member, as a voter or as a learner.
     pub member: bool,
-    /// Whether it counts for a majority.
+    /// Whether it votes, and so counts towards a majority.
     pub voter: bool,
     /// How far the server got with the last entry that was committed before the call. `None` means that it did not
-    /// answer or did not write that entry, or that no leader with a majority answered.
+    /// answer or did not write that entry, or that no leader answered whose term a majority confirmed.
     pub capability: Option<Capability>,
     /// Whether it can [serve](Capability::Serve).
     pub healthy: bool,
-    /// The [`VERSION`](crate::StateMachine::VERSION) of its program. Without a report, it is the last one in the log.
+    /// The [`VERSION`](crate::StateMachine::VERSION) of its program. If the server did not answer, this is the last
+    /// version that the log records for it.
     pub version: Option<u32>,
     /// The number of committed entries that it still needs to apply, if it answered.
     pub lag: Option<u64>,
@@ -55,7 +56,8 @@ pub struct ServerStatus {
 }
 
 /// A server's own description of its state.
-// Servers exchange this with the names of its fields, so a new field needs `#[serde(default)]`, but no new protocol.
+// Servers send this struct to each other with its field names. A new field therefore needs `#[serde(default)]`, but no
+// new protocol version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ServerReport {
@@ -87,19 +89,21 @@ pub enum CheckError {
     /// This server cannot serve, for this reason.
     #[error("{0}")]
     Problem(Condition),
-    /// No leader with a majority answered in time.
+    /// The check could not be completed, because no leader that is supported by a majority answered in time.
     #[error("no leader with a majority has answered in time")]
     Unconfirmed,
     /// This server is still catching up with the leader.
     #[error("this server has not caught up with the leader")]
     Behind,
-    /// This server waits for its promotion, demotion or removal.
+    /// This server does not have the role that the cluster's configuration gives it yet. It is waiting to be promoted,
+    /// demoted or removed.
     #[error("this server waits for its promotion, demotion or removal")]
     OtherRole,
-    /// A majority needs this server, since these voters are not healthy.
+    /// The cluster would lose its majority without this server, because these other voters are not healthy.
     #[error("a majority needs this server; down or behind: {}", list(.0))]
     Unhealthy(Vec<Pid>),
-    /// A majority needs this server as a relay, because links between the other voters are down or drop large packets.
+    /// The other voters need this server to relay their packets, because the direct links between them are down or drop
+    /// large packets.
     #[error(
         "the other voters reach each other only through this server; repair the network between them"
     )]
@@ -111,7 +115,7 @@ pub enum CheckError {
     /// A membership change is under way, and its next step may need this server.
     #[error("a membership change is under way; try again when it is complete")]
     MembershipChange,
-    /// A majority needs all voters, since there are fewer than three.
+    /// The cluster has fewer than three voters, so it has no majority unless all of them are running.
     #[error("a majority needs this server, since there are fewer than three voters")]
     TooFewVoters,
 }

@@ -11,7 +11,7 @@ use super::ConditionKind;
 /// that is almost full.
 ///
 /// [`Status::conditions`](crate::Status::conditions) lists the current ones. The [events](crate::Event), the log, the
-/// metrics and `raftctl status` all follow from that list. `Display` writes the message.
+/// metrics and `raftctl status` are all derived from that list. `Display` writes the message.
 ///
 /// ```no_run
 /// use raft_replica::{ConditionKind, Severity};

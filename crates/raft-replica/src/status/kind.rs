@@ -52,8 +52,8 @@ condition_kinds! {
     ConfigMismatch = "config_mismatch",
     /// The data directories of two servers belong to different clusters.
     ForeignCluster = "foreign_cluster",
-    /// Some listed voters have no vote yet. After a [restore](crate::backup), the cluster serves only once a majority
-    /// of them has joined.
+    /// Some servers that the configuration lists as voters have not been promoted to voters yet. After a
+    /// [restore](crate::backup), the cluster serves only once a majority of them has joined.
     MissingVoters = "missing_voters",
     /// A membership change is under way.
     MembershipChange = "membership_change",
@@ -68,7 +68,8 @@ condition_kinds! {
     ProtocolMismatch = "protocol_mismatch",
     /// Two processes run with the same pid.
     DuplicatePid = "duplicate_pid",
-    /// A member runs without its data. If that leaves no majority, the cluster needs a [restore](crate::backup).
+    /// A member has restarted without its data, for example with an empty data directory. If that leaves no majority,
+    /// the cluster needs a [restore](crate::backup).
     LostData = "lost_data",
 
     // The consensus
@@ -77,7 +78,7 @@ condition_kinds! {
     NoQuorum = "no_quorum",
     /// There is no leader, although a majority may be connected. Usually an election is under way.
     NoLeader = "no_leader",
-    /// Commands wait, although there is a leader.
+    /// No commands are being committed, although there is a leader.
     NoProgress = "no_progress",
     /// A packet revealed a violation of Raft's safety in the last ten seconds, so answered commands may be lost. The
     /// usual cause is an old or copied data directory.
@@ -87,13 +88,14 @@ condition_kinds! {
 
     // The disk
 
-    /// The free space on this server's disk is close to its reserve.
+    /// This server's disk is running low: its free space is close to the amount that is reserved for commands that
+    /// delete data.
     DiskLow = "disk_low",
     /// This server's disk is full except for its reserved space.
     DiskAlmostFull = "disk_almost_full",
     /// This server's disk lacks the space for a second copy of its database, which it needs if it falls far behind.
     NoSpaceForTransfer = "no_space_for_transfer",
-    /// The log is at its limit, because snapshots fail or take too long.
+    /// The log has reached its size limit, because snapshots fail or take too long.
     LogFull = "log_full",
     /// Too few voters have free space, so commands fail with [`NoSpace`](crate::ProposeError::NoSpace) unless they
     /// [free space](crate::StateMachine::frees_space).
@@ -120,10 +122,11 @@ condition_kinds! {
     LoadingSnapshot = "loading_snapshot",
     /// Commands wait for a slow snapshot.
     SnapshotOverdue = "snapshot_overdue",
-    /// The last snapshot [failed](crate::State#failed-snapshots), so the log grows until one succeeds. Or a database
-    /// could not return its free pages to the file system.
+    /// The last snapshot [failed](crate::State#failed-snapshots), so the log grows until one succeeds. This kind is
+    /// also reported if a database could not return its free pages to the file system.
     SnapshotFailed = "snapshot_failed",
-    /// The last snapshot was not decoded, because a second state might not have fit in memory.
+    /// The last snapshot was not checked by decoding it, because a second copy of the state might not have fit in
+    /// memory.
     SnapshotUnchecked = "snapshot_unchecked",
     /// The last snapshot turned `Some(None)` or `Some(())` into `None`, so a server that loads it ends up with a
     /// different state.

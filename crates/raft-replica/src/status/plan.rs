@@ -15,8 +15,8 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// Why the change would wait after these steps, or `None` if they complete it.
     pub waiting: Option<Condition>,
-    /// The voters that the change removes or demotes, in order, even if it waits before these
-    /// steps. A listed voter is included even while it joins or rejoins.
+    /// The voters that the complete change would remove or demote, in the order of their pids, even if it would have to
+    /// wait before those steps. This includes servers that are listed as voters, but are still joining or rejoining.
     pub dropped_voters: Vec<Pid>,
 }
 
@@ -40,7 +40,7 @@ pub enum Step {
     Remove(Pid),
 }
 
-/// Why the members of the cluster did not change.
+/// The error returned when a membership change fails, or does not complete in time.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReconfigureError {
@@ -48,11 +48,12 @@ pub enum ReconfigureError {
     /// [`Replica::status`](crate::Replica::status) shows why it is waiting.
     #[error("the members have not changed in time")]
     TimedOut,
-    /// Another call, on any server, replaced this one. Some of its steps may have happened.
+    /// Another membership change, requested on any server, has replaced this one. Some steps of this change may have
+    /// been carried out.
     #[error("another change of the members has replaced this one")]
     Superseded,
-    /// The cluster's list of servers differs from the list that the change is based on, as for
-    /// `raftctl member`. Nothing was changed.
+    /// The cluster's server list is no longer the one that this change was based on. This applies to changes that edit
+    /// the current list, such as those of `raftctl member`. Nothing was changed.
     #[error("another change of the members came first; check the members, and try again")]
     ListChanged,
     /// None of the members is in the new configuration. Keep at least one of them, and replace it later.

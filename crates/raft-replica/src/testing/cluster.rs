@@ -85,7 +85,8 @@ pub struct Cluster<M> {
 type Observer<M> = dyn Fn(&Cluster<M>, Pid, &mut Vec<(Pid, Packet)>);
 
 impl<M: Machine> Cluster<M> {
-    /// Starts servers with the pids from 1 on. `machine` returns the state of a new server.
+    /// Starts a cluster of `servers` servers, with the pids 1, 2 and so on. `machine` returns the initial state for
+    /// each server.
     pub fn new(servers: u32, seed: u64, machine: impl FnMut() -> M + 'static) -> Self {
         Self::with_settings(servers, seed, default_settings(M::Host::KIND), machine)
     }
@@ -142,7 +143,7 @@ impl<M: Machine> Cluster<M> {
         self.agenda.now()
     }
 
-    /// Returns the servers that run.
+    /// Returns the servers that are running.
     pub fn running(&self) -> impl Iterator<Item = Pid> + '_ {
         self.servers.iter().filter(|(_, server)| server.process.is_some()).map(|(pid, _)| *pid)
     }
@@ -152,7 +153,7 @@ impl<M: Machine> Cluster<M> {
         self.servers.keys().copied().collect()
     }
 
-    /// Returns the server that leads the latest term, if it runs.
+    /// Returns the leader of the latest term, if that server is running.
     pub fn leader(&self) -> Option<Pid> {
         let leaders = self.rafts().filter(|(_, raft)| raft.is_leader());
         leaders.max_by_key(|(_, raft)| raft.term()).map(|(pid, _)| pid)
@@ -216,8 +217,8 @@ impl<M: Machine> Cluster<M> {
     /// Restarts a server with another version of the program: an upgrade or a rollback. A program that is too old for
     /// the cluster stops again.
     ///
-    /// Create the cluster with the latest version, since it takes the commands and responses from that. To begin with
-    /// an older one, deploy it on a server before any time passes.
+    /// Create the cluster with the latest version of your state machine, because that determines the types of its
+    /// commands and responses. To begin with an older version, deploy that version on a server before any time passes.
     pub fn deploy<V: Machine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
         self.kill(pid);
         self.server(pid).program = Some(Program::new(machine));
@@ -276,7 +277,7 @@ impl<M: Machine> Cluster<M> {
         self.server(pid).disk.cut_power_at_random(&mut random);
     }
 
-    /// Lets time pass.
+    /// Runs the cluster for the given amount of virtual time.
     pub fn run(&mut self, time: Duration) {
         self.run_until(time, |_| false);
     }

@@ -68,10 +68,11 @@ use crate::machine::StateMachine;
 ///
 /// # The wall clock
 ///
-/// A library cannot set the clock, so the simulation only waits for a second. It finds a time from the clock in the state
-/// or in a response, even in whole seconds. It finds a comparison such as `lease_end <= SystemTime::now()` only if a lease
-/// happens to end within that second, which is unlikely for long leases. Forbid the clocks with clippy's
-/// `disallowed-methods` instead.
+/// `apply` must not read the wall clock, but the simulation can detect that only in part. A library cannot set the
+/// clock, so the simulation waits for one second, and then replays some logs. That reveals a clock reading that ends up
+/// in the state or in a response, even if it is rounded to whole seconds. It reveals a comparison such as
+/// `lease_end <= SystemTime::now()` only if a lease happens to end within that second, which is unlikely for long
+/// leases. To be safe, forbid the clocks with clippy's `disallowed-methods`.
 ///
 /// # Extreme variants
 ///
@@ -108,9 +109,10 @@ struct Exploration {
 }
 
 impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simulation<M> {
-    /// Returns a simulation. `machine` returns the first state. `command` returns a random command for a state.
+    /// Returns a simulation. `machine` returns the initial state, and `command` generates a random command for the
+    /// current state.
     ///
-    /// Choose from few keys and clients, so that the commands meet each other.
+    /// Draw keys and client names from a small set, so that the commands often interact with each other.
     pub fn new(
         machine: impl Fn() -> M + 'static,
         command: impl Fn(&M, &mut Rng) -> M::Command + 'static,
@@ -139,7 +141,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Repeats the selected commands, like a client that retries after a timeout. Each may change the state only once.
+    /// Repeats the selected commands, like a client that retries after a timeout. The simulation fails if a repeated
+    /// command changes the state a second time.
     ///
     /// Commands with a [request id](crate::Replica::propose_once) need no such check: `apply` sees them only once.
     ///
@@ -149,8 +152,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Adds a copy of an older version, as during a rolling upgrade. It leaves with the first command that
-    /// [requires](StateMachine::required_version) a later version.
+    /// Adds a copy of the state machine that runs an older version, as during a rolling upgrade. That copy takes part
+    /// until the first command that [requires](StateMachine::required_version) a later version.
     ///
     /// Until then, both versions must respond alike, and get the same state from each other's snapshots. Each
     /// command that requires no later version must mean the same to both, including its
@@ -168,7 +171,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Sets the seeds. Each one gives a log. The default is `0..200`.
+    /// Sets the seeds. Each seed generates one random log. The default is `0..200`.
     pub fn seeds(mut self, seeds: Range<u64>) -> Self {
         self.seeds = seeds;
         self

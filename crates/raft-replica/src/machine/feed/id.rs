@@ -31,7 +31,7 @@ pub struct EventId {
     pub(crate) tag: u64,
 }
 
-/// A text is not an [`EventId`].
+/// The error returned when a string is not a valid [`EventId`].
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("an event id has 16, 8 and 16 lowercase hexadecimal digits, separated by hyphens")]
 #[non_exhaustive]

@@ -20,7 +20,8 @@ use crate::status::{ClusterStatus, Plan, Status};
 /// error.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// How long the client waits for the next data of a backup. The server maps the pages of a database before it sends any.
+/// How long the client waits for the next data of a backup. The limit is generous because the server has to find all
+/// pages of a database before it sends the first one.
 const DATA_TIMEOUT: Duration = Duration::from_secs(3_600);
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -49,13 +50,13 @@ pub enum AdminError {
     /// The connection failed. The operation may still take effect.
     #[error("the connection with the server has failed")]
     Connection(#[source] io::Error),
-    /// The server answered with "no", or with this error.
+    /// The operation failed on the server, or a check such as `ready` was negative. The text gives the reason.
     #[error("{0}")]
     Failed(String),
-    /// The writer of a backup failed.
+    /// The backup could not be written to the given writer.
     #[error("cannot write the backup")]
     Write(#[source] io::Error),
-    /// The reader of a base has failed.
+    /// The earlier backup that the new one should continue (the base) could not be read.
     #[error("cannot read the base")]
     ReadBase(#[source] io::Error),
 }
@@ -83,7 +84,7 @@ impl Client {
         self.call(Operation::ClusterStatus)
     }
 
-    /// Checks that the server is up to date in its listed role.
+    /// Checks that the server is up to date, reports no problem, and has the role that the configuration gives it.
     pub fn ready(&self) -> Result<(), AdminError> {
         self.call(Operation::Ready)
     }
@@ -161,7 +162,8 @@ impl Client {
         self.exchange(operation, io::empty(), io::sink())
     }
 
-    /// Runs an operation that may read a base, and may write data.
+    /// Runs an operation on the server. If the server asks for an earlier backup, it is read from `base`, and any data
+    /// that the server streams back is written to `data`.
     fn exchange<T: DeserializeOwned>(
         &self,
         operation: Operation,

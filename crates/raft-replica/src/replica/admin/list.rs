@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::membership::{Address, Key, Servers, Suffrage, servers_of};
 
-/// The servers that a cluster or a configuration lists. While a change is under way, the members differ from them.
+/// The servers that a cluster or a configuration lists. During a membership change, the actual members can differ from
+/// this list.
 ///
 /// The log records neither `info` nor `listen`, so the list lacks these fields of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +23,7 @@ pub struct ServerList {
 /// A server of a [`ServerList`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListedServer {
-    /// Where its peers find it.
+    /// The url at which its peers connect to it.
     pub url: String,
     /// The public keys that it may use.
     pub keys: BTreeSet<String>,

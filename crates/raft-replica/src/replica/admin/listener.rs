@@ -26,11 +26,12 @@ const MAX_INCOMPLETE: usize = 32;
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How many requests run at a time. Slow operations leave room for quick ones, such as probes.
+/// How many requests run at a time. Slow operations have a lower limit, so that quick ones, such as health probes, can
+/// always run.
 const MAX_RUNNING: usize = 32;
 const MAX_RUNNING_SLOW: usize = 16;
 
-/// How long a stopping server lets its clients take their results.
+/// How long a stopping server waits for its clients to read their results.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// The pause after an error. A lack of file descriptors would otherwise cause a busy loop.
@@ -88,7 +89,8 @@ struct Handlers<'scope, 'env> {
 impl Listener {
     fn run(&mut self, mut handlers: Handlers) {
         while !handlers.shared.stopped.is_set() {
-            // The client stays in the backlog, and gets another attempt or its own timeout.
+            // After an error, a connecting client stays in the listen backlog. It is accepted in a later iteration, or
+            // times out by itself.
             if self.wait().and_then(|()| self.accept()).is_err() {
                 thread::sleep(BACKOFF);
             }

@@ -19,7 +19,7 @@ const BACKLOG: i32 = 128;
 #[derive(Debug)]
 pub(super) struct SocketFile {
     pub listener: UnixListener,
-    /// Holds the lock, so the file never belongs to another process.
+    /// Keeps the data directory locked, so that the socket file that `drop` removes cannot belong to another process.
     directory: Directory,
 }
 
@@ -32,7 +32,8 @@ impl SocketFile {
         }
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         with_address(&directory.path(""), |address| socket.bind(address))?;
-        // No client can connect before `listen`, whatever the umask allows.
+        // Restrict the permissions before calling `listen`. No client can connect until then, so a permissive umask
+        // opens no window.
         fs::set_permissions(directory.path(NAME), Permissions::from_mode(0o600))?;
         socket.listen(BACKLOG)?;
         socket.set_nonblocking(true)?;
@@ -42,7 +43,7 @@ impl SocketFile {
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // A file that stays refuses all connections, and the next process replaces it.
+        // Ignore an error. A leftover socket file refuses all connections, and the next process replaces it.
         let _ = self.directory.remove(NAME);
     }
 }
@@ -56,7 +57,8 @@ pub(super) fn connect(directory: &Path, timeout: Duration) -> io::Result<UnixStr
     Ok(OwnedFd::from(socket).into())
 }
 
-/// An address holds only about 100 bytes. On Linux, a descriptor of the directory gives any path a short name.
+/// Calls `act` with the address of the socket in `directory`. The path of a Unix socket is limited to about 100 bytes,
+/// so on Linux, a longer one is reached through a file descriptor of the directory, under `/proc/self/fd`.
 fn with_address(directory: &Path, act: impl FnOnce(&SockAddr) -> io::Result<()>) -> io::Result<()> {
     match SockAddr::unix(directory.join(NAME)) {
         Err(_) if cfg!(target_os = "linux") => {

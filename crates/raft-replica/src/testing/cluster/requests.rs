@@ -146,7 +146,7 @@ impl<M: Machine> Cluster<M> {
         if self.is_read_ready(begun) { self.read_local(server, read) } else { None }
     }
 
-    /// Reads the copy of a server, if it runs.
+    /// Reads a server's local copy of the state, which may be stale. Returns `None` if the server is not running.
     ///
     /// # Panics
     ///
@@ -155,7 +155,8 @@ impl<M: Machine> Cluster<M> {
         self.read_host::<M, R>(server, read)
     }
 
-    /// Reads the copy of a server with [another version](Self::deploy), if it runs.
+    /// Reads the local copy of a server that runs [another version](Self::deploy) of the state machine. Returns `None`
+    /// if the server is not running.
     ///
     /// # Panics
     ///
