@@ -71,14 +71,14 @@ pub enum BackupError {
     /// The earlier backup that the new one should continue comes from another cluster. Each restore starts a new
     /// cluster, so a backup from before a restore causes this error too.
     #[error(
-        "the base comes from another cluster, or from before a restore; use a backup of this cluster"
+        "the base backup comes from another cluster, or from before a restore; use a backup of this cluster"
     )]
     OtherCluster,
     /// The earlier backup that the new one should continue is too old: the server no longer stores the entries that
     /// follow it.
     #[error(
-        "the history of this server goes back only to index {oldest}, and the base does not reach that; use a later \
-         base, or try another server"
+        "the history of this server goes back only to index {oldest}, but the base backup ends before that; use a \
+         later base, or try another server"
     )]
     #[non_exhaustive]
     Gap {
@@ -87,7 +87,9 @@ pub enum BackupError {
     },
     /// The earlier backup that the new one should continue contains entries that the server has not received, and that
     /// may be committed.
-    #[error("this server is behind the base; back up a server that is up to date")]
+    #[error(
+        "this server lacks entries that the base backup contains; back up a server that is up to date"
+    )]
     BehindBase,
     /// The backup contains no database to export, for this reason.
     #[error("the backup has no database: {0}")]

@@ -118,7 +118,7 @@ impl Members {
         let missing: Vec<Pid> = committed.missing_voters().collect();
         if !missing.is_empty() && !committed.awaits_voters {
             let message = format!(
-                "fewer voters than listed: commands are committed without {}, so fewer disks have them",
+                "fewer voters than listed: commands are committed without {}, so they are stored on fewer disks",
                 list(&missing)
             );
             notices.push(Condition::notice(ConditionKind::MissingVoters, message).about(missing));

@@ -198,7 +198,8 @@ impl Problems {
             return Some(Condition::problem(ConditionKind::ApplyStalled, message));
         }
         if self.lacks_entries && space.is_low_on_space() {
-            let message = "the log has no reserve left, so this server drops new entries until a snapshot succeeds";
+            let message = "the log is full and has used up its reserved space, so this server drops new entries \
+                           until a snapshot succeeds";
             return Some(Condition::problem(ConditionKind::LogFull, message));
         }
         if self.lag.time() >= self.settings.election_timeouts(MAX_LAG) {
@@ -265,7 +266,11 @@ fn stalled_leader(raft: &Raft) -> Condition {
         "this server leads, but cannot add commands to its own log; see its other conditions"
             .to_owned()
     } else {
-        format!("no majority: this server leads, and waits for the disk of {}", list(&behind))
+        format!(
+            "no majority: this server leads, but cannot commit until more voters have stored its entries; check the \
+             disk of {}",
+            list(&behind)
+        )
     };
     Condition::problem(ConditionKind::NoProgress, message).about(behind)
 }

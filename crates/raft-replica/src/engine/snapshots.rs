@@ -106,7 +106,8 @@ impl SnapshotCoordinator {
             conditions.push(Condition::warning(ConditionKind::SnapshotUnchecked, message));
         }
         if written.has_old_reader {
-            let message = "an old read transaction makes the database grow; keep no table after the closure of a read";
+            let message = "an old read transaction makes the database grow; do not keep a table after the \
+                           closure of a read has returned";
             conditions.push(Condition::warning(ConditionKind::OldReadTransaction, message));
         }
         if let Some(changed) = written.changed {

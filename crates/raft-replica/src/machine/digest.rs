@@ -36,9 +36,9 @@ impl Digest {
     /// even if it can choose both its name and its command. A hash keyed with the cluster's secret is not an option,
     /// because a restore replaces the secret but keeps the request ids.
     pub(super) fn owned_by(self, owner: &str) -> Self {
-        // All anonymous clients share the empty owner name, so there is nobody to protect them from, and the cost of
-        // SHA-256 can be saved. Setting the top bit is enough to distinguish their digests from those of requests that
-        // have no owner at all.
+        // All anonymous clients share the empty owner name, so no hash could protect them from each other, and the cost
+        // of SHA-256 can be saved. Setting the top bit is enough to distinguish their digests from those of requests
+        // that have no owner at all.
         if owner.is_empty() {
             return Self((u128::from_le_bytes(self.0) | 1 << 127).to_le_bytes());
         }

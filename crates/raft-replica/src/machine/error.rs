@@ -13,26 +13,26 @@ use super::sessions::TooOld;
 pub(crate) enum MachineError {
     #[error(
         "the application's `apply` has panicked at entry {index}, whose command is {command}; no data is lost, so \
-         start a corrected program. If that is impossible, examine the command with `raftctl log`, and start a new \
-         cluster without it and all later ones with `raftctl restore --before {index}`"
+         start a corrected program. If that is impossible, use `raftctl log` to examine the command, and `raftctl \
+         restore --before {index}` to start a new cluster without that command and all later ones"
     )]
     ApplyPanicked { index: u64, command: TextExcerpt },
     #[error(
-        "the application's `on_deadline` has panicked at entry {index}; no data is lost, so start a corrected \
-         program. If that is impossible, find the command that has set the deadline with `raftctl log`, and start a \
-         new cluster without it and all later ones with `raftctl restore --before`"
+        "the application's `on_deadline` has panicked at entry {index}; no data is lost, so start a corrected program. \
+         If that is impossible, use `raftctl log` to find the command that set the deadline, and `raftctl restore \
+         --before` to start a new cluster without that command and all later ones"
     )]
     OnDeadlinePanicked { index: u64 },
     #[error(
-        "the application's `deadline` has panicked after entry {index}; no data is lost, so start a corrected \
-         program. If that is impossible, find the command that has caused it with `raftctl log`, and start a new \
-         cluster without it and all later ones with `raftctl restore --before`"
+        "the application's `deadline` has panicked after entry {index}; no data is lost, so start a corrected program. \
+         If that is impossible, use `raftctl log` to find the command that caused the panic, and `raftctl restore \
+         --before` to start a new cluster without that command and all later ones"
     )]
     DeadlinePanicked { index: u64 },
     #[error(
         "the application's `{method}` has returned an error at entry {index}: {cause}; the disk works and no data is \
-         lost, so start a corrected program. If that is impossible, find the command that has caused it with \
-         `raftctl log`, and start a new cluster without it and all later ones with `raftctl restore --before`"
+         lost, so start a corrected program. If that is impossible, use `raftctl log` to find the command that caused \
+         the error, and `raftctl restore --before` to start a new cluster without that command and all later ones"
     )]
     #[cfg(feature = "redb")]
     Returned { method: &'static str, index: u64, cause: TextExcerpt },
@@ -41,9 +41,9 @@ pub(crate) enum MachineError {
     )]
     LoadSnapshot(io::Error),
     #[error(
-        "this program cannot decode the command of entry {index}: {cause}; start the program that has proposed it on \
-         this server too. A new variant needs a `required_version`. A new field must be an `Option`, whose `Some` \
-         needs one"
+        "this program cannot decode the command of entry {index}: {cause}; upgrade this server to the program that \
+         proposed the command. To prevent this, let `required_version` return the new version for each new variant. A \
+         new field must be an `Option`, and `Some` must require the new version too"
     )]
     UnknownCommand { index: u64, cause: TextExcerpt },
     #[error(

@@ -285,7 +285,7 @@ impl StoredSnapshot {
         // The engine uses `id` to decide whether to install a snapshot, but afterwards continues from the entry that
         // the header names. The sender of the snapshot supplies both, so check that they agree.
         if header.last != id.last {
-            let message = "the header of the snapshot names another entry than its file";
+            let message = "the header of the snapshot and its file disagree about the last entry";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         Ok(Self { id, header, state })

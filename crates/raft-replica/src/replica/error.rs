@@ -72,7 +72,10 @@ pub enum ReadError {
 #[non_exhaustive]
 pub enum TransferError {
     /// The server did not become the leader in time. It may be down, or its log may be incomplete.
-    #[error("server {to} has not become the leader in time")]
+    #[error(
+        "server {to} has not become the leader in time; check that it is a voter, and that it is running and up to \
+         date"
+    )]
     #[non_exhaustive]
     TimedOut {
         /// The server that was asked to take over.

@@ -177,7 +177,8 @@ pub enum ProposeError<R> {
     /// nothing. However, another attempt with this id may be applied once the cluster's time catches up, so the outcome
     /// is unknown.
     #[error(
-        "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock that has made the id"
+        "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock of \
+         the client that created the id"
     )]
     WrongClock,
     /// The response did not arrive in time. The command is still in flight, and may yet be applied, but never twice.

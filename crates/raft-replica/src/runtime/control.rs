@@ -41,7 +41,7 @@ pub enum SnapshotError {
     Failed(String),
     /// The snapshot did not finish within the timeout, and is still being written.
     /// [`Event::Snapshot`](crate::Event::Snapshot) reports its end.
-    #[error("the snapshot is not written yet; the server continues with it")]
+    #[error("the snapshot has not finished in time; the server continues to write it")]
     TimedOut,
     /// The server has stopped.
     #[error("the server has stopped")]

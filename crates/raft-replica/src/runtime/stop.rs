@@ -31,9 +31,9 @@ pub(crate) enum Failure {
         "the log cannot be written: {0}; check the data directory and its disk, and start the server again"
     )]
     Log(#[from] io::Error),
-    #[error("the server has lost its network: {0}")]
+    #[error("the network transport of the server has failed: {0}")]
     Network(String),
-    #[error("the {0} thread of the server has panicked, which is a mistake in this library")]
+    #[error("the {0} thread of the server has panicked, which is a bug in this library")]
     Panicked(&'static str),
     #[error("the disk or the state machine hangs, so these threads have not ended: {0}")]
     Blocked(String),

@@ -90,14 +90,16 @@ pub enum CheckError {
     #[error("{0}")]
     Problem(Condition),
     /// The check could not be completed, because no leader that is supported by a majority answered in time.
-    #[error("no leader with a majority has answered in time")]
+    #[error(
+        "no leader that a majority supports has answered in time; check that enough servers are running"
+    )]
     Unconfirmed,
     /// This server is still catching up with the leader.
     #[error("this server has not caught up with the leader")]
     Behind,
     /// This server does not have the role that the cluster's configuration gives it yet. It is waiting to be promoted,
     /// demoted or removed.
-    #[error("this server waits for its promotion, demotion or removal")]
+    #[error("this server is waiting to be promoted, demoted or removed")]
     OtherRole,
     /// The cluster would lose its majority without this server, because these other voters are not healthy.
     #[error("a majority needs this server; down or behind: {}", list(.0))]
@@ -110,7 +112,11 @@ pub enum CheckError {
     OnlyRelay,
     /// Commands would fail without this server, since the disks of these voters are almost full, or their logs are
     /// full.
-    #[error("commands would fail without this server, since the disk or the log is full on {}; begin there", list(.0))]
+    #[error(
+        "commands would fail without this server, since the disk or the log is full on {}; free some space there, or \
+         begin a rolling restart there",
+        list(.0)
+    )]
     LowOnSpace(Vec<Pid>),
     /// A membership change is under way, and its next step may need this server.
     #[error("a membership change is under way; try again when it is complete")]

@@ -46,11 +46,15 @@ pub enum Step {
 pub enum ReconfigureError {
     /// The change did not finish in time. It continues, unless there was no leader to begin it.
     /// [`Replica::status`](crate::Replica::status) shows why it is waiting.
-    #[error("the members have not changed in time")]
+    #[error(
+        "the membership change has not completed in time; the status of the leader shows what it is waiting for"
+    )]
     TimedOut,
     /// Another membership change, requested on any server, has replaced this one. Some steps of this change may have
     /// been carried out.
-    #[error("another change of the members has replaced this one")]
+    #[error(
+        "another membership change has replaced this one; check the members before you try again"
+    )]
     Superseded,
     /// The cluster's server list is no longer the one that this change was based on. This applies to changes that edit
     /// the current list, such as those of `raftctl member`. Nothing was changed.

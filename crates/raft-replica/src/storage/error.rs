@@ -32,11 +32,14 @@ pub(crate) enum OpenError {
     OtherCluster { path: PathBuf, found: String, expected: String },
     #[error("it belongs to {found}, but this program has {expected}")]
     OtherMachine { found: MachineKind, expected: MachineKind },
-    #[error("{0}, and no other server has a copy. `raftctl backup` saves what is left")]
+    #[error(
+        "{0}, and no other server has a copy. Use `raftctl backup` to save the data that is left"
+    )]
     OnlyCopy(Corruption),
     #[error(
-        "{0}. If this read error stays, move the data directory aside, and start the server with an empty one. It \
-         then rejoins, if the other voters are a majority. Otherwise `raftctl backup` saves what is readable"
+        "{0}. If this read error persists, move the data directory aside, and start the server with an empty one. It \
+         then rejoins, provided that the other voters form a majority. Otherwise use `raftctl backup` to save the data \
+         that is still readable"
     )]
     Unreadable(io::Error),
     #[error(
@@ -50,7 +53,7 @@ pub(crate) enum OpenError {
     UnknownFormat { path: PathBuf, version: u32 },
     #[error("{0} is not a file of this library; move it, or choose another data directory")]
     ForeignFile(PathBuf),
-    #[error("{0} has no data of a server")]
+    #[error("{0} contains no data of a server; check the path")]
     Empty(PathBuf),
     #[error("the data directory is not empty: it has {0}")]
     NotEmpty(PathBuf),
@@ -97,7 +100,8 @@ pub(crate) fn needs_redb() -> io::Error {
 
 /// Returns the error for an incoming snapshot that belongs to the other kind of machine.
 pub(crate) fn other_kind_of_leader() -> io::Error {
-    let text = "only one of the leader and this server has a machine on disk; start the same program on both";
+    let text = "the leader and this server run different kinds of state machine, one in memory and one on disk; \
+                start the same program on both";
     io::Error::new(ErrorKind::Unsupported, text)
 }
 

@@ -170,7 +170,7 @@ impl<M: Machine> Cluster<M> {
         self.server(pid)
     }
 
-    /// Starts a server that does not run.
+    /// Starts a server that is not running, for example after [`kill`](Self::kill).
     ///
     /// # Panics
     ///

@@ -87,7 +87,8 @@ impl ConnectivityFault {
             ),
             Self::OwnKeyRejected => (
                 ConditionKind::KeyRejected,
-                "this server's key is rejected by a peer that does not list it",
+                "this server's key is rejected by a peer that does not list it: check the keys in the configurations \
+                 of both",
             ),
             Self::MissingKey => (
                 ConditionKind::KeyRejected,
@@ -95,7 +96,8 @@ impl ConnectivityFault {
             ),
             Self::ClusterName => (
                 ConditionKind::ConfigMismatch,
-                "a peer is rejected, since its configuration has another cluster name",
+                "a peer is rejected, since its configuration has another cluster name: use the same name on all \
+                 servers",
             ),
             Self::TransportVersion(version) => {
                 let message = format!(
@@ -141,9 +143,10 @@ impl PeerFault {
                 Kind::Unreachable,
                 "has shut down or removed this server, and has not connected since",
             ),
-            Self::UnknownHost => {
-                (Kind::Unreachable, "has a host name without an address: check its url and the DNS")
-            }
+            Self::UnknownHost => (
+                Kind::Unreachable,
+                "has a host name that does not resolve: check its url and the DNS",
+            ),
             Self::Refused => (
                 Kind::Unreachable,
                 "refuses connections: it does not run, or listens at another url",
@@ -153,7 +156,8 @@ impl PeerFault {
             }
             Self::OneWay => (
                 Kind::Unreachable,
-                "is heard, but hears nothing: check its url, the firewall, and that no pid runs twice",
+                "reaches this server, but receives nothing from it: check its url, the firewall, and that no two \
+                 processes use the same pid",
             ),
             Self::Handshake => (
                 Kind::KeyRejected,
@@ -164,9 +168,10 @@ impl PeerFault {
                 Kind::DuplicatePid,
                 "is cloned: two processes run with its pid, so stop one of them",
             ),
-            Self::ForeignCluster => {
-                (Kind::ForeignCluster, "runs with the data directory of another cluster")
-            }
+            Self::ForeignCluster => (
+                Kind::ForeignCluster,
+                "runs with the data directory of another cluster: stop it, or start it with the right directory",
+            ),
             Self::LostData => (
                 Kind::LostData,
                 "has lost its data, and rejoins once the other voters have a leader",

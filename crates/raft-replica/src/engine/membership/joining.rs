@@ -173,7 +173,7 @@ impl Joining {
             return None;
         }
         let message = format!(
-            "the data directory belongs to another cluster than that of {}",
+            "the data directory belongs to a different cluster than the data of {}",
             list(&foreign)
         );
         Some(Condition::problem(ConditionKind::ForeignCluster, message).about(foreign))
@@ -217,8 +217,8 @@ impl Joining {
         let silent = self.others(|heard| heard.is_none());
         if !silent.is_empty() {
             let message = format!(
-                "no answer from {}; a new cluster needs all listed servers, and a running one answers only after it \
-                 has added this server",
+                "no answer from {}; a new cluster needs all listed servers, and an existing cluster answers only after \
+                 this server was added to its configuration",
                 list(&silent)
             );
             return Condition::problem(ConditionKind::NoCluster, message).about(silent);
@@ -239,8 +239,11 @@ impl Joining {
         }
         let different = self.others(|heard| heard == Some(Heard::OtherList));
         if !different.is_empty() {
-            let message =
-                format!("the configuration lists other servers than that of {}", list(&different));
+            let message = format!(
+                "this server's configuration lists different servers than the configuration of {}; a new cluster \
+                 needs the same list on all servers",
+                list(&different)
+            );
             return Condition::problem(ConditionKind::ConfigMismatch, message).about(different);
         }
         waiting_for_leader()
@@ -271,7 +274,7 @@ impl Joining {
 fn waiting_for_leader() -> Condition {
     Condition::problem(
         ConditionKind::Joining,
-        "waits until the leader adds this server to the cluster",
+        "this server is waiting for the leader to add it to the cluster",
     )
 }
 

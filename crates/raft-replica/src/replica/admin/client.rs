@@ -57,7 +57,7 @@ pub enum AdminError {
     #[error("cannot write the backup")]
     Write(#[source] io::Error),
     /// The earlier backup that the new one should continue (the base) could not be read.
-    #[error("cannot read the base")]
+    #[error("cannot read the base backup")]
     ReadBase(#[source] io::Error),
 }
 

@@ -70,7 +70,8 @@ pub(crate) enum Check {
     )]
     Determinism,
     #[error(
-        "the same entries have another effect a second later; use `Entry::time` instead of the clock"
+        "the same entries have a different effect when they are replayed a second later; use `Entry::time` instead of \
+         the clock"
     )]
     Clock,
     #[error("a snapshot does not restore the whole state")]
@@ -109,8 +110,8 @@ pub(crate) enum Check {
     Invariant(&'static str),
     #[cfg(feature = "redb")]
     #[error(
-        "two copies differ after other transactions or a restart; look for a clock, a random number, the order of a \
-         `HashMap`, or state outside the database"
+        "two copies differ after grouping the same entries into different transactions, or after a restart; look for a \
+         clock, a random number, the order of a `HashMap`, or state outside the database"
     )]
     Batching,
     #[cfg(feature = "redb")]
@@ -118,7 +119,7 @@ pub(crate) enum Check {
     Database,
     #[cfg(feature = "redb")]
     #[error(
-        "one version cannot open the database of the other; give a table with other types a new name"
+        "one version cannot open the database of the other; if you change the types of a table, give it a new name"
     )]
     Tables,
     #[error("the state machine has panicked")]

@@ -91,7 +91,7 @@ fn a_bootstrap_waits_until_all_listed_servers_run_with_the_same_list() {
     cluster.assert_status(TWO, "no answer from server 3; a new cluster needs all listed servers");
     cluster.restart_with(&[THREE], &file([ONE, TWO, THREE, FOUR]));
     cluster.assert_unavailable(ONE, 2);
-    cluster.assert_status(TWO, "lists other servers than that of server 3");
+    cluster.assert_status(TWO, "lists different servers than the configuration of server 3");
     cluster.restart_with(&[THREE], &file([ONE, TWO, THREE]));
     cluster.write(ONE, [3]);
     cluster.assert_reads(TWO, 1..4);
@@ -116,7 +116,7 @@ fn a_server_with_the_disk_of_another_cluster_waits_and_disturbs_no_member() {
     cluster.replace_disk(THREE, other.disk(THREE).copy());
     cluster.start(THREE);
     cluster.assert_unavailable(THREE, 9);
-    cluster.assert_status(THREE, "belongs to another cluster than that of servers 1 and 2");
+    cluster.assert_status(THREE, "belongs to a different cluster than the data of servers 1 and 2");
     cluster.write(TWO, [1]);
     cluster.assert_reads(ONE, 1..2);
     assert_eq!(cluster.term(ONE), Term(1));
