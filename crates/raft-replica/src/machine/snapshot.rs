@@ -32,7 +32,8 @@ type WriteState = dyn FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>>
 type CheckState = dyn FnOnce(&mut dyn Read) -> io::Result<()> + Send;
 
 impl Snapshot {
-    /// Returns a snapshot that this closure writes. The writer is buffered.
+    /// Creates a snapshot from a closure that writes the state. The closure runs later, on another thread, and gets a
+    /// buffered writer.
     ///
     /// If any write fails, the server discards the snapshot, even if the closure returns `Ok`.
     pub fn new(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Self {
@@ -42,8 +43,9 @@ impl Snapshot {
     /// Adds a check that the written file must pass before it replaces the log. The reader is buffered.
     ///
     /// The check should reject each file that [`restore`](crate::State::restore) would reject. It runs after the
-    /// closure that writes was dropped. The server assumes that it builds a second state while it reads. If memory
-    /// runs low, the reader fails, and the server keeps the snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
+    /// closure that writes the state has been dropped. The server assumes that the check builds a second copy of the
+    /// state while it reads, and watches the free memory. If memory runs low, the reader fails, and the server keeps
+    /// the snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
     ///
     /// ```
     /// use raft_replica::Snapshot;
@@ -61,7 +63,8 @@ impl Snapshot {
         self
     }
 
-    /// Returns a snapshot whose closure also reports a value that the encoding changes.
+    /// Like `new`, but the closure also returns the location of any value that would decode as a different one, such as
+    /// `Some(None)`.
     pub(super) fn encoded(
         write: impl FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>> + Send + 'static,
     ) -> Self {
@@ -130,7 +133,8 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// The library's part of the replicated state.
+/// The replicated data that the library keeps beside the application's state, such as the membership and the sessions.
+/// Each snapshot begins with it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     /// The last applied entry.
@@ -139,8 +143,8 @@ pub(crate) struct SnapshotHeader {
     pub time: Timestamp,
     pub membership: Arc<Membership>,
     pub sessions: Sessions,
-    /// The terms of the committed entries. Old log segments may also contain entries that were later overwritten, and
-    /// their terms tell the two apart.
+    /// The term of each committed entry. Old log segments may still contain uncommitted entries that a later leader
+    /// overwrote, and comparing the terms tells those from the committed ones.
     pub terms: Terms,
     pub(super) responses: Responses,
     /// The request table. Only the applier updates this field and `responses`. Tools that advance a header without a
@@ -180,7 +184,8 @@ impl SnapshotHeader {
         self.membership.origin.entry_index(index)
     }
 
-    /// Returns the greatest request id that was recorded, or the floor of the request table if that is greater.
+    /// Returns the greatest request id that the request table has recorded, or that it refuses as too old, whichever is
+    /// greater.
     pub(crate) fn greatest_request_id(&self) -> Option<RequestId> {
         self.requests.greatest()
     }
@@ -201,7 +206,8 @@ impl SnapshotHeader {
         self.unfinished = Some(Box::new(batch));
     }
 
-    /// Returns the part of the entry after `last` that the state includes, if any.
+    /// If the snapshot was taken in the middle of a batch, returns that batch's entry, cut down to the commands that
+    /// were applied.
     pub(crate) fn unfinished_entry(&self) -> Option<&LogEntry> {
         self.unfinished.as_ref().map(|batch| &batch.entry)
     }
@@ -276,10 +282,10 @@ impl StoredSnapshot {
     pub(crate) fn open(snapshots: &SharedStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut state = snapshots.open(id)?;
         let header = SnapshotHeader::read(&mut state.bytes)?;
-        // The engine decides by the id whether to install a snapshot, but then continues from its header. Both come
-        // from the sender of the snapshot, so check that they agree.
+        // The engine uses `id` to decide whether to install a snapshot, but afterwards continues from the entry that
+        // the header names. The sender of the snapshot supplies both, so check that they agree.
         if header.last != id.last {
-            let message = "the header of the snapshot names another entry than its file";
+            let message = "the header of the snapshot and its file disagree about the last entry";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         Ok(Self { id, header, state })

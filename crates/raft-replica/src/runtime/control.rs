@@ -39,8 +39,9 @@ pub enum SnapshotError {
     /// The snapshot failed for this reason, such as a full disk.
     #[error("the snapshot cannot be written: {0}")]
     Failed(String),
-    /// The snapshot takes longer. [`Event::Snapshot`](crate::Event::Snapshot) reports its end.
-    #[error("the snapshot is not written yet; the server continues with it")]
+    /// The snapshot did not finish within the timeout, and is still being written.
+    /// [`Event::Snapshot`](crate::Event::Snapshot) reports its end.
+    #[error("the snapshot has not finished in time; the server continues to write it")]
     TimedOut,
     /// The server has stopped.
     #[error("the server has stopped")]

@@ -36,8 +36,8 @@ pub(in crate::engine) struct Joining {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The server never stored data of a cluster. If that holds for all listed servers, and they agree on the list and
-    /// on the kind of machine, the voter with the lowest pid bootstraps a cluster.
+    /// The server has never stored data of a cluster. If that holds for all listed servers, and they agree on the list
+    /// and on the kind of machine, the voter with the lowest pid bootstraps a cluster.
     MayBootstrap,
     /// The server waits for an existing cluster.
     JoinOnly,
@@ -130,7 +130,8 @@ impl Joining {
         is_due.then(|| self.request(None))
     }
 
-    /// Returns the first members, if this server must bootstrap the cluster now.
+    /// Returns the initial members of a new cluster, if this server is the one that bootstraps it, and all listed
+    /// servers have agreed.
     pub(super) fn poll_bootstrap(
         &self,
         applicants: &Applicants,
@@ -172,7 +173,7 @@ impl Joining {
             return None;
         }
         let message = format!(
-            "the data directory belongs to another cluster than that of {}",
+            "the data directory belongs to a different cluster than the data of {}",
             list(&foreign)
         );
         Some(Condition::problem(ConditionKind::ForeignCluster, message).about(foreign))
@@ -216,8 +217,8 @@ impl Joining {
         let silent = self.others(|heard| heard.is_none());
         if !silent.is_empty() {
             let message = format!(
-                "no answer from {}; a new cluster needs all listed servers, and a running one answers only after it \
-                 has added this server",
+                "no answer from {}; a new cluster needs all listed servers, and an existing cluster answers only after \
+                 this server was added to its configuration",
                 list(&silent)
             );
             return Condition::problem(ConditionKind::NoCluster, message).about(silent);
@@ -238,8 +239,11 @@ impl Joining {
         }
         let different = self.others(|heard| heard == Some(Heard::OtherList));
         if !different.is_empty() {
-            let message =
-                format!("the configuration lists other servers than that of {}", list(&different));
+            let message = format!(
+                "this server's configuration lists different servers than the configuration of {}; a new cluster \
+                 needs the same list on all servers",
+                list(&different)
+            );
             return Condition::problem(ConditionKind::ConfigMismatch, message).about(different);
         }
         waiting_for_leader()
@@ -270,7 +274,7 @@ impl Joining {
 fn waiting_for_leader() -> Condition {
     Condition::problem(
         ConditionKind::Joining,
-        "waits until the leader adds this server to the cluster",
+        "this server is waiting for the leader to add it to the cluster",
     )
 }
 

@@ -7,17 +7,19 @@ use crate::status::{Condition, ConditionKind};
 
 /// An observation that explains why a server cannot talk to another one.
 ///
-/// The cluster may work despite a fault. Each one is therefore only a warning.
+/// The cluster may work despite such a fault, so the status reports it only as a warning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ConnectivityFault {
     /// The fault concerns this peer.
     Peer(Pid, PeerFault),
-    /// The server has rejected a connection whose key it does not list. Any stranger can cause that, so it is reported
-    /// only while a listed peer fails the handshake or has left.
+    /// This server has rejected a connection that used a key which it does not list. Anyone who can reach the port can
+    /// cause that, so the fault is reported only when it may explain a listed peer's trouble: while that peer fails the
+    /// handshake or has left.
     UnlistedKey,
-    /// A peer proved its identity, but rejects the key of the server.
+    /// A peer proved its identity, but rejects this server's key.
     OwnKeyRejected,
-    /// The server rejects connections without keys. It is reported like [`UnlistedKey`](Self::UnlistedKey).
+    /// This server has rejected a connection that used no key. Like [`UnlistedKey`](Self::UnlistedKey), this is
+    /// reported only while a listed peer fails the handshake or has left.
     MissingKey,
     /// The server rejects a peer whose configuration specifies a different cluster name.
     ClusterName,
@@ -44,13 +46,13 @@ pub(crate) enum PeerFault {
     Handshake,
     /// The peer and the server share no version of this library's protocol.
     ProtocolVersion {
-        /// The newest version of the server.
+        /// The newest protocol version that this server speaks.
         own: u8,
-        /// The newest version of the peer.
+        /// The newest protocol version that the peer speaks.
         peer: u8,
-        /// The oldest version of the server.
+        /// The oldest protocol version that this server speaks.
         own_oldest: u8,
-        /// The oldest version of the peer.
+        /// The oldest protocol version that the peer speaks.
         peer_oldest: u8,
     },
     /// Two processes run with the peer's pid.
@@ -68,7 +70,7 @@ pub(crate) enum PeerFault {
         /// The [`VERSION`](crate::StateMachine::VERSION) of the peer's program.
         program: u32,
     },
-    /// The peer asks to join, but its program runs the other kind of machine.
+    /// The peer asks to join, but its program runs the other kind of state machine (in memory or on disk).
     OtherMachine { own: MachineKind, peer: MachineKind },
 }
 
@@ -85,7 +87,8 @@ impl ConnectivityFault {
             ),
             Self::OwnKeyRejected => (
                 ConditionKind::KeyRejected,
-                "this server's key is rejected by a peer that does not list it",
+                "this server's key is rejected by a peer that does not list it: check the keys in the configurations \
+                 of both",
             ),
             Self::MissingKey => (
                 ConditionKind::KeyRejected,
@@ -93,7 +96,8 @@ impl ConnectivityFault {
             ),
             Self::ClusterName => (
                 ConditionKind::ConfigMismatch,
-                "a peer is rejected, since its configuration has another cluster name",
+                "a peer is rejected, since its configuration has another cluster name: use the same name on all \
+                 servers",
             ),
             Self::TransportVersion(version) => {
                 let message = format!(
@@ -139,9 +143,10 @@ impl PeerFault {
                 Kind::Unreachable,
                 "has shut down or removed this server, and has not connected since",
             ),
-            Self::UnknownHost => {
-                (Kind::Unreachable, "has a host name without an address: check its url and the DNS")
-            }
+            Self::UnknownHost => (
+                Kind::Unreachable,
+                "has a host name that does not resolve: check its url and the DNS",
+            ),
             Self::Refused => (
                 Kind::Unreachable,
                 "refuses connections: it does not run, or listens at another url",
@@ -151,7 +156,8 @@ impl PeerFault {
             }
             Self::OneWay => (
                 Kind::Unreachable,
-                "is heard, but hears nothing: check its url, the firewall, and that no pid runs twice",
+                "reaches this server, but receives nothing from it: check its url, the firewall, and that no two \
+                 processes use the same pid",
             ),
             Self::Handshake => (
                 Kind::KeyRejected,
@@ -162,9 +168,10 @@ impl PeerFault {
                 Kind::DuplicatePid,
                 "is cloned: two processes run with its pid, so stop one of them",
             ),
-            Self::ForeignCluster => {
-                (Kind::ForeignCluster, "runs with the data directory of another cluster")
-            }
+            Self::ForeignCluster => (
+                Kind::ForeignCluster,
+                "runs with the data directory of another cluster: stop it, or start it with the right directory",
+            ),
             Self::LostData => (
                 Kind::LostData,
                 "has lost its data, and rejoins once the other voters have a leader",
