@@ -123,9 +123,10 @@ impl Config {
     /// Tests may call this in parallel. A server needs about 30 file descriptors, so **this raises the process's
     /// soft limit of open files** to 10,240, or to the hard limit if that is lower.
     ///
-    /// For about a minute, Linux gives the ports to nobody who asks for just any free one, such as another test. After
-    /// that, or on other systems, another program may take a port before the server starts, and the start then fails.
-    /// This cannot happen on the network of the feature `testing`, which uses no ports.
+    /// The ports are reserved for about a minute: during that time, Linux does not assign them to a socket that asks
+    /// for an arbitrary free port, such as that of another test. After that, or on other systems, another program may
+    /// take a port before the server starts, and the start then fails. This cannot happen on the network of the feature
+    /// `testing`, which uses no ports.
     ///
     /// ```
     /// use raft_cluster::{Config, Pid, Server};
@@ -204,14 +205,14 @@ impl Config {
 
     /// Returns whether a server is listed, and is not marked `"voter": false`.
     ///
-    /// In `raft-replica`, a server with that field is a permanent learner. It reads and proposes, and
-    /// counts for no majority. This library treats all servers alike.
+    /// In `raft-replica`, a server with `"voter": false` is a permanent learner: it serves reads and proposes commands,
+    /// but it never votes or counts towards a quorum. This library treats all servers alike.
     pub fn is_voter(&self, pid: Pid) -> bool {
         self.members.get(&pid).is_some_and(|member| member.is_voter)
     }
 
-    /// Returns the field `info` of a server, if it is set. It can be any JSON of the application, such as the address
-    /// for clients. The library does not use it.
+    /// Returns the field `info` of a server, if it is set. The application can store any JSON value there, such as the
+    /// address that its clients connect to. The library does not use it.
     pub fn info(&self, pid: Pid) -> Option<&Value> {
         self.members.get(&pid)?.info.as_ref()
     }

@@ -14,8 +14,8 @@ use crate::id::{Incarnation, Pid};
 pub struct Stats {
     /// Messages passed to the network. Resent messages count once.
     pub messages_sent: u64,
-    /// Messages received for the inbox. Each is counted before it enters the inbox, so this includes the
-    /// rest of a batch that was entering when the inbox ended.
+    /// Messages received for the inbox. A batch of messages is counted before it enters the inbox. If the inbox ends in
+    /// the middle of a batch, this therefore includes some messages that never entered it.
     pub messages_received: u64,
     /// Messages to a pid that is not a peer of this server.
     pub no_such_peer: u64,
@@ -90,9 +90,9 @@ pub struct PeerStats {
     /// The bytes that are queued or in flight in the fullest [stream](crate#backpressure) to the
     /// peer. Each batch of small messages and each large message counts 128 bytes more.
     pub window_bytes: u64,
-    /// How many such bytes a stream can hold at the moment before the peer blocks its outboxes. This
-    /// is the [window](crate::Builder::window). While the peer is up, it can be less: what the peer
-    /// acknowledges within some milliseconds, but at least the [minimum](crate::Builder::min_window).
+    /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the stream block. This is
+    /// the [window](crate::Builder::window). While the peer is up, it can be less: what the peer acknowledges within
+    /// some milliseconds, but at least the [minimum](crate::Builder::min_window).
     ///
     /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size, and
     /// the stream to a peer that is away accepts the message that crosses the limit.
@@ -182,7 +182,8 @@ pub struct Rejections {
     pub other_security: u64,
     /// Connections to a peer that proved its identity, and then rejected the key of this server.
     pub wrong_server_key: u64,
-    /// Connections that failed the handshake of TLS or libzmq, or found no place for one.
+    /// Connections that failed the handshake of TLS or libzmq, or were closed because too many other handshakes were in
+    /// progress.
     pub handshake: u64,
 }
 

@@ -80,7 +80,7 @@ impl ServerEntry {
         self
     }
 
-    /// Sets any JSON of the application, which [`Config::info`] returns.
+    /// Attaches a JSON value for the application's own use, which [`Config::info`] returns.
     pub fn info(mut self, info: impl Into<Value>) -> Self {
         self.info = Some(info.into());
         self

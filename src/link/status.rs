@@ -19,7 +19,8 @@ pub(crate) struct PeerStatus {
     pub(crate) heard_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
-    /// The acknowledgement to send to the peer. The sending half fills in the silence.
+    /// The acknowledgement to send to the peer. Its field `silence` is left unset, because the sending half computes it
+    /// at the moment it sends a frame.
     pub(crate) ack_to_send: Acknowledgement,
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.

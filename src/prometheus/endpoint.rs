@@ -82,7 +82,8 @@ pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Re
     serve_with_liveness(address, registry, || true)
 }
 
-/// Works like [`serve_registry`], but `/live` responds with 503 while `is_live` returns false. It must not block.
+/// Works like [`serve_registry`], but `/live` responds with 503 while `is_live` returns false. `is_live` must not
+/// block, because it runs on the thread that serves all connections.
 ///
 /// # Errors
 ///

@@ -47,7 +47,8 @@ pub struct Mailbox {
     /// It also ends then if no envelope arrives for the [idle timeout](crate::Builder::idle_timeout).
     ///
     /// If you drop the inbox, the server notices that at the next envelope, and tells its peers. There is one
-    /// exception. An inbox that was left unread until it held two [windows](crate::Builder::window) of large
-    /// messages gets no further envelope, so it keeps blocking the peers until you end the server.
+    /// exception. If the inbox was left unread until it held two [windows](crate::Builder::window) of large messages,
+    /// the server puts no further envelope into it, and so cannot notice the drop. The peers then stay blocked until
+    /// you end the server.
     pub inbox: Receiver<Envelope>,
 }

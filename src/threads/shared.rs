@@ -30,7 +30,8 @@ pub(crate) struct Shared {
     pub(crate) plan: Plan,
     pub(crate) counters: Arc<Counters>,
     pub(crate) questions: Arc<Questions>,
-    /// The reference is weak, so that the channel closes after both threads end.
+    /// The channel of events to the application. The reference is weak, so that the channel closes after both threads
+    /// end.
     pub(crate) events: Weak<EventChannel>,
 }
 

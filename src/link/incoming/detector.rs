@@ -16,7 +16,7 @@ pub(super) struct FailureDetector {
     /// The peer's current process, if one was heard.
     process: Option<IncarnationNumber>,
     presence: Presence,
-    /// When the peer was last heard, or since when it is awaited.
+    /// When the last frame from the peer arrived. If none has arrived yet, when this server began to wait for the peer.
     heard_at: Duration,
     /// The latest time at which the peer is known to have heard this server.
     confirmed_at: Duration,
@@ -34,7 +34,7 @@ pub(super) enum Transition {
     None,
     /// The peer came up.
     Up,
-    /// The peer is no longer heard, or is heard again after it left.
+    /// Any other change: the peer stopped responding, or a peer that had said goodbye and fallen silent is heard again.
     Other,
 }
 
@@ -131,7 +131,8 @@ impl FailureDetector {
         Transition::Up
     }
 
-    /// Notes that this process runs as the peer from now on. It comes up with its first frame.
+    /// Records that `process` is the peer's current process from now on, and reports the previous one as replaced. The
+    /// new process is marked as up when `handle_frame` is called for its first frame.
     pub(super) fn handle_process(&mut self, process: IncarnationNumber) {
         self.report(ProcessChange::Replaced);
         self.process = Some(process);
@@ -145,7 +146,8 @@ impl FailureDetector {
         }
     }
 
-    /// Notes that everything before the peer's goodbye entered the inbox.
+    /// Marks the peer as having left. Call this once every envelope that the peer sent before its goodbye has entered
+    /// the inbox, so that the `Left` event follows the peer's last message.
     pub(super) fn handle_goodbye(&mut self) {
         if self.presence != Presence::Left {
             self.presence = Presence::Left;

@@ -19,8 +19,8 @@ impl Incoming {
         copy.poll_status()
     }
 
-    /// Returns whether a frame is from the peer's current process, and was not overtaken by the
-    /// frame with which that process resumed the link after a removal.
+    /// Returns whether a frame comes from the peer's current process and is not stale. A frame is stale if the peer
+    /// sent it before it added this server back to its configuration.
     pub(crate) fn is_current(&self, header: &Header) -> bool {
         let Some(process) = &self.process else { return false };
         process.incarnation == header.incarnation && !process.has_resumed_after(header)

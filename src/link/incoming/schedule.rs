@@ -12,7 +12,7 @@ pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 pub(super) struct StatusSchedule {
     /// How urgent the next status is, if one is due.
     pending: Option<AckTiming>,
-    /// The `heard_at` of the last status that was reported to the sending half.
+    /// When the peer had last been heard, according to the last status that was reported to the sending half.
     reported_at: Duration,
     /// Whether the sending half knows that the current process is up.
     announced: bool,
@@ -45,7 +45,8 @@ impl StatusSchedule {
         self.reported_at
     }
 
-    /// Makes a status due. If one is due already, the more urgent timing wins.
+    /// Requests that a status be reported to the sending half. If one is already pending, the more urgent of the two
+    /// timings wins.
     pub(super) fn request(&mut self, ack_timing: AckTiming) {
         self.pending = self.pending.max(Some(ack_timing));
     }

@@ -18,7 +18,8 @@ impl Departure {
         matches!(self, Self::GoodbyeDue | Self::GoodbyeQueued)
     }
 
-    /// Makes a queued goodbye due again, since it was dropped or went to a previous process.
+    /// Schedules the goodbye to be queued again, because the earlier one was dropped or went to a previous process of
+    /// the peer.
     pub(super) fn repeat_goodbye(&mut self) {
         if *self == Self::GoodbyeQueued {
             *self = Self::GoodbyeDue;

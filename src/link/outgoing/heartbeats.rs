@@ -9,7 +9,7 @@ use crate::link::frame::{STREAMS, StreamId};
 /// The timers of heartbeats and probes, and the requests for acknowledgements that they cause.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Heartbeats {
-    /// How long the link may be quiet. A probe waits at most as long.
+    /// The heartbeat interval: the longest time without sending a frame. It also caps the wait between two probes.
     interval: Duration,
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,

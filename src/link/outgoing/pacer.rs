@@ -8,7 +8,8 @@ use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
 use crate::link::{FRAME_OVERHEAD, Limits};
 
-/// How long the connection counts as shared after a stream with little traffic has queued a payload.
+/// When an idle stream queues a payload while another stream is busy, the congestion window is reduced for this long,
+/// so that the quiet stream's payloads do not wait behind much data.
 const SHARED_FOR: Duration = Duration::from_millis(20);
 
 /// Takes payloads from the streams as long as the congestion window allows, and decides which frames request an
@@ -21,7 +22,7 @@ pub(super) struct Pacer {
     shared_until: Duration,
     /// Bytes sent since the last frame that requested an acknowledgement.
     bytes_since_ack_request: usize,
-    /// When that frame was sent.
+    /// When the last frame that requested an acknowledgement was sent.
     ack_requested_at: Duration,
 }
 
@@ -77,7 +78,8 @@ impl Pacer {
         let wants_ack = piece.payload.kind == Kind::Goodbye
             || self.bytes_since_ack_request >= self.congestion.ack_request_bytes()
             || streams.next_ready(limits).is_some_and(is_blocked)
-            // Request one at least once per heartbeat interval, to measure the round trip even if little is sent.
+            // Request an acknowledgement at least once per heartbeat interval, to measure the round trip even if little
+            // is sent.
             || now >= self.ack_requested_at.saturating_add(limits.heartbeat);
         if wants_ack {
             self.bytes_since_ack_request = 0;

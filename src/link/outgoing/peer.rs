@@ -92,13 +92,15 @@ impl PeerView {
         self.status.presence.listens()
     }
 
-    /// Whether payloads are worth sending.
+    /// Returns whether payloads are worth sending: frames from the peer are arriving, and its inbox is open.
     pub(super) fn accepts_payloads(&self) -> bool {
         self.listens() && self.is_open()
     }
 
-    /// Whether the peer heard this server within the peer timeout. A peer that just came up gets
-    /// that much time to hear it, so that the application can send to it as soon as it sees `Up`.
+    /// Returns whether frames from this server have reached the peer within the last peer timeout.
+    ///
+    /// A peer that has just come up is assumed to be reachable for one peer timeout, so that the application can send
+    /// to it as soon as it sees `Event::Up`.
     pub(super) fn is_reachable(&self, now: Duration) -> bool {
         now < self.unreachable_at()
     }

@@ -93,7 +93,8 @@ impl Streams {
         bytes
     }
 
-    /// Removes the envelopes of half-entered batches that the peer's closed inbox received.
+    /// Handles a peer whose inbox was closed in the middle of a batch: in each stream, counts the envelopes that did
+    /// enter the inbox as acknowledged, and removes them from the batch.
     pub(super) fn acknowledge_entered(&mut self, ack: &Acknowledgement) {
         for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
             queue.acknowledge_entered(progress);

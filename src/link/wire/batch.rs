@@ -10,10 +10,10 @@
 //! the previous one. If they are 2, it is greater by one. Before the first envelope it is zero.
 //! Consecutive ids and unused ids therefore take no space.
 //!
-//! Each envelope occupies one *slot* of its batch. When the sender takes an envelope out of a batch,
-//! for example because the peer's previous process has received it, it leaves a [`PLACEHOLDER`] in
-//! that slot. Both servers can therefore say "the first 100 slots have entered the inbox" and mean
-//! the same envelopes, whichever version of the batch each of them holds.
+//! Each envelope occupies one *slot* of its batch. When the sender takes an envelope out of a batch, for example
+//! because the peer's previous process has received it, it leaves a [`PLACEHOLDER`] in that slot. The remaining
+//! envelopes thus keep their slot numbers. When the receiver reports that the first 100 slots have entered its inbox,
+//! both servers agree on which envelopes that means, even if the sender has taken some out since.
 
 use bytes::Bytes;
 
@@ -36,8 +36,9 @@ const ID_FOLLOWS: u32 = 0;
 const ID_SAME: u32 = 1;
 const ID_NEXT: u32 = 2;
 
-/// An empty slot: a head in which only bits 1 and 2 are set. [`Head::read`] rejects it, so readers
-/// need to look for this rare case only after a failure.
+/// Marks a slot whose envelope was taken out of the batch. It uses the one `msg_id` encoding that no envelope uses
+/// (bits 1 and 2 both set), so [`Head::read`] rejects it. Readers therefore need to check for this rare case only after
+/// `Head::read` has failed.
 const PLACEHOLDER: [u8; 4] = [0b110, 0, 0, 0];
 
 /// The fields that precede a message.
@@ -246,7 +247,7 @@ struct Addressing {
     /// the delivery options that they were sent with. A returned broadcast is addressed to the one
     /// peer that missed it, so that sending it again does not repeat it at the others.
     returned: bool,
-    /// The receiving process of envelopes that are for one process only.
+    /// For envelopes that are addressed to one particular process of the peer, that process.
     bound_to: Incarnation,
 }
 
@@ -360,7 +361,8 @@ impl Reader {
 impl Iterator for Envelopes {
     type Item = Envelope;
 
-    // Without inlining, each envelope costs a call and two more copies: a fifth of the throughput.
+    // Always inlined, because otherwise each envelope costs a function call and two more copies, which loses a fifth of
+    // the throughput.
     #[inline(always)]
     fn next(&mut self) -> Option<Envelope> {
         let Addressing { from, incarnation, to: peer, returned, bound_to } = self.ends;

@@ -22,8 +22,8 @@ pub(crate) fn back_off(done: impl Fn() -> usize, enough: usize) {
     }
 }
 
-/// Returns whether to back off further. The other thread must handle at least one envelope per
-/// microsecond.
+/// Returns whether to keep backing off, given that the other thread has handled `done` envelopes in the time `elapsed`.
+/// Waiting pays off only while that thread handles at least one envelope per microsecond.
 fn is_fast(done: usize, elapsed: Duration) -> bool {
     done as u128 >= elapsed.as_micros() && elapsed < BACK_OFF
 }

@@ -22,10 +22,11 @@ pub(super) struct Shutdown {
     is_joined: bool,
     /// How many envelopes the application had taken from the inbox at the last turn.
     taken: usize,
-    /// When the application last took an envelope, if it has called `join` and further envelopes wait for it. If it
-    /// takes none for the linger time, the inbox is closed, because `join` would otherwise wait for ever.
+    /// After the application has called `join`: since when envelopes have been waiting without the application taking
+    /// one. If that lasts for the linger time, the inbox is closed, because `join` would otherwise wait for ever.
     unread_since: Option<Duration>,
-    /// Since when the thread waits only for [parting](crate::link::Incoming::is_parting) peers.
+    /// When the thread finished its own work, and began to wait for the peers to
+    /// [confirm](crate::link::Incoming::is_parting) its last acknowledgement.
     parting_since: Option<Duration>,
 }
 
@@ -103,7 +104,8 @@ impl Shutdown {
         let is_alone = match self.stage {
             // A shutdown has closed the inbox already.
             Stage::Open | Stage::Stopping | Stage::Ending => return None,
-            // The server still waits for acknowledgements, so an absent peer may come in time.
+            // In this stage, the server still waits for acknowledgements. A peer that was never heard may yet start in
+            // time, so it does not count as gone.
             Stage::Leaving => peers.iter().all(PeerReceiver::is_gone),
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),
         };
@@ -141,13 +143,14 @@ impl Shutdown {
         self.unread_since.map(|since| since.saturating_add(self.linger))
     }
 
-    /// Starts or continues the wait for parting peers. Returns whether it is over.
+    /// Starts or continues waiting for the peers to confirm this server's last acknowledgement. Returns `true` once no
+    /// peer needs to be waited for, or `PARTING_TIMEOUT` has passed.
     pub(super) fn poll_parted(&mut self, peers: &[PeerReceiver], now: Duration) -> bool {
         let since = *self.parting_since.get_or_insert(now);
         !peers.iter().any(|peer| peer.link.is_parting()) || now >= since + PARTING_TIMEOUT
     }
 
-    /// Returns when the thread stops waiting for parting peers.
+    /// Returns when the thread stops waiting for the peers to confirm its last acknowledgement.
     pub(super) fn parting_deadline(&self) -> Option<Duration> {
         self.parting_since.map(|since| since + PARTING_TIMEOUT)
     }

@@ -39,7 +39,9 @@ pub(crate) struct Dispatcher {
     /// Whether a broadcast must wait for space.
     any_full: bool,
     any_unreachable: bool,
-    /// Whether a peer may have gone in this turn, and the application is to get back all that waited for it.
+    /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. If so, the envelopes that
+    /// are in the outboxes now must be exempted from the quota of events, so that all undeliverable ones can be
+    /// returned.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
     /// Reports undeliverable envelopes and receipts.
@@ -151,7 +153,7 @@ impl Dispatcher {
         for peer in change.senders.drain(..) {
             peers.add(peer, now);
         }
-        // The packer is empty between two turns.
+        // Resizing loses no envelopes, because the packer is always flushed before a turn ends.
         self.packer.resize(peers.len());
         self.capacities = vec![Capacity::Available; peers.len()];
     }
@@ -174,14 +176,15 @@ impl Dispatcher {
         self.rejections.report(now);
     }
 
-    /// Returns whether a peer may have gone since the last call.
+    /// Returns whether a peer may have gone down, stopped, restarted or been removed since the last call.
     pub(super) fn take_peer_change(&mut self) -> bool {
         std::mem::take(&mut self.has_peer_change)
     }
 
     /// Returns when to [serve](Self::serve) again.
     pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
-        // A peer is still due if its connection just broke.
+        // `serve` normally schedules each peer for a later time. A peer whose connection has just broken is still due,
+        // and must be served again at once.
         let at_once = self.peers.due(now).next().map(|_| now);
         let due = [at_once, self.rejections.poll_timeout(), self.peers.poll_timeout(now)];
         due.into_iter().flatten().min()
@@ -256,8 +259,9 @@ impl Dispatcher {
             self.return_unaddressed(envelope.clone());
             return Dispatched::Batched;
         };
-        // Feedback can replace a peer's process, so it must be taken before the check below. Otherwise an envelope
-        // for the old process would join a batch for the new one.
+        // Read pending feedback before the check below, and not after it. Feedback can reveal that the peer has
+        // restarted, and an envelope that had already passed the check for the old process would then join a batch for
+        // the new one.
         if self.any_unreachable {
             self.refresh_capacities(stream, now);
         }
@@ -282,8 +286,10 @@ impl Dispatcher {
         }
     }
 
-    /// Takes feedback again, since the application may already have seen [`Event::Up`]. An envelope
-    /// that it sends afterwards must not return because the peer was down.
+    /// Reads pending feedback from the input thread, and measures the peers' capacities again.
+    ///
+    /// The application may already have seen [`Event::Up`] for a peer that this thread still believes to be down. An
+    /// envelope that it sends in response must not be returned as undeliverable.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;
@@ -385,8 +391,9 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // Use the capacity that was measured when the batch began, and not the current one. An envelope that never
-            // waits must not find space while other envelopes are still waiting for it.
+            // Use the capacity that was measured when the batch began, even if space has become free since. Otherwise
+            // an `or_return` envelope could take that space ahead of ordinary envelopes that are already waiting for
+            // it.
             let peer = &mut self.peers[at];
             let bound_to = peer.link.peer_process();
             peer.push(payload, stream, bound_to, self.capacities[at], now);

@@ -102,8 +102,8 @@ impl OutboxIntake {
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Makes sure that the envelopes which are in the outboxes now will return as events if they are
-    /// undeliverable, however many there are. Call this when a peer may have gone.
+    /// Makes sure that the envelopes which are in the outboxes now will return as events if they are undeliverable,
+    /// however many there are. Call this when a peer may have gone down, stopped, restarted or been removed.
     pub(super) fn protect_contents(&mut self) {
         self.add_new_outboxes();
         for outbox in &mut self.outboxes {
@@ -123,7 +123,8 @@ impl OutboxIntake {
         }
     }
 
-    /// Returns the index and the channel of each outbox without deferred envelopes.
+    /// Returns the index and the channel of each outbox that the thread should wait on. An outbox is left out while
+    /// envelopes that were already taken from it are still waiting to be dispatched.
     pub(super) fn sources(&self) -> impl Iterator<Item = (usize, &Receiver<Envelope>)> {
         self.outboxes.iter().enumerate().filter_map(|(at, outbox)| Some((at, outbox.source()?)))
     }
@@ -162,9 +163,11 @@ impl OutboxIntake {
         self.outboxes.iter().any(OutboxReceiver::has_deferred)
     }
 
-    /// Dispatches all deferred envelopes, ignoring backpressure.
+    /// Dispatches all envelopes that were taken from an outbox and are waiting for space at a peer, ignoring
+    /// backpressure.
     pub(super) fn force_deferred(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
-        // The outboxes are closed, so only a limited number of envelopes can still return.
+        // It is safe to suspend the quota of events here: the outboxes are closed, so only a limited number of
+        // envelopes can still be returned.
         dispatcher.events().lift_quota();
         for outbox in &mut self.outboxes {
             outbox.force_deferred(dispatcher, now);
@@ -193,7 +196,8 @@ impl OutboxIntake {
             if !self.any_stall {
                 return;
             }
-            // The loop below ends the stalls.
+            // No outbox is blocked any more. Run the loop below one last time, so that each peer records the end of its
+            // stall.
             self.any_stall = false;
         }
         for peer in 0..dispatcher.peers().len() {

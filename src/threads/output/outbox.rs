@@ -31,8 +31,9 @@ pub(crate) struct OutboxReceiver {
     waits_for: Option<Needed>,
     /// The sizes of the envelopes that were taken out.
     sizes: Sizes,
-    /// How many of the next envelopes were already in the outbox when a peer last went. If they are
-    /// undeliverable, they return whatever the quota of events is.
+    /// How many of the next envelopes are exempt from the quota of events, so that they are returned to the application
+    /// if they are undeliverable. These are the envelopes that were in the outbox when a peer last went down, stopped,
+    /// restarted or was removed.
     protected: usize,
     has_ended: bool,
 }

@@ -41,7 +41,8 @@ impl RunDelay {
     }
 }
 
-/// Returns the second of three numbers, in nanoseconds.
+/// Reads the time that the thread has spent waiting for a processor. This is the second of the three numbers in a
+/// `schedstat` file, in nanoseconds.
 fn read(file: &File) -> Option<Duration> {
     let mut text = [0; 64];
     let length = file.read_at(&mut text, 0).ok()?;

@@ -18,7 +18,8 @@ const FOREVER: u32 = u32::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QuestionId {
     pub(crate) number: u32,
-    /// In milliseconds: the remaining time, or the time at which the asker stops waiting.
+    /// How long the asker waits, in milliseconds. While the question is in flight, this is the remaining time. Once it
+    /// has entered the inbox, this is a deadline on the receiver's `DeadlineClock`.
     deadline: u32,
 }
 
