@@ -29,18 +29,20 @@
 //!    one entry. A follower accepts entries only if its log contains the preceding entry
 //!    ([`Follower::handle_append_entries`]). The rest follows by induction.
 //! 4. **Leader Completeness: a leader's log contains all entries that were committed in earlier terms.** A leader
-//!    commits an entry of its own term once it is durable on a quorum ([`Leader::advance_commit`]). Take the first
-//!    later leader that lacks this entry. A member of that quorum voted for that leader while it still stored the
-//!    entry. The candidate's log was at least as up to date as the voter's ([`VoteRequest::is_up_to_date`]), so it
-//!    ended either with this entry, or with a later one from a leader that had this entry. By 3, the candidate had the
-//!    entry too, which is a contradiction.
+//!    commits an entry of its own term once it is durable on a quorum ([`Leader::advance_commit`]). Suppose that some
+//!    later leader lacked this entry, and take the first such leader. Quorums overlap, so one of the members that voted
+//!    for it stored the entry at the time. That member grants its vote only to a candidate whose log is at least as up
+//!    to date as its own ([`VoteRequest::is_up_to_date`]). So the candidate's log ended either with this entry, or with
+//!    a later entry from a leader that had this one. In both cases, property 3 says that the candidate had the entry
+//!    too, which is a contradiction.
 //! 5. **State Machine Safety: all members commit the same entry at each index.** A follower commits only entries that
 //!    are committed on its leader and known to match ([`Follower::handle_message`]). By 4, the logs of all later
 //!    leaders contain the same entries at those indexes.
 //!
-//! Compaction removes only committed entries. By 4, every leader agrees on them, so a follower accepts any id before
-//! its snapshot ([`Log::matches`]). A leader sends a compacted entry from its disk only if its id is among the
-//! committed ones ([`Progress::send_history`]).
+//! Compaction removes only committed entries. By property 4, every leader agrees on them, so a follower accepts any id
+//! before its snapshot ([`Log::matches`]). A leader may read compacted entries back from its disk for a follower that
+//! is behind. The disk also holds entries that were overwritten, so the leader sends only those whose ids it knows to
+//! be committed ([`Progress::send_history`]).
 //!
 //! Quorums also overlap while the membership changes, by the rules in [`Raft::change_membership`].
 //!
@@ -126,7 +128,8 @@ pub(crate) struct WantedEntries {
     pub follower: MemberId,
     /// The follower needs the entries that come after this index.
     pub after: Index,
-    /// About how many bytes of entries fit into the follower's window.
+    /// About how many bytes of entries to read, so that they fit within the limit for unacknowledged bytes to this
+    /// follower.
     pub bytes: usize,
 }
 
@@ -134,7 +137,8 @@ pub(crate) struct WantedEntries {
 impl Raft {
     /// Starts as a follower, with the term, vote and log that were recovered from the disk.
     ///
-    /// `seed` must be random and differ for each process, because it also serves as the process's `Nonce`.
+    /// `seed` must be random and differ for each process. Besides randomizing the election timeout, it serves as the
+    /// `Nonce` by which this process tells responses to its own requests from responses to those of its predecessor.
     pub(crate) fn new(id: MemberId, config: Config, state: HardState, log: Log, seed: u64) -> Self {
         let timer = ElectionTimer::new(config.election_timeout, seed);
         let node = Node::new(id, config, state, log, Nonce(seed));
@@ -150,8 +154,9 @@ impl Raft {
     ///
     /// Unlike in the thesis, it needs no votes. This is safe because no other member has a log, so none can campaign.
     pub(crate) fn bootstrap(&mut self, membership: Membership, now: Timestamp) {
-        // This is only a debug assertion, because a packet could make it fail: forged entries that contain no
-        // membership could fill the log of a server that belongs to no cluster yet.
+        // The log should be empty here. This is only a debug assertion, because a hostile packet could make it fail: a
+        // server that belongs to no cluster yet could have accepted forged entries. Input from the network must never
+        // crash a release build.
         debug_assert_eq!(
             self.log().last().index,
             Index::ZERO,
@@ -275,8 +280,8 @@ impl Raft {
                     self.handle_refusal();
                 }
             }
-            // Accept a read index from any term. The sender has verified that no later leader was elected before the
-            // read began, and that remains true even if the sender has been deposed since.
+            // Accept a read index even if it comes from an earlier term. The sender has verified that it was still the
+            // latest leader when the read began, and that fact remains true even if it has been deposed since.
             Body::ReadIndexResponse { id, index } => self.node.reads.confirm(id, index),
             _ if body.is_from_leader() => self.handle_leader_message(from, term, body),
             // A response of an earlier term says nothing about the sender's log in this term.
@@ -308,9 +313,9 @@ impl Raft {
         let was_state_durable = self.node.is_state_durable();
         self.node.writes.complete(number);
         if !was_state_durable {
-            // The term or vote was still being written. Restart the election timer, so that a slow disk does not use up
-            // the time for the election. A candidate may also have been waiting only for its own vote to become
-            // durable, so count the votes again.
+            // A new term or vote was waiting for the disk until now. Restart the election timer, so that a slow disk
+            // does not use up the time for the election. Also count the votes again, because a candidate cannot win
+            // before its own vote is durable, and may have been waiting only for that.
             self.timer.reset();
             self.tally_votes();
         }
@@ -364,9 +369,10 @@ impl Raft {
 
     /// Returns whether a message may be processed at all: it is well formed, and comes from an acceptable sender.
     fn admits(&self, from: MemberId, message: &Message) -> bool {
-        // Accept leaders and candidates even if they are not in this member's membership, because this log may lack the
-        // entry that added them (§4.1). Do not extend that exception to `ReadIndexResponse`: a member with an empty log
-        // may still move to another cluster, where the read index would be meaningless.
+        // Accept messages from leaders and candidates even if this member does not know them as members, because its
+        // log may lack the entry that added them (§4.1). All other messages must come from a known member. That
+        // includes `ReadIndexResponse`: a member with an empty log may still end up in another cluster, where the read
+        // index would be meaningless.
         let may_send = message.body.is_from_leader()
             || matches!(message.body, Body::RequestVote { .. })
             || self.log().membership().members.contains_key(&from);
@@ -532,10 +538,13 @@ impl Raft {
     /// this member may grant a `PreVote` to several candidates.
     fn handle_pre_vote(&mut self, request: VoteRequest) {
         if !request.is_up_to_date(&self.node) {
-            // The candidate's log is behind, so refuse. If this member is a learner, the candidate may still count it
-            // as a voter, because the candidate's log contains a promotion that a later leader overwrote. It is then
-            // possible that no voter can win, so the learner campaigns itself, and steps down after its first commit.
-            // This is safe, since the learner needs a quorum of the voters like any other candidate.
+            // The candidate's log is behind this member's, so the `PreVote` is refused below.
+            //
+            // If this member is a learner, it also starts a `PreVote` of its own. The request shows that the candidate
+            // counts this member as a voter, which happens if the candidate's log has a promotion that a later leader
+            // overwrote. Such a candidate may depend on this member's vote and never get it, so that no voter can win.
+            // The learner breaks the deadlock by winning itself, and steps down after its first commit. This is safe,
+            // because it needs a quorum of the voters like any other candidate.
             if !self.node.may_be_voter() && !self.is_candidate() {
                 self.campaign(VoteKind::PreVote);
             }
@@ -549,7 +558,8 @@ impl Raft {
             return;
         }
         // On slow links, two members often campaign at the same time. If both went on to a real election, they could
-        // split the vote. Both rank each other in the same way, and the lower one abandons its `PreVote`.
+        // split the vote. To avoid that, both compare their logs and ids in the same way (`outranks`), and the member
+        // that ranks lower abandons its own `PreVote`.
         if let Role::Candidate(candidate) = &mut self.role {
             if request.outranks(&self.node) && candidate.may_yield() {
                 candidate.yield_to_rival();
@@ -615,10 +625,11 @@ impl Raft {
 
     /// Returns whether this leader may append a membership change now.
     ///
-    /// The previous change must be committed, so that only one change is in progress at a time (§4.1). The leader must
-    /// also have committed an entry of its own term. Until then, another log may hold an uncommitted change from an
-    /// earlier leader, which could still take effect, and whose quorums need not overlap with those of the new change
-    /// (Ongaro on raft-dev, July 2015).
+    /// The previous change must be committed, so that only one change is in progress at a time (§4.1).
+    ///
+    /// The leader must also have committed an entry of its own term. Until then, another member's log may hold an
+    /// uncommitted change from an earlier leader, and that change could still take effect. Its quorums need not overlap
+    /// with those of a new change, so two leaders could commit conflicting entries (Ongaro on raft-dev, July 2015).
     pub(crate) fn can_change_membership(&self) -> bool {
         self.accepts_proposals() && self.node.is_membership_settled()
     }
@@ -669,7 +680,8 @@ impl Raft {
 
 /// Snapshots (§5.1), and the entries that they replace. The caller writes, reads and transfers them.
 impl Raft {
-    /// Returns the compacted entries that followers need. Pass each result to [`Self::handle_history`].
+    /// Returns, for each follower that is behind the log in memory, which entries the caller should read from the disk.
+    /// Pass the entries that were read to [`Self::handle_history`].
     pub(crate) fn wanted_entries(&self) -> impl Iterator<Item = WantedEntries> {
         let bytes = self.node.config.max_inflight_bytes / 2;
         self.progress().filter_map(move |(follower, progress)| {
@@ -693,7 +705,8 @@ impl Raft {
         self.with_leader(|leader, _| leader.handle_snapshot_sent(id, index));
     }
 
-    /// Returns whether the last entry of a snapshot is valid, and missing from the log.
+    /// Returns whether a snapshot that ends with the entry `last` is worth installing: `last` is plausible, is beyond
+    /// the commit index, and is missing from the log.
     pub(crate) fn needs_snapshot(&self, last: LogId) -> bool {
         let is_valid = last.index <= MAX_INDEX && last.term <= self.term() + MAX_TERM_STEP;
         is_valid && last.index > self.commit() && !self.log().matches(last)
@@ -703,8 +716,9 @@ impl Raft {
     /// empty log that starts at the snapshot's last entry.
     pub(crate) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
-        // The log must not get ahead of the term. And only a follower may replace its log: a leader only appends, and a
-        // candidate's votes were granted for the log that it had when it asked.
+        // Become a follower first, for two reasons. The snapshot may come from a later term, and the log must never be
+        // ahead of the term. Also, only a follower may replace its log: a leader only appends, and a candidate's votes
+        // were granted for the log that it had when it asked.
         if last.term > self.term() || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(last.term);
         }

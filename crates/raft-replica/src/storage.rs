@@ -17,7 +17,8 @@
 //! A *server* is a place in the configuration, identified by its pid. A *member* is one identity of that server in
 //! Raft, with its own random id, vote and log. A member whose files are corrupt may have forgotten a vote or an entry,
 //! so it must never run again, and the server continues as a new member. Replacing `identity` makes that switch in one
-//! atomic step. The old files are kept until the new member has reached the role that the configuration lists for it.
+//! atomic step. The old member's files are kept until the new member has caught up and has the role that the
+//! configuration gives the server, because until then they may hold the last copy of an entry.
 
 mod compact;
 mod directory;

@@ -11,8 +11,8 @@ use crate::message::Envelope;
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
 /// Messages of at least this many bytes get a frame of their own, without being copied. Smaller ones are batched,
-/// because at least two of them fit into a batch, and copying them is cheaper than sending another frame. Each frame
-/// wakes up to five threads on its way to the peer's application.
+/// because at least two of them fit into a batch, and copying them is cheaper than sending another frame. Every extra
+/// frame means waking five threads.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// Packs envelopes into as few batches as their order allows.

@@ -35,8 +35,9 @@ impl Candidate {
     /// Counts the candidate's own vote, and asks all other voters for theirs.
     ///
     /// Unlike in the thesis, the requests are sent while the candidate's own vote is still being written. If the
-    /// candidate crashes, its next process may therefore campaign in the same term again, possibly with a shorter log.
-    /// That process has a different nonce, so it cannot count the votes that were granted for the longer log.
+    /// candidate crashes at that point, it forgets the election, and after a restart may campaign in the same term
+    /// again, possibly with a shorter log. Votes that were granted for the longer log must not count then. They cannot,
+    /// because each response echoes the request's nonce, and the restarted process has a different nonce.
     pub(super) fn request_votes(&mut self, node: &mut Node, kind: VoteKind) {
         *self.granted(kind) = Some(BTreeSet::from([node.id]));
         let last = node.log().last();

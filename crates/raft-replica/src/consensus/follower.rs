@@ -54,9 +54,10 @@ impl Follower {
     ) -> Result<(), Violation> {
         self.since_last_contact = Duration::ZERO;
         let result = match body {
-            // The disk is stalled, and the follower is kept up to date by snapshots. Each snapshot lets the leader send
-            // another window of entries, whose writes would pile up in memory, so drop them. Drop probes too, because
-            // rejecting a probe makes the leader retransmit.
+            // Drop the entries, because the disk is stalled on a write so old that a snapshot has already replaced it.
+            // The leader would keep this follower going with snapshots, and send more entries after each one, whose
+            // writes would pile up in memory. Drop empty `AppendEntries` (probes) too, because rejecting one would make
+            // the leader retransmit.
             Body::AppendEntries { .. } if node.is_disk_overtaken() => Ok(()),
             Body::AppendEntries { attempt, previous, entries, commit } => {
                 self.leader_commit = self.leader_commit.max(commit);
@@ -108,7 +109,8 @@ impl Follower {
             // The leader counts the acknowledgement towards a commit, so it must wait until the entries are durable.
             node.send_after_write(leader, response(last));
         } else {
-            // The request is a probe or a duplicate. There is nothing to write, so report at once what is durable.
+            // The request has no entries (it is a probe), or only entries that the log already has. There is nothing to
+            // write, so report at once what is durable.
             let durable = durable_up_to(node, last);
             node.send(leader, response(durable));
         }
@@ -140,8 +142,9 @@ impl Follower {
     }
 }
 
-/// Returns a violation if the leader's log must not differ from this log at `index`, where a mismatch was found. A
-/// mismatch is normal for uncommitted entries.
+/// Judges a mismatch between this log and the leader's at `index`. A mismatch is normal for an uncommitted entry. If
+/// the leader is required to have this entry because it is committed, Raft's safety is broken, and this returns a
+/// violation.
 fn check_mismatch(node: &Node, leader: MemberId, index: Index) -> Result<(), Violation> {
     if node.leader_must_have(index) {
         return Err(Violation::ContradictedCommit { term: node.term(), leader, index });

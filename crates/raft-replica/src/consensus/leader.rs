@@ -1,10 +1,10 @@
 //! The leader: commits entries, confirms reads, and transfers its leadership.
 //!
 //! - The leader commits an index only if its entry is durable on a quorum and belongs to this term (§3.6.2).
-//! - It answers a read only if each member of a quorum was still in this term after the read began,
-//!   which proves that no later leader was elected before the read (§6.4). The evidence is a new
-//!   round of heartbeats, or [the request itself](Leader::completes_quorum). It never depends on a
-//!   clock.
+//! - It answers a read only if each member of a quorum was still in this term after the read began, which proves that
+//!   no later leader was elected before the read (§6.4). Normally the evidence is a new round of heartbeats. If the
+//!   leader and the follower that asks form a quorum by themselves, [the request is evidence
+//!   enough](Leader::completes_quorum). Reads never depend on a clock.
 //! - It keeps a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
 //!
 //! A leader may be deposed without knowing it. That is safe: a quorum has then moved on to a later term, so the old
@@ -29,7 +29,8 @@ pub(super) struct Leader {
     until_heartbeat: Duration,
     /// The followers that get new entries at once. The others get them in batches.
     write_quorum: Thrift<Index>,
-    /// The followers that get the heartbeats for reads.
+    /// The followers that get an extra heartbeat at once when a read has to be confirmed. The others get only the
+    /// periodic heartbeats.
     read_quorum: Thrift<Round>,
     /// The reads that wait for a quorum to confirm this leader, in the order of their rounds.
     reads: VecDeque<PendingRead>,
@@ -186,7 +187,8 @@ impl Leader {
         self.write_quorum.handle_quorum(index, quorum);
     }
 
-    /// Sends all followers the entries that were held back for batching, as far as their windows allow.
+    /// Sends all followers the entries that were held back for batching, as far as the limit for unacknowledged bytes
+    /// allows.
     pub(super) fn flush(&mut self, node: &mut Node) {
         for (&id, progress) in &mut self.followers {
             progress.send_entries(node, id);
@@ -204,7 +206,8 @@ impl Leader {
         if is_heartbeat_due || read_round > self.round {
             self.round = self.round.next();
         }
-        // Time how long a quorum takes to respond. If it is late, `Thrift` includes the other followers too.
+        // To save messages, the leader contacts only as many followers at once as a quorum needs (see `Thrift`). Time
+        // the pending reads and writes, so that the other followers are contacted too if these respond late.
         if !self.reads.is_empty() {
             self.read_quorum.handle_request(read_round);
         }
@@ -272,16 +275,18 @@ impl Leader {
         }
     }
 
-    /// Returns whether a `ReadIndex` of this term from a follower makes a round of heartbeats unnecessary.
+    /// Returns whether the leader can answer a `ReadIndex` request from this follower without a round of heartbeats,
+    /// because the two of them form a quorum, as in a cluster of three.
     ///
-    /// The thesis always requires a round. But the follower sent the request after its reads began, and was in this
-    /// term at that time. The leader is in this term now. If these two members form a quorum, any later leader needs
-    /// the vote of one of them, so it can only have been elected after the reads began. That also holds during a
-    /// membership change: the first later leader uses this membership or the one before it, and their quorums overlap.
+    /// The thesis always requires a round, to prove that no later leader was elected before the read began. Here the
+    /// request itself proves that. The follower sent it after its reads began, and was in this term at that time. The
+    /// leader is in this term now. Any later leader needs the vote of one of these two, so it can only have been
+    /// elected after the reads began. That also holds during a membership change: the first later leader uses this
+    /// membership or the one before it, and their quorums overlap.
     ///
-    /// The request may be old or repeated, and the follower may have voted since, so the request proves nothing about
-    /// other reads and confirms no round. A follower that lost entries does not count at all, because it may have
-    /// forgotten a vote.
+    /// The proof covers only the reads of this request. The request may be old or duplicated, and the follower may have
+    /// voted since, so it must not count as a response to any round of heartbeats. A follower whose disk has lost
+    /// entries does not count at all, because it may also have forgotten a vote.
     fn completes_quorum(&self, node: &Node, from: MemberId) -> bool {
         let Some(progress) = self.followers.get(&from) else { return false };
         let is_quorum = node.log().membership().has_quorum(|id| id == node.id || id == from);

@@ -24,7 +24,8 @@ pub(crate) struct Log {
     /// The entry before the first one in memory.
     start: LogId,
     start_time: Timestamp,
-    /// The ids of the compacted entries up to `start`, as far back as the disk may still be able to supply a follower.
+    /// The ids of the compacted entries up to `start`. These entries are no longer in memory, but the disk may still
+    /// have them, so the leader can use them to let a follower catch up without a snapshot.
     compacted: Terms,
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
@@ -60,7 +61,9 @@ impl Log {
         }
     }
 
-    /// Adds the ids up to the start. They are useful only if this member's own disk stored the entries.
+    /// Sets the ids of the compacted entries that lead up to the start of this log, so that a leader can send those
+    /// entries from its disk. Ignores `compacted` if it does not end exactly at the start. The ids are useful only if
+    /// this member's own disk stored the entries.
     pub(crate) fn with_compacted(mut self, compacted: Terms) -> Self {
         if compacted.last() == self.start.index && compacted.contains(self.start) {
             self.compacted = compacted;
@@ -120,7 +123,8 @@ impl Log {
         id.index < self.start.index || self.id(id.index) == Some(id)
     }
 
-    /// Returns the entry that ends at an index.
+    /// Returns the entry whose last index is `index`. An entry takes one index per command, so an index in the middle
+    /// of an entry yields `None`.
     pub(crate) fn get(&self, index: Index) -> Option<&LogEntry> {
         self.entries_from(index).next().filter(|entry| entry.id.index == index)
     }
@@ -131,9 +135,12 @@ impl Log {
         self.entries.range(first..)
     }
 
-    /// Returns the last entry that this log could share with a log that contains `other`, at or before `other`. Terms
-    /// never decrease along a log, so that is the last entry whose index and term are both no greater than those of
-    /// `other`. Returns `None` if that entry is not in memory.
+    /// Searches backwards for the point where this log may still agree with another log that contains the entry
+    /// `other`.
+    ///
+    /// Terms never decrease along a log, so an entry with a greater index or a greater term than `other` cannot come
+    /// before `other` in that log. This returns the last entry that has neither, or `None` if that entry is not in
+    /// memory.
     pub(super) fn find_conflict(&self, other: LogId) -> Option<LogId> {
         let can_agree = |id: LogId| id.index <= other.index && id.term <= other.term;
         let count = self.entries.partition_point(|entry| can_agree(entry.id));
@@ -168,7 +175,8 @@ impl Log {
         &self.memberships[position.unwrap_or(0)].membership
     }
 
-    /// Returns whether the log still begins in the cluster that this one was restored from.
+    /// Returns whether this cluster was restored from a backup, and the log in memory still starts before the point of
+    /// the restore, among the entries of the original cluster.
     pub(crate) fn begins_before_origin(&self) -> bool {
         self.start.index < self.membership().origin.index
     }

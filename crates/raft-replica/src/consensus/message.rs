@@ -78,8 +78,9 @@ pub(crate) enum Body {
     HeartbeatRejected {
         /// The index of that entry.
         missing: Index,
-        /// The follower's last compacted entry. The leader uses it to tell a loss of data from a snapshot that a later
-        /// leader has sent.
+        /// The follower's last compacted entry. If that entry contradicts the leader's log, the follower has installed
+        /// a snapshot from a later leader, which explains the missing entry. Otherwise the follower's disk has lost
+        /// data.
         start: LogId,
     },
     /// Tells a former leader that its term is over.
@@ -105,7 +106,8 @@ pub(crate) enum VoteKind {
     /// Asks whether the voter would grant its vote in the next term (§9.6).
     PreVote,
     Vote,
-    /// A `Vote` after `TimeoutNow`. Voters grant it even if they hear a leader (§4.2.3).
+    /// A real vote during a leadership transfer, requested after `TimeoutNow`. Voters may grant it even though they
+    /// still hear from a leader (§4.2.3).
     Transfer,
 }
 

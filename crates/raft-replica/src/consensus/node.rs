@@ -33,8 +33,9 @@ pub(super) struct Node {
     /// All entries up to this index are committed. The commit index need not be persisted (§3.8): after a restart it
     /// begins at the start of the log, and the leader raises it again.
     commit: Index,
-    /// The index of the latest snapshot that this process started from or installed. While `commit` is not beyond it,
-    /// the commit index is known only from that snapshot and not from a leader. See `leader_must_have`.
+    /// The last index of the latest snapshot that this process started from or installed. As long as `commit` equals
+    /// this index, no leader has told this process of a commit, and `leader_must_have` cannot hold the current leader
+    /// to the committed entries.
     snapshot_commit: Index,
     /// Messages for the next output.
     messages: Vec<(MemberId, Message)>,
@@ -139,20 +140,21 @@ impl Node {
         self.log.term(self.commit) == Some(self.term())
     }
 
-    /// Returns whether the log of this term's leader must contain this member's entry at an index (§3.6).
+    /// Returns whether the current leader is certain to have this member's entry at `index`, so that a mismatch there
+    /// proves a safety violation (§3.6).
     ///
-    /// By Leader Completeness, that holds for entries that were committed in this term or before. However, a snapshot
-    /// does not record in which term its entries were committed. It may come from a later leader whose term this member
-    /// has not seen, and the deposed leader of the current term may rightly lack its entries. So the result is `false`
-    /// while the commit index comes only from a snapshot.
+    /// By Leader Completeness, the leader has every entry that was committed in its term or before. A snapshot,
+    /// however, does not record in which term its entries were committed. It may come from a newer leader whose term
+    /// this member has not seen yet. The leader that this member knows is then deposed, and may legitimately lack those
+    /// entries. The result is therefore `false` while the commit index comes only from a snapshot.
     pub(super) fn leader_must_have(&self, index: Index) -> bool {
         index <= self.commit && self.commit > self.snapshot_commit
     }
 
     /// Commits the entries of a snapshot, and continues with the empty log after it (§5.1).
     ///
-    /// If the log already contains the snapshot's last entry, it is kept, because this member may have acknowledged
-    /// later entries, and the leader relies on them.
+    /// If the existing log already contains the snapshot's last entry, the existing log is kept instead, because this
+    /// member may have acknowledged later entries, and the leader relies on them.
     pub(super) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
         if !self.log.matches(last) {
@@ -164,7 +166,8 @@ impl Node {
         self.snapshot_commit = self.snapshot_commit.max(last.index);
     }
 
-    /// Drops entries up to an index, unless they are uncommitted, or the next write still needs them (§5.1).
+    /// Drops entries up to the index `to` from memory (§5.1). Entries that are uncommitted, or have not been handed to
+    /// the disk yet, are always kept.
     pub(super) fn compact(&mut self, to: Index, keep_bytes: usize) {
         let to = to.min(self.commit).min(self.writes.submitted());
         self.log.compact(to, keep_bytes);
@@ -194,14 +197,16 @@ impl Node {
         // A leader appends a membership only after the previous one is committed (§4.1). So every membership but the
         // last is committed, even if this member's commit index has not reached it.
         let before_last = self.log.membership_index().saturating_sub(1);
-        // The membership that a restore from a backup creates is committed from the start, because the restore writes
-        // it directly to the disk of the only voter.
+        // If the cluster was restored from a backup, the membership that the restore created counts as committed from
+        // the start. The restore wrote it directly to the disk of the only voter, which is a quorum.
         let restored = self.log.membership().origin.index;
         let committed = self.commit.max(before_last).max(restored);
         self.log.membership_at(committed)
     }
 
-    /// Returns whether no uncommitted entry, in any log, can still change the membership.
+    /// Returns whether no membership change can be in progress: the last membership in this log is committed, and so is
+    /// an entry of the current term. The latter ensures that an uncommitted change in another member's log can never
+    /// take effect.
     pub(super) fn is_membership_settled(&self) -> bool {
         self.has_committed_in_term() && self.commit >= self.log.membership_index()
     }

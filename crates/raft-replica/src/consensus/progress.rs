@@ -7,7 +7,7 @@
 //! fill the follower's *window* (`max_inflight_bytes`).
 //!
 //! A follower that needs entries from before the log in memory gets them from the *history*: the old log segments on
-//! the leader's disk. These entries use the same window and probes as all others. The history also contains entries
+//! the leader's disk. They are replicated in the same way as entries from memory. The history also contains entries
 //! that were later overwritten, so the leader checks each id before it sends the entry. The follower needs a snapshot
 //! only if the history lacks an entry.
 //!
@@ -34,9 +34,11 @@ pub(crate) struct Progress {
     sent: Index,
     /// The greatest value of `sent` so far.
     max_sent: Index,
-    /// Counts the calls of `rewind`. When one message is lost, the follower rejects all those behind it in the
-    /// pipeline. The first rejection starts a new attempt, which makes the others stale, so the leader retransmits only
-    /// once.
+    /// Counts how often `rewind` has moved `sent` back. Each `AppendEntries` carries this number, and a rejection
+    /// echoes it.
+    ///
+    /// When one message is lost, the follower rejects all those behind it in the pipeline. The first rejection
+    /// increments the number, so the leader recognizes the others as stale and retransmits only once.
     attempt: Attempt,
     inflights: Inflights,
     until_probe: Duration,
@@ -54,10 +56,12 @@ pub(crate) struct Progress {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 enum State {
-    /// The leader sends only probes, until it knows that the follower's log matches up to `sent`.
+    /// The leader sends only probes (`AppendEntries` without entries), until it knows that the follower's log matches
+    /// up to `sent`.
     #[default]
     Probe,
-    /// The leader sends entries without waiting for acknowledgements, from memory or from the history.
+    /// The leader sends entries without waiting for acknowledgements. It takes them from memory, or from old log
+    /// segments on its disk.
     Replicate,
     /// The follower needs entries that the leader has neither in memory nor on its disk.
     Snapshot,
@@ -108,14 +112,15 @@ impl Progress {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
-        // A flush that is still due could not be sent, for example because the window is full. It has to wait for a
-        // response, so a timeout of zero would only make the caller spin.
+        // Ignore a flush timer that has already expired. It means that the held-back entries could not be sent, for
+        // example because too many bytes are unacknowledged. Only a response can change that, so returning a timeout of
+        // zero would make the caller spin.
         let flush = self.until_flush.filter(|time| !time.is_zero());
         [self.next_probe(), flush].into_iter().flatten().min()
     }
 
-    /// Returns the time until the next probe. Returns `None` if the follower has acknowledged everything that was sent,
-    /// or has lost entries.
+    /// Returns the time until the next probe, an empty `AppendEntries` that checks whether earlier ones were lost.
+    /// Returns `None` if the follower has acknowledged everything that was sent, or has lost entries.
     fn next_probe(&self) -> Option<Duration> {
         let is_idle = self.state == State::Replicate && self.matched.index == self.sent;
         (!is_idle && !self.has_lost_entries()).then_some(self.until_probe)
@@ -158,10 +163,12 @@ impl Progress {
                     self.acknowledge(node, durable.index, durable);
                 }
             }
-            // The follower lacks an entry that it has acknowledged. Reordering cannot explain that, because the
-            // heartbeat named the entry, and so was sent after the acknowledgement arrived. Within a term, the only
-            // legitimate way to lose such an entry is to install a later leader's snapshot, but then the follower's
-            // `start` would contradict this log. So the follower's disk has lost data.
+            // The follower lacks an entry that it has acknowledged, so its disk has lost data.
+            //
+            // Reordering cannot explain this, because the leader names an entry in a heartbeat only after the
+            // acknowledgement has arrived. The one legitimate explanation would be that the follower has installed a
+            // snapshot from a later leader. The check of `start` rules that out, because such a snapshot would
+            // contradict this log.
             Body::HeartbeatRejected { missing, start }
                 if (Index(1)..=self.matched.index).contains(&missing)
                     && node.log().matches(start) =>
@@ -179,24 +186,28 @@ impl Progress {
         }
     }
 
-    /// Returns the index after which the follower needs compacted entries, if its window is at most half full.
+    /// If the follower needs entries that are no longer in memory, returns the index after which to read them from the
+    /// disk. Returns `None` while more than half of `max_inflight_bytes` is unacknowledged, so that each read is
+    /// worthwhile.
     pub(super) fn wants_entries_after(&self, node: &Node) -> Option<Index> {
         let is_compacted = self.sent < node.log().start().index;
         let has_capacity = self.inflights.bytes() <= node.config.max_inflight_bytes / 2;
         (self.state == State::Replicate && is_compacted && has_capacity).then_some(self.sent)
     }
 
-    /// Sends entries that were read from the history, as far as they are committed and follow `sent` without a gap.
+    /// Sends entries that were read from old log segments on the disk, as far as they are committed and follow `sent`
+    /// without a gap.
     ///
-    /// The caller reads about as many bytes as fit into the window. The last entry is sent even if it exceeds the
-    /// window, because an entry that was held back would have to be read from the disk a second time.
+    /// The caller reads about as many bytes as `max_inflight_bytes` allows. All of them are sent, even if the last
+    /// entry exceeds that limit, because an entry that was held back would have to be read from the disk a second time.
     pub(super) fn send_history(&mut self, node: &mut Node, to: MemberId, entries: &[LogEntry]) {
         let mut rest = entries;
         while self.state == State::Replicate {
             let compacted = node.log().compacted();
             let Some(previous) = compacted.id(self.sent) else { return };
-            // The leader's commit index is beyond these entries, so the follower commits each one as soon as it
-            // arrives. An overwritten entry from the history must therefore never be sent.
+            // Send only entries whose ids are known to be committed. The disk also holds entries that were later
+            // overwritten, and the follower would commit such an entry on arrival, because the leader's commit index is
+            // beyond it.
             let unsent = continuation(previous, rest, compacted);
             let entries = self.take_entries(node, unsent, usize::MAX);
             if entries.is_empty() {
@@ -212,7 +223,7 @@ impl Progress {
     fn poll_append(&mut self, node: &Node) -> Option<Body> {
         let log = node.log();
         let previous = log.known_id(self.sent);
-        // The entry before the next one to send is neither in memory nor in the history, so only a snapshot helps.
+        // The entry before the next one to send is neither in memory nor on the disk, so only a snapshot helps.
         if previous.is_none() && self.sent < log.start().index && !self.has_lost_entries() {
             self.state = State::Snapshot;
         }
@@ -231,7 +242,8 @@ impl Progress {
     }
 
     fn append_entries(&mut self, node: &Node, previous: LogId, entries: Vec<LogEntry>) -> Body {
-        // Postpone the next probe, since the follower also rejects this message if an earlier one was lost.
+        // Postpone the next probe for lost messages, because this message does the same job: the follower rejects it if
+        // an earlier one was lost.
         self.until_probe = node.config.heartbeat_interval();
         self.sent_commit = node.commit();
         if self.sent == node.log().last().index {
@@ -267,9 +279,9 @@ impl Progress {
         }
     }
 
-    /// Returns whether the follower needs its next `AppendEntries` now, even if it is not among the followers that the
-    /// leader serves first. That is the case if a timer has expired, or if the follower waits for an unsent entry, such
-    /// as a command that it proposed itself.
+    /// Returns whether the follower needs its next `AppendEntries` now, even if the leader would otherwise hold its
+    /// entries back for batching. That is the case if the flush timer or the probe timer has expired, or if the
+    /// follower is waiting for an unsent entry, such as a command that it proposed itself.
     pub(super) fn awaits_entries(&self, node: &Node, id: MemberId) -> bool {
         self.is_flush_due()
             || self.is_probe_due()
@@ -348,7 +360,7 @@ impl Progress {
     }
 
     /// Returns as many of the unsent entries as fit into the next message, and records them as in flight.
-    /// `available_bytes` is the unused part of the window.
+    /// `available_bytes` is how many more bytes may be unacknowledged at this follower.
     fn take_entries<'a>(
         &mut self,
         node: &Node,
@@ -356,7 +368,7 @@ impl Progress {
         available_bytes: usize,
     ) -> Vec<LogEntry> {
         // An entry is never split, so the first entry may exceed the size limit for a message. If nothing is in flight,
-        // it may exceed the window too. Otherwise a very large entry could never be sent.
+        // it may exceed `available_bytes` too. Otherwise a very large entry could never be sent.
         let mut limit = if self.inflights.is_empty() { usize::MAX } else { available_bytes };
         let mut entries = Vec::new();
         let mut bytes = 0;

@@ -16,10 +16,14 @@ pub(super) const MAX_DELAY: Duration = Duration::from_millis(4);
 /// A request is late after this many times the usual latency.
 const LATE: u32 = 3;
 
-/// Each hedge adds this much to `Thrift::debt`, and each completed request pays back 1. So in the long run about one in
-/// this many requests may be late, which is too few to affect the 99th percentile.
+/// Limits how often the leader gambles on contacting only a quorum.
+///
+/// Each time the chosen followers are late and the leader has to *hedge* by contacting the others too, `Thrift::debt`
+/// grows by this much. Each completed request reduces the debt by 1. In the long run, about one request in this many
+/// may therefore be late, which is too few to affect the 99th percentile of the latency.
 const HEDGE_COST: u32 = 200;
-/// While the debt is at least this high, the leader sends every request to all followers.
+/// While `Thrift::debt` is at least this high, the chosen followers have been late too often, and the leader sends
+/// every request to all followers.
 const MAX_DEBT: u32 = 4 * HEDGE_COST;
 
 /// Picks the followers to serve first, by timing one request at a time. `N` is the increasing number that identifies a
@@ -31,7 +35,7 @@ pub(super) struct Thrift<N> {
     request: Option<TimedRequest<N>>,
     /// The moving average of the latency.
     latency: Duration,
-    /// Grows with each hedge and shrinks with each completed request. See `HEDGE_COST`.
+    /// Grows each time the chosen followers are late, and shrinks with each completed request. See `HEDGE_COST`.
     debt: u32,
 }
 

@@ -11,8 +11,8 @@
 //!   counting that follower (`progress.rs`).
 //! - A leader contradicts a snapshot, or a follower acknowledges an entry that its leader lacks. The snapshot may have
 //!   come from a later leader, whose term neither the follower nor the old leader has seen yet.
-//! - A message contains an impossible number. That shows that the message is bad, but not that any member has made an
-//!   unsafe decision, so the receiver only drops the message.
+//! - A message contains an impossible value, such as an index that was never sent. That shows that the message is bad,
+//!   but not that any member has made an unsafe decision, so the receiver only drops the message.
 
 use crate::id::{Index, MemberId, Term};
 

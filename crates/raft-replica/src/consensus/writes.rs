@@ -159,7 +159,8 @@ impl Writes {
         }
     }
 
-    /// Notes that the entries from an index on are replaced. The writes in flight do not count for the new ones.
+    /// Records that the log was truncated at `from`. Writes in flight may still contain the removed entries, so their
+    /// last index is lowered too. Otherwise their completion would mark the replacement entries as durable.
     pub(super) fn truncate(&mut self, from: Index) {
         self.durable = self.durable.min(from - 1);
         for write in self.in_flight.iter_mut().rev().take_while(|write| write.last >= from) {

@@ -1,4 +1,4 @@
-//! Compacts the state of a machine on disk while its server is stopped.
+//! Compacts the database of a stopped server whose state machine keeps its state on disk.
 
 use std::io::{self, ErrorKind};
 

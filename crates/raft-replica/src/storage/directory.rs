@@ -65,10 +65,11 @@ impl Directory {
 
     /// Fails if the directory belongs to an untrusted user, who could replace its files whatever their modes are.
     ///
-    /// The server trusts its own user and root. It does not check the directory's mode, because the owner decides who
-    /// else may write: Kubernetes, for example, grants that right to the `fsGroup` of a volume. But root also owns
-    /// shared places such as `/tmp`, where anyone could have planted a log or a link. If root owns the directory, each
-    /// file in it must therefore belong to a trusted user too.
+    /// The server trusts its own user and root. It does not check the directory's mode, because it is up to the owner
+    /// who else may write there. Kubernetes, for example, grants write access to the `fsGroup` of a volume.
+    ///
+    /// If root owns the directory, each file in it must belong to a trusted user too. That is because root also owns
+    /// shared directories such as `/tmp`, where anyone could have planted a log file or a symbolic link.
     pub(crate) fn check_owner(&self, user: u32) -> Result<(), OpenError> {
         let check = |path: PathBuf, owner: u32| {
             if owner == user || owner == ROOT {
@@ -255,8 +256,8 @@ impl File for DirectoryFile {
     fn drop_cache(&self, bytes: std::ops::Range<u64>) {
         use rustix::fs::{Advice, fadvise};
         let length = std::num::NonZero::new(bytes.end - bytes.start);
-        // A failure is tolerable, since the kernel evicts the pages when it needs the memory. Until then, however, a
-        // scrub verifies the cached pages instead of the device.
+        // A failure is tolerable, since the kernel evicts the pages when it needs the memory. The only cost is that,
+        // until then, the periodic check for corruption reads the cached pages instead of the device.
         let _ = fadvise(&self.file, bytes.start, length, Advice::DontNeed);
     }
 

@@ -11,7 +11,8 @@ use rustix::io::Errno;
 
 use crate::id::MachineKind;
 
-/// How often a read must fail in the same way, on a disk that works otherwise, to prove corruption.
+/// How many times a read must fail with the same error before the file counts as corrupt. The disk must otherwise work
+/// during these attempts, so that a temporary outage is not mistaken for corruption.
 pub(crate) const READ_ATTEMPTS: usize = 3;
 
 /// Why a data directory cannot be opened.
@@ -89,13 +90,15 @@ impl From<io::Error> for WriteError {
     }
 }
 
-/// Returns the error of a program that meets a database, but was built without support for it.
+/// Returns the error for a program that finds a database in its data directory, but was built without the feature
+/// `redb`.
 pub(crate) fn needs_redb() -> io::Error {
     let text = "the data belongs to a machine on disk; use a program with the feature `redb`";
     io::Error::new(ErrorKind::Unsupported, text)
 }
 
-/// Returns the error for an incoming snapshot that belongs to the other kind of machine.
+/// Returns the error for an incoming snapshot of the wrong kind: the leader's state machine is on disk and this
+/// server's is in memory, or the other way round.
 pub(crate) fn other_kind_of_leader() -> io::Error {
     let text = "only one of the leader and this server has a machine on disk; start the same program on both";
     io::Error::new(ErrorKind::Unsupported, text)

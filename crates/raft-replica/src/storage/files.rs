@@ -46,7 +46,8 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
         16 << 20
     }
 
-    /// Returns the padded size in bytes of a small batch that reaches unwritten space in the log.
+    /// Returns the size in bytes to which the log pads a small batch with zeros when it first writes to a preallocated
+    /// region. That makes the following syncs faster: see "Padding" in `log/wal.rs`.
     fn padded_size(&self) -> u64 {
         256 << 10
     }

@@ -5,9 +5,10 @@
 //!
 //! # Invariant
 //!
-//! **A former member never runs again.** Each identity lists the members that came before it, and a rename replaces the
-//! file atomically. If an old `identity` is put back, the directory contains files of a member that it does not list,
-//! and it is treated as corrupt.
+//! **A former member never runs again.** A former member is one that this server has abandoned, for example because its
+//! files were corrupt. Each identity lists the members that came before it, and a rename replaces the file atomically.
+//! If someone restores an old `identity` file, the directory contains files of a newer member that the file does not
+//! list, and so the directory is treated as corrupt.
 
 use std::collections::BTreeSet;
 

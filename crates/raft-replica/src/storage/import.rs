@@ -22,7 +22,8 @@ use crate::id::MemberId;
 /// A freshly formatted volume contains this directory.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The files of a member that does not own its directory yet. After a crash, the directory still counts as empty.
+/// The files of a new member that is being imported, for example from a backup. The member owns the directory only
+/// after `commit`. If the process crashes before that, the directory still counts as empty.
 #[derive(Debug)]
 pub(crate) struct Import<F: Files> {
     pub wal: Wal<F>,
@@ -74,8 +75,8 @@ impl<F: Files> Import<F> {
     /// Gives the directory to the member.
     pub(crate) fn commit(self) -> io::Result<()> {
         let files = &self.unfinished.files;
-        // Record the last batch in the note. Otherwise, if that batch later turned into zeros, recovery would take it
-        // for a torn write and silently drop it.
+        // Record the last batch in the notes file, which says how far the log was synced. Without that record, if the
+        // batch were later corrupted into zeros, recovery would mistake it for a torn write and silently drop it.
         let note = self.wal.shared().progress.lock().note;
         notes::create(files, note)?;
         let new = Name::NewIdentity.of(files.member);

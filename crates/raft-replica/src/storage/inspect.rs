@@ -28,8 +28,8 @@ pub(crate) struct Inspection<F: Files> {
     /// `None` if the identity is unreadable.
     pub pid: Option<Pid>,
     pub recovered: Recovered,
-    /// If the latest snapshot is lost, the old entries that it covered. They come after the snapshot in `recovered`,
-    /// and before the entries in `recovered`.
+    /// If the latest snapshot is lost, the old log entries that can be replayed in its place. The full data is then the
+    /// older snapshot in `recovered`, followed by these entries, followed by the entries in `recovered`.
     pub replaced: ReplacedEntries<F>,
     pub standing: Standing,
     /// The first error that the disk reported.
@@ -97,7 +97,8 @@ pub(crate) fn inspect<F: Files>(
     };
     found.corruption = found.corruption.or(own_corruption).or(members.corruption);
     let machine = match (snapshots.machine(), found.snapshot, &members.identity) {
-        // Without a snapshot or a database, the files do not show the kind of machine, so ask the identity.
+        // Without a snapshot or a database, the files do not show whether the state machine is in memory or on disk, so
+        // take that from the `identity` file.
         (MachineKind::InMemory, None, Some(identity)) => identity.machine,
         (machine, ..) => machine,
     };

@@ -26,8 +26,8 @@ use super::recovery;
 use super::snapshots::SharedStore;
 use crate::id::{ClusterId, MemberId};
 
-/// Writes the notes, detects files that were deleted from outside, deletes obsolete files, and preallocates the next
-/// segment.
+/// Updates the notes file (which records how far the log was synced), detects files that were deleted from outside,
+/// deletes obsolete files, and preallocates the next segment.
 #[derive(Debug)]
 pub(crate) struct LogMaintenance<F: Files> {
     files: MemberFiles<F>,
@@ -44,7 +44,8 @@ pub(crate) struct LogMaintenance<F: Files> {
     unreadable: UnreadableMembers,
 }
 
-/// The former members whose cluster is unknown because of read errors.
+/// Former members of this server whose files could not be read. Without reading them, the maintenance cannot tell which
+/// cluster they belong to, and so whether it may delete them.
 ///
 /// The errors may be temporary. The pause between two attempts doubles, because each one may read a whole log from a
 /// failing disk.
@@ -76,7 +77,8 @@ pub(crate) struct DiskUsage {
     pub space: Option<DiskSpace>,
     /// The size of the old segments, which the log maintenance deletes when their space is needed.
     pub history_bytes: u64,
-    /// The size of the database without its holes, or 0.
+    /// The disk space that the state machine's database occupies, not counting holes in the file. It is 0 for a state
+    /// machine in memory.
     pub database_bytes: u64,
 }
 
@@ -104,7 +106,8 @@ pub(crate) struct LogProgress<F: Files> {
     /// The oldest segment that the log needs.
     pub oldest: u64,
     pub retention: Retention,
-    /// The cluster that committed the promotion of this member.
+    /// Set once the promotion of this member is committed, to the cluster that committed it. From then on, the files
+    /// that former members have from that cluster may be deleted.
     pub promoted_in: Option<ClusterId>,
 }
 
@@ -145,14 +148,15 @@ impl<F: Files> LogMaintenance<F> {
     /// Call this within 100 ms after a write, and each second.
     pub(crate) fn run(&mut self) -> Result<bool, WriteError> {
         let progress = self.shared.progress.lock().clone();
-        // Write the note before the checks below can fail. If a segment was deleted from outside, the note is what
-        // tells the next process that batches are missing.
+        // First record in the notes file how far the log is synced, because the checks below can fail. If someone has
+        // deleted a segment, that record is how the next process finds out that batches are missing.
         let noted = self.write_note().map_err(WriteError::from);
         self.check_in_place(&self.identity, IDENTITY)?;
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
         self.snapshots.maintain()?;
-        // Delete files even if the note failed for lack of space, because deleting may free the space that it needs.
+        // Delete old files even if writing the notes file failed for lack of space, because deleting may free the space
+        // that it needs.
         if !matches!(noted, Err(WriteError::Failed(_))) {
             let has_deleted = self.delete_next(&progress)?;
             if has_deleted {
@@ -221,7 +225,8 @@ impl<F: Files> LogMaintenance<F> {
         Ok(true)
     }
 
-    /// Returns the oldest released segment, if it must be deleted.
+    /// Returns the number of the oldest segment that the log no longer needs, if such segments together exceed the
+    /// retention limit.
     fn surplus(&self, retention: Retention) -> Option<u64> {
         let oldest = self.released.front()?.number;
         let free_bytes = self.files.directory.disk_space().map(|space| space.free_bytes);

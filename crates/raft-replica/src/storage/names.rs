@@ -15,7 +15,8 @@ use crate::id::{Index, LogId, MemberId, Term};
 /// A file of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
-    /// The next `identity`. While this file exists, the member has never run.
+    /// The `identity` file of a new member, before it is renamed into place. As long as this file exists, the member
+    /// has never run.
     NewIdentity,
     Notes,
     Cluster,

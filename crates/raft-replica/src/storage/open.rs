@@ -4,8 +4,8 @@
 //!
 //! - **A member runs only if everything that it synced is intact.** If recovery finds corruption, a new member takes
 //!   the directory.
-//! - **A read error replaces a member only if it repeats while the disk otherwise works.** An outage of the disk is
-//!   temporary and can hit all servers at once, so it must not make them all abandon their data.
+//! - **A read error makes the server abandon its data only if the error repeats while the disk otherwise works.** An
+//!   outage of the disk is temporary and can hit all servers at once, so it must not make them all abandon their data.
 //! - **All files of a member exist before `identity` names it.** A missing file thus cannot be the result of a crash.
 
 use std::io;
@@ -124,9 +124,9 @@ pub(crate) fn open<F: Files>(
 
 /// Reads the files of a member, and retries after a read error.
 ///
-/// btrfs and ZFS report a flipped bit as a read error, so a file counts as corrupt if it fails `READ_ATTEMPTS` times in
-/// the same way, while a probe shows each time that the disk works. Any other read error does not prove corruption, so
-/// the server refuses to start and keeps its data.
+/// btrfs and ZFS report a flipped bit as a read error, so a read error can mean corruption. A file counts as corrupt if
+/// reading it fails `READ_ATTEMPTS` times in the same way, while a test write (`probe`) shows each time that the disk
+/// works. Any other read error does not prove corruption, so the server refuses to start and keeps its data.
 fn read_member<F: Files>(
     files: &MemberFiles<F>,
     snapshots: &SharedStore<F>,
@@ -248,7 +248,7 @@ fn resume<F: Files>(
     let mut maintenance =
         LogMaintenance::open(files.clone(), wal.shared(), Arc::clone(&snapshots), former)?;
     // A lack of space or file descriptors must not keep the server from starting, and these two writes can wait. The
-    // log maintenance retries the note, and the next start writes the cluster name.
+    // log maintenance retries the notes file, and the next start writes the cluster name.
     ignore_shortage(maintenance.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found);

@@ -7,12 +7,13 @@
 //!   final names only after they are synced.
 //! - **The recovered entries are a log that the member once had, or a prefix of one.** Replay stops at the first break
 //!   in the chain of checksums.
-//! - **Recovery holds at most as many entries in memory as the member once held.** If a snapshot is lost, the entries
-//!   in the old segments may stand in for it. These can be as large as the state, so recovery reads the segments one at
-//!   a time, and remembers only ids of those entries (`Found::replaced`).
+//! - **Recovery holds at most as many entries in memory as the member once held.** This needs care if a snapshot is
+//!   lost, because recovery then falls back on the entries in the old segments, which together can be as large as the
+//!   whole state. It therefore reads the segments one at a time, and remembers only the ids of those entries
+//!   (`Found::replaced`).
 //!
-//! A last batch that lost whole sectors looks torn. It counts as corrupt if a later batch or the
-//! [note](super::log::notes) shows that it was synced.
+//! If corruption turns whole sectors of the last batch into zeros, the batch looks torn. Recovery still reports it as
+//! corrupt if a later batch or the [note](super::log::notes) shows that it had been synced.
 
 use std::io;
 use std::ops::Range;
@@ -34,16 +35,17 @@ pub(crate) struct Found {
     pub is_retired: bool,
     pub note: Option<Note>,
     pub snapshot: Option<SnapshotId>,
-    /// Empty unless a snapshot later than `snapshot` is lost. In that case, it describes the entries that the lost
-    /// snapshot covered and that the segments still contain, by the id of the last entry of each term.
+    /// Normally empty. If the member's latest snapshot is lost, `snapshot` is an older one or `None`, and the old
+    /// segments may still contain the entries in between. This field then identifies those entries, by the id of the
+    /// last entry of each term.
     pub replaced: Vec<LogId>,
-    /// The entries after the snapshot, or after the replaced ones.
+    /// The entries that follow `replaced`, or follow the snapshot if `replaced` is empty.
     pub entries: Vec<LogEntry>,
     /// The segments with these entries, the oldest first.
     pub segments: Vec<Needed>,
     /// The last batch of the last segment.
     pub batch: BatchInfo,
-    /// The remains of a torn batch after it.
+    /// The byte range of a torn batch that follows `batch` in the last segment. It is empty if no write was torn.
     pub torn: Range<usize>,
     /// The first corruption that was found.
     pub corruption: Option<Corruption>,
@@ -83,14 +85,15 @@ impl Found {
             found.report(corruption);
         }
         if depth == Depth::Header && found.corruption.is_some() {
-            // A starting server abandons a corrupt member whatever its log contains, so skip reading the log.
+            // The server is starting, and will abandon this corrupt member whatever its log contains, so skip reading
+            // the log.
             return Ok(found);
         }
         let numbers = found.find_segments(files, &names, salvage)?;
         let log_corruption = found.read_log(files, &numbers, salvage)?;
 
-        // The last batch and the note both say which snapshot must exist. A missing snapshot also makes the log look
-        // broken, so report it first, as the real cause.
+        // The last batch's header and the notes file both name the latest snapshot, so that snapshot must exist. If it
+        // is missing, the log looks broken too. Report the snapshot first, because it is the real cause.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
             let name = snapshot.reused_file.unwrap_or(Name::Snapshot(expected));
@@ -193,8 +196,9 @@ impl Found {
     ) -> Option<Corruption> {
         let last_segment = self.last_segment();
         for segment in segments {
-            // The tail of an earlier segment does not matter. The chain of checksums continues in the next segment,
-            // which proves that no batch is hidden in that tail.
+            // Unreadable bytes after a segment's last intact batch could be a corrupt batch, but only at the end of the
+            // log. In an earlier segment they do not matter: the chain of checksums continues in the next segment,
+            // which proves that no batch is missing.
             let may_hide_batch = segment.is_tail_corrupt && segment.number >= last_segment;
             if may_hide_batch || !segment.has_recorded_size {
                 return Some(
@@ -208,8 +212,11 @@ impl Found {
         None
     }
 
-    /// Returns the number of the last batch that is known to have been synced. The note is one source. The other is a
-    /// batch header in a segment's tail, because a batch is written only after the previous one was synced.
+    /// Returns the number of the last batch that is known to have been synced.
+    ///
+    /// There are two sources of evidence. The notes file records such a number directly. And if the header of batch N
+    /// is found among the unreadable bytes at the end of a segment, batch N - 1 was synced, because the log writes a
+    /// batch only after syncing the previous one.
     fn last_synced_batch(&self, segments: &[SegmentContent]) -> u64 {
         let noted = self.note.map_or(0, |note| note.batch);
         let begun = segments.iter().filter_map(|segment| segment.last_in_tail).max();
@@ -219,7 +226,8 @@ impl Found {
     /// Takes the batches out of a segment, and replays them. Returns whether they all continue the chain.
     fn replay(&mut self, log: &mut Replay, segment: &mut SegmentContent) -> bool {
         for (batch, entries) in std::mem::take(&mut segment.batches) {
-            // The note records the checksum of one batch. A different batch with that number is not from this log.
+            // The notes file records the number and the checksum of one synced batch. A batch with that number but
+            // another checksum belongs to a diverged copy of the log, so replay must stop.
             let is_fork = self.note.is_some_and(|note| {
                 note.batch == batch.header.number && note.checksum != batch.checksum
             });
@@ -290,8 +298,8 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
         let last = batch::find_headers(&content, files.member).rfind(|it| it.cluster.is_some());
         free_segment(content);
         let Some(last) = last else { continue };
-        // The note normally lags behind the log, so prefer the batch. The note is newer only if the end of the log is
-        // lost.
+        // The notes file normally lags behind the log, so prefer the cluster id in the batch. The notes file is newer
+        // only if the end of the log is lost.
         if note.is_none_or(|note| note.batch <= last.number) {
             return Ok(last.cluster);
         }

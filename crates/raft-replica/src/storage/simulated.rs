@@ -37,11 +37,12 @@ struct State {
     directory: Names,
     /// The directory on the disk.
     synced: Names,
-    /// The changes that are not on the disk yet. A change gives each name a new file, or none.
+    /// The changes of the directory that are not on the disk yet. Each change is atomic, and lists the names that it
+    /// affects, with the file that the name now refers to, or `None` if the name was removed.
     unsynced: Vec<Vec<(String, Option<SharedContent>)>>,
     /// The number of the process that uses the disk. Earlier ones are dead.
     process: u64,
-    /// How many changes the processes tried to make.
+    /// How many modifying operations, such as writes, syncs and renames, the processes have attempted.
     changes: u64,
     faults: BTreeMap<u64, DiskFault>,
     /// The limit for the total size of all files in bytes, or `None` if there is no limit.
@@ -90,7 +91,7 @@ pub(crate) enum Unsynced {
     Sector(usize),
 }
 
-/// A fault that occurs instead of a change.
+/// A fault that can be injected into a write, a sync or another modifying operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DiskFault {
     /// The process ends.
@@ -192,7 +193,8 @@ impl SimulatedDisk {
     pub(crate) fn space_of_removed_files(&self) -> usize {
         let state = self.state.lock();
         let is_named = |file: &_| state.directory.values().any(|named| Arc::ptr_eq(named, file));
-        // The disk itself refers to a file until its removal is synced.
+        // Count the open handles, because the reference count would mislead: the simulated disk itself keeps a
+        // reference to a file until its removal is synced.
         let is_open = |file: &SharedContent| file.lock().handles > 0;
         let removed = state.files().into_iter().filter(|file| !is_named(file) && is_open(file));
         removed.map(|content| content.lock().used_space()).sum()
@@ -265,7 +267,8 @@ impl SimulatedDisk {
         self.state.lock().space.is_some()
     }
 
-    /// Makes the limit a quota: the file system no longer reports how much space is free.
+    /// Makes the space limit behave like a quota: writes beyond it still fail, but the file system no longer reports
+    /// how much space is free.
     pub(crate) fn hide_space(&self) {
         self.state.lock().is_space_hidden = true;
     }
@@ -374,7 +377,7 @@ impl FileContent {
         for (offset, bytes) in self.unsynced.drain(..).filter(|(_, bytes)| !bytes.is_empty()) {
             dirty.extend(offset / PAGE..(offset + bytes.len()).div_ceil(PAGE));
         }
-        // The size does not depend on these writes.
+        // The file's new size reaches the disk even if writing its pages fails.
         write(&mut self.synced, self.cached.len(), &[]);
         let mut has_failed = false;
         for start in dirty.into_iter().map(|page| page * PAGE) {
@@ -396,7 +399,7 @@ impl FileContent {
         self.holes.split_off(&(self.cached.len() / PAGE));
     }
 
-    /// Does the same for a part of the file.
+    /// Works like `drop_cache`, but only for a range of the file.
     fn drop_cache_within(&mut self, bytes: Range<usize>) {
         let mut before = mem::take(&mut self.cached);
         self.drop_cache();

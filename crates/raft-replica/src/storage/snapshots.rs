@@ -22,7 +22,8 @@ use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
 use crate::id::{LogId, MachineKind, SnapshotId};
 
-/// The second step of a [trim](SnapshotStore::begin_trim).
+/// The slow part of freeing a database's unused space, which [`begin_trim`](SnapshotStore::begin_trim) returns for the
+/// caller to run.
 pub(crate) type PendingTrim = Box<dyn FnOnce() -> io::Result<()>>;
 
 /// A handle to the snapshots of a member. It keeps the directory locked.
@@ -31,13 +32,14 @@ pub(crate) type SharedStore<F> = Arc<dyn SnapshotStore<F>>;
 /// Returns a store for a member with this kind of machine, without any I/O.
 pub(crate) type NewStore<F> = fn(&MemberFiles<F>, MachineKind) -> SharedStore<F>;
 
-/// Request ids as numbers, each with its encoded record.
+/// The request ids that a state machine on disk has stored in order to detect retried commands. Each row is an id as a
+/// number, with its encoded record.
 pub(crate) type RequestRows = Vec<(u128, Vec<u8>)>;
 
 /// The snapshots of a member. Any number of threads can use them.
 ///
-/// The methods from [`prepare`](Self::prepare) on do nothing by default. They serve a machine that changes its state in
-/// place, in the same file as its latest snapshot.
+/// The methods from [`prepare`](Self::prepare) on do nothing by default. Only a state machine on disk needs them,
+/// because it changes its state in place, in the same database file that holds its latest snapshot.
 pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// Returns the kind of machine whose snapshots this store can hold.
     fn machine(&self) -> MachineKind;
@@ -83,8 +85,9 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         Ok(())
     }
 
-    /// Begins to free the space that the latest snapshot no longer needs. Returns the slow part of that work, during which
-    /// the state machine may write and take checkpoints.
+    /// Begins a *trim*, which frees the disk space that the latest snapshot no longer needs, by punching holes into the
+    /// database file. Returns the slow part of that work as a closure. The state machine may write and take checkpoints
+    /// while the closure runs.
     ///
     /// Fails with `ResourceBusy` if it must wait for a read, and with `Unsupported` if the file system does not support
     /// holes.
@@ -97,8 +100,9 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         self.begin_trim()?()
     }
 
-    /// Trims even if a backup, a transfer or another trim is still reading an earlier snapshot. Those readers then
-    /// fail, which is better than a full disk that stops the server. Only the apply thread may call this.
+    /// Frees unused space in the database even if a backup, a transfer or another trim is still reading an earlier
+    /// snapshot. Those readers then fail, which is better than a full disk that stops the server. Only the apply thread
+    /// may call this.
     fn force_trim(&self) -> io::Result<()> {
         Ok(())
     }
@@ -108,13 +112,14 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         Ok(None)
     }
 
-    /// Returns the request ids that the latest snapshot stores with the state, instead of in its header.
+    /// Returns the request ids, which detect retried commands, if the latest snapshot stores them in the database
+    /// instead of in its header.
     fn request_rows(&self) -> io::Result<RequestRows> {
         Ok(Vec::new())
     }
 
-    /// Removes obsolete files. Returns an error if the file of the state failed or was deleted, so that the server
-    /// stops even if no command arrives.
+    /// Removes obsolete files. Returns an error if the database file had an I/O error or was deleted, so that the
+    /// server stops even if no command arrives.
     fn maintain(&self) -> io::Result<()> {
         Ok(())
     }
@@ -201,7 +206,8 @@ pub(crate) enum Verified {
     ToEnd,
     /// The file is missing, corrupt or unreadable.
     Corrupt(String),
-    /// The process ran out of file descriptors, or the disk lacks the space for a frozen view.
+    /// The part could not be verified now, and should be tried again later. Either the process ran out of file
+    /// descriptors, or the disk lacks the space to keep a stable view of the database while it is read.
     Postponed,
 }
 
@@ -212,7 +218,8 @@ impl Verified {
             Ok(Some(end)) => Self::UpTo(end),
             Ok(None) => Self::ToEnd,
             Err(error) if is_shortage(&error) => Self::Postponed,
-            // btrfs and ZFS report a flipped bit as an I/O error.
+            // Any other error counts as corruption, including an I/O error, because that is how btrfs and ZFS report a
+            // flipped bit.
             Err(error) => Self::Corrupt(error.to_string()),
         }
     }

@@ -22,9 +22,10 @@
 //!
 //! - A frame never spans two sectors, since batches begin at multiples of its size. A torn batch thus begins either
 //!   with an intact frame, or with a part that is all zeros.
-//! - Commands can contain zeros too, so the frame records how many parts were all zeros when they were written. A torn
-//!   batch contains more such parts than its frame says.
-//! - The last part may be tiny, but it ends with `0xff`, so a single flipped bit cannot turn it into zeros.
+//! - A part of zeros does not prove a tear, because commands can contain zeros too. The frame therefore records how
+//!   many parts were all zeros when the batch was written. A torn batch contains more such parts than its frame says.
+//! - The last part may be only a few bytes long. It always ends with the filler `0xff`, so a single flipped bit cannot
+//!   turn it into zeros and make corruption look like a tear.
 //!
 //! Any other unreadable batch is corrupt.
 
@@ -39,7 +40,8 @@ use crate::id::{ClusterId, LogId, MemberId};
 use crate::storage::files::{File, SECTOR};
 use crate::storage::record;
 
-/// The size of a frame in bytes. The offset and the size of each batch are multiples of it.
+/// The size in bytes of the `Frame` at the start of each batch. The offset and the size of each batch are multiples of
+/// it.
 const FRAME: usize = 16;
 
 const FILLER: u8 = 0xff;
@@ -81,18 +83,20 @@ pub(crate) struct StoredEntries {
     pub size: u64,
 }
 
-/// Describes a complete batch. It consists of these numbers and 4 bytes of their XXH3-64, in little-endian.
+/// The first 16 bytes of a batch, from which recovery can tell whether the rest was written completely. On disk, the
+/// two fields are followed by 4 bytes of their XXH3-64 checksum, all little-endian.
 #[derive(Clone, Copy, Debug)]
 struct Frame {
     /// The size of the whole batch in bytes.
     size: u64,
-    /// How many parts after the first one are all zeros.
+    /// How many of the batch's sectors, not counting the first, were all zeros when it was written. If recovery finds
+    /// more, a power cut has torn the batch.
     zero_parts: u32,
 }
 
 impl BatchHeader {
-    /// Encodes a batch into the empty buffer `to`, and returns its checksum. The frame is left blank: [`seal`] fills it
-    /// in once the offset of the batch is known.
+    /// Encodes a batch into the empty buffer `to`, and returns its checksum. The first 16 bytes, the [`Frame`], are
+    /// left blank, because they depend on the batch's offset in the segment. [`seal`] fills them in once that is known.
     pub(crate) fn encode(&self, member: MemberId, entries: &[LogEntry], to: &mut Vec<u8>) -> u64 {
         assert!(to.is_empty(), "the batch before is not synced");
         to.resize(FRAME, 0);
@@ -219,8 +223,8 @@ impl Frame {
     }
 }
 
-/// Counts the parts of a batch that are all zeros, not including the first part. This is cheap, because `is_zero`
-/// usually returns after the first byte of a part.
+/// Splits a batch at the sector boundaries, and counts the parts that are all zeros, not including the first part. This
+/// is cheap, because `is_zero` usually returns after the first byte of a part.
 fn count_zero_parts(batch: &[u8], offset: u64) -> u32 {
     let (_, later_parts) = split_first_part(batch, offset);
     let count = later_parts.chunks(SECTOR).filter(|part| is_zero(part)).count();

@@ -1,4 +1,5 @@
-//! Reads compacted entries from the segments, for followers that are behind and for backups with a base.
+//! Reads entries that are no longer in memory from the log's segment files. The leader sends them to followers that are
+//! behind, and incremental backups copy them.
 //!
 //! # Invariant
 //!
@@ -39,9 +40,9 @@ impl Retention {
 
     /// Returns how many bytes the history may take, given the current free space of the disk.
     ///
-    /// The history may be as large as the free space above the reserve. That free space does not include the history
-    /// itself, so the history gets at most half of the space that it could use. The other half absorbs new writes until
-    /// old segments are deleted.
+    /// The limit is the free space above `reserved_bytes`, and at most `max_bytes`. The history itself reduces the free
+    /// space as it grows, so it ends up with at most half of the space that is available to it. The other half absorbs
+    /// new writes until old segments are deleted.
     pub(in crate::storage) fn limit(self, free_bytes: Option<u64>) -> u64 {
         let spare_bytes = free_bytes.unwrap_or(u64::MAX).saturating_sub(self.reserved_bytes);
         self.max_bytes.min(spare_bytes)
@@ -56,7 +57,8 @@ pub(crate) struct History<F: Files> {
     bookmarks: VecDeque<Bookmark>,
 }
 
-/// The entry after `index` is in the batch at this position, or in a later one.
+/// A position from which a read can continue: the entry after `index` is in the batch at this segment and offset, or in
+/// a later batch.
 #[derive(Clone, Copy, Debug)]
 struct Bookmark {
     index: Index,
@@ -88,8 +90,9 @@ impl<F: Files> History<F> {
             next_segment = Some(segment + 1);
             let mut offset = segment::START;
             while let Some(batch) = batch::read(&file, offset, self.files.member)? {
-                // A read cannot continue across a missing segment, and `find` chooses this segment only for entries
-                // after `before`. So if the segments before the gap end earlier, the history starts here.
+                // Handle a missing segment before this one. `read` cannot continue across such a gap, and it starts in
+                // this segment only for entries after `before`. So if the earlier segments end below `before`, the
+                // entries in between cannot be read, and the readable history starts at `before`.
                 let before = batch.header.last.index;
                 if follows_gap && before > end {
                     start = before.max(start);
@@ -158,7 +161,8 @@ impl<F: Files> History<F> {
             let Some(header) = batch::read_header(&file, segment::START, self.files.member)? else {
                 continue;
             };
-            // The log did not contain the entry when this segment began, so it was written later.
+            // This is the newest segment that began before the wanted entry was in the log, so the entry was written to
+            // this segment or a later one.
             if header.last.index <= index {
                 return Ok(Some(Bookmark { index, segment, offset: segment::START }));
             }
@@ -183,7 +187,8 @@ impl<F: Files> History<F> {
                     if entry.id.index <= last.index || !committed.contains(entry.id) {
                         continue;
                     }
-                    // Stop at a gap. The missing entries were skipped by an installed snapshot, or are corrupt.
+                    // Stop at a gap. The missing entries are corrupt, or were never written because this member
+                    // received a snapshot in their place.
                     if entry.previous_index() != last.index {
                         return Ok(last);
                     }
@@ -210,7 +215,7 @@ pub(crate) struct ReplacedEntries<F: Files> {
     history: History<F>,
     /// The last entry that was read from the disk.
     last_read: LogId,
-    /// The last entry of each term that is still to come.
+    /// For each term among the entries that have not been read yet, the id of its last entry.
     term_ends: VecDeque<LogId>,
     buffer: VecDeque<LogEntry>,
 }

@@ -63,7 +63,7 @@ pub(crate) struct SegmentContent {
     pub batches: Vec<(BatchInfo, Vec<LogEntry>)>,
     /// The byte range after these batches. It extends far enough to cover every remaining byte that is not zero.
     pub tail: Range<usize>,
-    /// The greatest number of a batch whose header is in the tail.
+    /// The greatest batch number among the intact headers that were found in `tail`, if there are any.
     pub last_in_tail: Option<u64>,
     /// Whether the tail contains data that a torn write cannot explain.
     pub is_tail_corrupt: bool,

@@ -34,7 +34,8 @@ use crate::storage::recovery::Found;
 /// The largest capacity, in bytes, that the write buffer keeps between batches.
 const MAX_BUFFER: usize = 8 << 20;
 
-/// A batch counts as small, and is padded, if at least this many batches of its size fit into the padded size.
+/// Only small batches are padded with zeros. A batch counts as small if at least this many of its size fit into
+/// `Files::padded_size`.
 const MIN_BATCHES_PER_PADDING: u64 = 4;
 
 /// The log drops its segments from the page cache in steps of this many bytes, because they are rarely read again.
@@ -47,7 +48,7 @@ pub(crate) struct Wal<F: Files> {
     /// The segment that is being written, and the end of its synced batches.
     segment: Arc<Segment<F>>,
     end: u64,
-    /// The end of the last padding in the segment.
+    /// The offset up to which the segment has been prefilled with zeros. Batches that end before it need no padding.
     padded_end: u64,
     /// The segments with synced batches that the log needs, the oldest first.
     needed: Vec<Needed>,
@@ -84,7 +85,7 @@ impl<F: Files> Wal<F> {
             note,
             segment: Arc::clone(&segment),
             oldest,
-            // Keep the whole history until the engine sets a limit with `retain`.
+            // Keep all old segments until the engine sets a limit with `retain`.
             retention: Retention::EVERYTHING,
             promoted_in: None,
         };
@@ -208,9 +209,11 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Lets the log maintenance delete the segments whose entries a durable snapshot covers. Unlike `compact`, this
-    /// does not record the snapshot in the following batches, so they still continue the existing log. It is used while
-    /// a write that was queued before the snapshot waits for free space.
+    /// Allows the log maintenance to delete the segments whose entries a durable snapshot covers.
+    ///
+    /// Unlike `compact`, this does not record the snapshot in the headers of later batches, so those batches still
+    /// continue the existing log. That is needed on a full disk, when a write that was queued before the snapshot is
+    /// still waiting for the space that these segments occupy.
     pub(crate) fn release(&mut self, snapshot: LogId) {
         let mut progress = self.shared.progress.lock();
         progress.note.snapshot = progress.note.snapshot.max(snapshot);
@@ -220,7 +223,8 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Tells the log maintenance how many of the released segments to keep.
+    /// Tells the log maintenance how much disk space it may spend on segments that the log no longer needs. They are
+    /// kept for followers that are behind.
     pub(crate) fn retain(&mut self, retention: Retention) {
         self.shared.progress.lock().retention = retention;
     }
@@ -232,8 +236,9 @@ impl<F: Files> Wal<F> {
         self.files.directory.sync()
     }
 
-    /// Lets the log maintenance delete the files of former members, unless they belong to another cluster.
-    /// Call this when the promotion of this member is committed.
+    /// Allows the log maintenance to delete the files of the members that this server ran before the current one,
+    /// unless those files belong to another cluster. Call this when the promotion of the current member is committed,
+    /// because the old files can then no longer hold the last copy of an entry.
     pub(crate) fn delete_former_files(&mut self, cluster: ClusterId) {
         self.shared.progress.lock().promoted_in = Some(cluster);
     }
@@ -245,8 +250,9 @@ impl<F: Files> Wal<F> {
 fn settle_end(file: &impl File, found: &Found) -> io::Result<()> {
     let batch = &found.batch;
     if found.note.is_none_or(|note| note.batch < batch.header.number) {
-        // No note confirms that the last batch was synced. The previous process may have ended before its sync, or
-        // because the sync failed, so the batch may exist only in the page cache. Write it again.
+        // The notes file, which records how far the log was synced, does not cover the last batch. The previous process
+        // may have ended before its sync, or because the sync failed, so the batch may exist only in the page cache.
+        // Write it again.
         let bytes = file.read_range(batch.range.start as u64, batch.range.len() as u64)?;
         file.write_at(&bytes, batch.range.start as u64)?;
     }

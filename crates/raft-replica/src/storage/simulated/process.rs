@@ -38,7 +38,7 @@ impl SimulatedFiles {
         if has_ended { Err(io::Error::other("the process has ended")) } else { Ok(state) }
     }
 
-    /// Begins a change.
+    /// Counts a modifying operation, and fails if a fault was injected for it. Otherwise returns the state of the disk.
     fn change(&self) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.state()?;
         let change = state.changes;
@@ -52,7 +52,7 @@ impl SimulatedFiles {
         Err(io::Error::other("the disk has failed"))
     }
 
-    /// Begins a read.
+    /// Counts a read, and fails if an error was injected for it. Otherwise returns the state of the disk.
     fn read(&self) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.state()?;
         let read = state.reads;
@@ -177,14 +177,16 @@ impl File for SimulatedFile {
         let growth = (offset + bytes.len()).saturating_sub(self.content.lock().cached.len());
         let filled = self.content.lock().holes_within(offset, bytes.len());
         let growth = growth + filled.len() * PAGE;
-        // Some overwrites find out only in their sync that the disk is full.
+        // On a copy-on-write file system, an overwrite needs free space too, and a full disk may be reported either by
+        // the write or only by the later sync. Simulate both, by checking every third operation here.
         let reserves_space = state.is_copy_on_write && state.changes % 3 == 0;
         state.check_space(if reserves_space { bytes.len() } else { growth })?;
         let mut content = self.content.lock();
         for page in filled {
             content.holes.remove(&page);
         }
-        // Like btrfs, the disk takes a new place for the sectors that are overwritten as a whole.
+        // A sector that is overwritten completely becomes readable again, because the disk stores it in a new place, as
+        // btrfs does.
         let replaced = offset.div_ceil(SECTOR)..(offset + bytes.len()) / SECTOR;
         content.unreadable.retain(|sector| !replaced.contains(sector));
         write(&mut content.cached, offset, bytes);

@@ -97,8 +97,8 @@ impl<F: Files> SnapshotStore<F> for SnapshotFiles<F> {
     }
 
     fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>> {
-        // To the caller, `NotFound` means that a later snapshot replaced this one. But the file may also have been
-        // deleted by accident, so report another kind of error.
+        // Hide the kind of the error. To the caller, `NotFound` would mean that a later snapshot has replaced this one,
+        // which is harmless. But the file may also have been deleted by accident, and that must not be ignored.
         let file = self.files.open(Name::Snapshot(id.last)).map_err(io::Error::other)?;
         Ok(Box::new(OutgoingFile { files: self.files.clone(), id, file }))
     }

@@ -7,10 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::encoding::{Slice, encode};
 
-/// A range of a plain redb file. It carries only the used bytes of reachable pages, and all other bytes count as zeros.
+/// A byte range of a redb database file, in a sparse encoding. Only the used bytes of pages that the database refers to
+/// are stored, in `runs`. All other bytes of the range count as zeros.
 ///
-/// A block belongs to the piece in whose range it ends. Each piece therefore consists of whole blocks, wherever the
-/// sender cuts the file.
+/// If a range ends in the middle of a block, that block belongs to the next piece. Each piece therefore consists of
+/// whole blocks, wherever the sender cuts the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
     /// How many bytes of the file the piece stands for.
