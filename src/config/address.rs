@@ -117,7 +117,7 @@ pub enum UrlError {
     #[error("the path contains control characters; remove them")]
     InvalidPath,
     /// The path of the socket exceeds 107 bytes, the limit of Linux.
-    #[error("the path has {length} bytes; the maximum is {MAX_PATH_BYTES}")]
+    #[error("the path has {length} bytes; the maximum is {MAX_PATH_BYTES}, so use a shorter path")]
     #[non_exhaustive]
     PathTooLong {
         /// The length of the path in bytes.

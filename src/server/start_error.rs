@@ -14,7 +14,11 @@ use crate::key::PublicKey;
 #[non_exhaustive]
 pub enum StartError {
     /// The configuration does not list the pid.
-    #[error("server {pid} is not listed in the configuration, which lists {}", list(.listed))]
+    #[error(
+        "server {pid} is not listed in the configuration, which lists {}; start one of those, or \
+         add this server to the configuration",
+        list(.listed)
+    )]
     // `raft-replica` constructs this variant before it touches the disk, so it cannot be `non_exhaustive`.
     NotListed {
         /// The pid that is missing.

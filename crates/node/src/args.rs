@@ -13,9 +13,9 @@ use raft_config_edit::Keygen;
 
 /// Runs the servers of a cluster, and shows the messages that arrive.
 ///
-/// At a terminal, a line typed is broadcast, `@3 text` goes to server 3, and the end of input (Ctrl-D) makes
-/// the program leave. `--stdin` does the same with a pipe or a file. Otherwise, a server broadcasts its message and
-/// ends when its peers have left.
+/// At a terminal, each line that you type is broadcast, and `@3 text` goes to server 3 only. The end of the input
+/// (Ctrl-D) shuts the program down. `--stdin` does the same with a pipe or a file. Otherwise, a server broadcasts its
+/// `--message` and ends when its peers have left.
 ///
 /// SIGHUP makes a server read its configuration and its secret key again. The server reports the
 /// changes. If either file is invalid, it reports the error and changes nothing.
@@ -37,7 +37,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", default_value = "./config.json")]
     pub config: PathBuf,
 
-    /// Where the server listens, such as 0.0.0.0:34465, if the configuration does not say it.
+    /// Where the server listens, such as 0.0.0.0:34465. This overrides the configuration.
     #[arg(long, value_name = "ADDR", conflicts_with = "all")]
     pub listen: Option<String>,
 
@@ -63,7 +63,8 @@ pub struct Args {
     #[arg(value_parser = parse_seconds)]
     pub linger: Duration,
 
-    /// Do not end when the peers leave or the input ends, only at a signal. For supervisors such as systemd.
+    /// Keep running when the peers leave or the input ends, and stop only at a signal. Use this under a supervisor such
+    /// as systemd.
     #[arg(long, conflicts_with = "idle_timeout")]
     pub stay: bool,
 
@@ -79,8 +80,8 @@ pub struct Args {
     #[arg(long)]
     pub json: bool,
 
-    /// Log to stderr in this format. The variable `RUST_LOG` sets the filter, such as
-    /// `raft_cluster=debug`; the default is `info`. If it is set, it switches the log on by itself.
+    /// Log to stderr in this format. The variable `RUST_LOG` sets the filter, such as `raft_cluster=debug`; the default
+    /// is `info`. Setting `RUST_LOG` switches the log on even without this option.
     #[arg(long, value_name = "FORMAT")]
     pub log: Option<LogFormat>,
 

@@ -94,7 +94,11 @@ fn generate_all(config: &Path, directory: &Path) -> Result<String> {
     let mut file = ConfigFile::read(config)?;
     let pids = file.config().pids().to_vec();
     let has_keys = pids.iter().any(|&pid| file.config().public_key(pid).is_some());
-    ensure!(!has_keys, "{} has keys already; remove them first", config.display());
+    ensure!(
+        !has_keys,
+        "{} has keys already; remove them first, or rotate one with `keygen --pid N --replace`",
+        config.display()
+    );
     let mut new_keys = NewKeys::default();
     for pid in pids {
         let key = new_keys.generate(key_path(directory, pid))?;
@@ -127,7 +131,8 @@ fn retire_old_key(config: &Path, pid: Pid) -> Result<()> {
     let mut file = ConfigFile::read(config)?;
     ensure!(
         file.keys_of(pid)?.len() == 2,
-        "server {pid} has one key in {}, and no old key to retire",
+        "server {pid} has one key in {}, and no old key to retire; `keygen --pid {pid} --replace` \
+         begins a rotation",
         config.display()
     );
     file.edit(pid, |text| edit::without_old_key(text, pid))?;

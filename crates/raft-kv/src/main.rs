@@ -47,7 +47,7 @@ struct Args {
     clients: ClientOptions,
     #[command(flatten)]
     log: LogOptions,
-    /// Start three temporary servers, and kill the leader while a client counts
+    /// Start three temporary servers, and kill the leader while a client increments counters
     #[arg(long, exclusive = true)]
     demo: bool,
 }

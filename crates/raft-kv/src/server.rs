@@ -30,7 +30,7 @@ pub struct ClientOptions {
     /// Changes need no restart
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
-    /// Accept clients from beyond loopback without a password
+    /// Accept clients from other machines without a password
     #[arg(long, conflicts_with = "password_file")]
     insecure: bool,
     /// How many clients may be connected. Each takes a file descriptor and two threads

@@ -26,13 +26,14 @@ pub struct ServerOptions {
     /// `election_timeout_ms` replaces the default of 500, and should be the same on all servers.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Never help to bootstrap a cluster. Use this for a server that you add
+    /// Only join an existing cluster, and never bootstrap a new one. Use this for a server that you add
     #[arg(long)]
     join_only: bool,
     /// The secret key of this server, if the configuration has public keys
     #[arg(long, value_name = "FILE")]
     secret_key: Option<PathBuf>,
-    /// Allow a `url` beyond loopback without keys. Anyone who reaches it can read and change the state
+    /// Allow a `url` that other machines can reach, even without keys. Anyone who reaches it can read and change the
+    /// state
     #[arg(long)]
     insecure_peers: bool,
 }

@@ -111,8 +111,9 @@ pub struct Watcher<S: Source> {
 impl<S: Source> Watcher<S> {
     /// Reads the files, and uses their content if it is acceptable. Otherwise the old value stays in use.
     ///
-    /// A poll waits for content that it reads twice in a row. It thus skips a token whose ` read` is not written yet,
-    /// and a certificate whose key is about to follow. If the files keep changing for two seconds, it uses them anyway.
+    /// A poll accepts content only when it has read the same content twice in a row, so that it does not use files that
+    /// are still being written. Examples are a token whose suffix ` read` is still missing, and a new certificate whose
+    /// key has not been written yet. If the files keep changing for two seconds, the poll uses them anyway.
     pub fn reload(&mut self, trigger: Trigger) {
         let source = &self.target.source;
         let read = source.load().map(Arc::new).map_err(describe);

@@ -30,13 +30,15 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Any number of threads can use a client at once. Clones are cheap, and share the connections. See the [crate's
 /// documentation](crate) for an example.
 ///
-/// Keep a client instead of creating one for each command. It takes the cluster's time for its ids from the responses of the
-/// last 10 s, so the local clock may be wrong. Without a recent response, it must first ask a server.
+/// Keep one client instead of creating one for each command. The id of a command contains a timestamp, which the client
+/// derives from the cluster's time in the responses of the last 10 s, so the local clock may be wrong. A client without
+/// a recent response has to ask a server for the time first, which costs an extra request.
 ///
 /// # Failover
 ///
-/// A call begins at the leader if its `public_url` is one of the client's urls, and otherwise at the server that
-/// answered last. After a failure, it tries the next server at once. If all of them fail, it pauses for at most 250 ms.
+/// A call goes to the leader first, if the leader's `public_url` is one of the client's urls. Otherwise it goes to the
+/// server that answered last. After a failure, the client tries the next server at once. If all servers fail, it pauses
+/// for at most 250 ms and starts over.
 ///
 /// # Timeouts
 ///
@@ -44,20 +46,24 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// slowest response of the last 30 to 60 s, but for at least 1 s and at most 16 s. Commands and queries are measured
 /// separately.
 ///
-/// After a timeout, attempts wait for at least 6 s, until a call succeeds without one. Since a working server normally
-/// responds within 5 s, an unexpectedly slow command is repeated only once, and the following ones are not repeated at all.
+/// After an attempt has timed out, further attempts wait for at least 6 s, until a call succeeds without a timeout. A
+/// working server normally responds within 5 s, so an unexpectedly slow command is retried only once, and the following
+/// ones are not retried at all.
 ///
-/// Bodies of 16 KiB or more are measured separately for each size. They begin with enough time for an upload at
-/// 16 KiB/s, and get it again after a timeout. Once a response has begun, the client abandons it only if it stalls
-/// for 10 s or more, or when the [timeout of the call](Builder::timeout) expires.
+/// Requests with a body of 16 KiB or more are measured separately, grouped by size. Their timeout starts out long
+/// enough for an upload at 16 KiB/s, and returns to that length after an attempt has timed out.
+///
+/// Once a response has begun to arrive, the client abandons it only if it stalls for 10 s or more, or when the [timeout
+/// of the call](Builder::timeout) expires.
 ///
 /// # Host names
 ///
 /// The client treats each address of a name as a server. An address that drops all packets delays a call by 1 to 3 s.
 ///
 /// Addresses are cached. While the client is in use, a background thread looks each name up again every 30 s, or every
-/// second while attempts fail. Calls do not wait for that, and keep the known addresses if it fails. The first call
-/// after a long pause may therefore reach an address that now belongs to another machine, which only `https` detects.
+/// second while attempts fail. Calls do not wait for such a lookup, and the client keeps the known addresses if the
+/// lookup fails. The first call after a long pause may therefore reach an address that now belongs to another machine.
+/// Only `https` protects against that, because the other machine's certificate does not match.
 ///
 /// If the process cannot start a thread, a call does the lookup itself after all known addresses fail. Slow name
 /// servers can then make it exceed its timeout.
@@ -167,8 +173,9 @@ where
 {
     /// Sends a command, which the service applies exactly once, and returns the response.
     ///
-    /// The client gives the command a new id, and tries all servers until its timeout. It first decodes the command
-    /// again, and refuses it if its [encoding would change it](Error::Encode).
+    /// The client gives the command a new id, and tries all servers until its timeout. Before it sends anything, it
+    /// encodes and decodes the command as a test, and refuses a command that [would arrive as a different
+    /// value](Error::Encode).
     ///
     /// # Errors
     ///
@@ -178,10 +185,11 @@ where
         self.caller.propose(command)
     }
 
-    /// Works like [`propose`](Self::propose), with an id from [`new_id`](Self::new_id) or from an error.
+    /// Works like [`propose`](Self::propose), but uses the given id, so that you can retry a command without applying
+    /// it twice. The id comes from [`new_id`](Self::new_id) or from [`ProposeError::Unknown`].
     ///
-    /// If the service already applied the command, this returns the first response. The earlier call can come from
-    /// another process. Both calls must send the same command.
+    /// If the service has already applied a command with this id, this returns the original response. The earlier call
+    /// may have come from another process, but both calls must send the same command.
     ///
     /// # Errors
     ///
@@ -215,7 +223,8 @@ where
     /// After [`Error::TimedOut`], the watch continues. Its next answer is the current one, even if it is unchanged.
     /// After any other error, it ends.
     ///
-    /// The watch leaves a killed server at once. It needs about 16 s to notice a frozen or cut-off one.
+    /// If the watched server is killed, the watch moves to another server at once. It needs about 16 s to notice a
+    /// server that is frozen, or that the network has cut off from this client.
     pub fn watch(&self, query: &Query) -> Watch<Answer> {
         let caller = Arc::clone(&self.caller);
         Watch { caller, watcher: Watcher::new(query), answer: PhantomData }

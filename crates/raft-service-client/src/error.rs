@@ -6,7 +6,8 @@ use serde::Deserialize;
 
 /// Why a call failed.
 ///
-/// For a command, this is only the cause. [`ProposeError`](crate::ProposeError) says whether it may have been applied.
+/// For a command, this is only the cause of the failure. [`ProposeError`](crate::ProposeError) wraps it, and says
+/// whether the command may have been applied.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -24,7 +25,8 @@ pub enum Error {
         /// Lists each address, with the reason why its certificate was refused.
         failures: Vec<Failure>,
     },
-    /// The service responded with an error that an immediate retry does not cure.
+    /// The service responded with an error that an immediate retry would not fix, such as a refused command or an
+    /// invalid token.
     #[error(transparent)]
     Service(Problem),
     /// The command or query cannot be encoded, or would decode as another value, as `Some(None)` does.
@@ -45,9 +47,9 @@ pub struct Problem {
     /// The HTTP status, such as 403.
     #[serde(skip)]
     pub status: u16,
-    /// Names the error for programs, such as `expired`.
+    /// A stable name of the error for programs to match on, such as `expired`.
     pub code: String,
-    /// Explains the error to people.
+    /// A human-readable explanation of the error.
     pub detail: String,
     // This is private, since it says nothing about earlier attempts.
     this_attempt_applied: Option<String>,
@@ -59,7 +61,7 @@ pub struct Problem {
 pub struct Failure {
     /// The url of the server.
     pub url: String,
-    /// Explains the failure to people.
+    /// A human-readable explanation of the failure.
     pub reason: String,
 }
 

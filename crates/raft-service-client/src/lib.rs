@@ -34,11 +34,12 @@
 //!
 //! # Limits
 //!
-//! - The service remembers the last 262,144 ids, and the latest 32 MiB of their responses. Once it forgets an id, that
-//!   one and all older ones get the code `expired`. The command is then not applied again, but its outcome stays
-//!   unknown.
-//! - A proxy between the client and the servers must not retry requests by itself. Otherwise `NotApplied` could describe
-//!   only its last attempt. The client itself follows no redirect, and ignores variables such as `HTTP_PROXY`.
+//! - To detect retries, the service remembers the last 262,144 ids, and the latest 32 MiB of their responses. Once it
+//!   has forgotten an id, a command with that id or an older one fails with the code `expired`. Such a command is not
+//!   applied again, but the client cannot find out whether an earlier attempt was applied.
+//! - A proxy between the client and the servers must not retry requests by itself. Otherwise the client could report
+//!   `NotApplied` for the proxy's last attempt, although an earlier one was applied. The client itself follows no
+//!   redirect, and ignores variables such as `HTTP_PROXY`.
 //! - A response may be up to 256 MiB long, and may nest 128 levels deep.
 //! - With `https`, the local clock must be within the validity of the server's certificate. The key exchange is not
 //!   post-quantum.

@@ -4,14 +4,17 @@ use crate::error::Error;
 use crate::id::RequestId;
 use crate::transport::Reply;
 
-/// Why there is no response to a command. A command was either not applied or may have been, so there will be no third variant.
+/// The error of a command, which says whether the command may have taken effect.
+///
+/// The two variants cover all cases, so later versions will add no others.
 #[derive(thiserror::Error)]
 pub enum ProposeError {
     /// The command was not applied, so it is safe to propose it again. This assumes that no proxy repeats requests by
     /// itself.
     #[error("the command was not applied")]
     NotApplied(#[source] Error),
-    /// The command may have been applied, or may be applied later. To propose it under a new id could apply it twice.
+    /// The command may have been applied, or may be applied later. Proposing it again under a new id could apply it
+    /// twice.
     ///
     /// Pass the id to [`propose_once`](crate::Client::propose_once) once the cause is resolved. Some causes are
     /// permanent, such as an expired id or a response that the service lost. In that case, only a query can show

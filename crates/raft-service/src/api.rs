@@ -72,14 +72,14 @@ const RAFT_TIME: HeaderName = HeaderName::from_static("raft-time");
 ///
 /// The API bounds the memory and the time of the requests that reach it, but it does not see the connections.
 /// [`Server::run_with`](crate::Server::run_with) takes care of those, and also serves routes of your own. `axum::serve`
-/// does not, so put it behind a proxy such as nginx, or do the following yourself:
+/// does not protect the connections, so put it behind a proxy such as nginx, or do the following yourself:
 ///
 /// - Add TLS, and limit the number of connections. Each of them can hold a body of 1 MiB for 90 s.
 /// - Limit the size of the headers, and the time for sending them.
 /// - Close connections whose clients stop reading.
 /// - Add `Connection: close` to each response that leaves the body of its request unread, including those of your own
-///   routes and of your fallback. Otherwise hyper takes further pipelined requests while the responses are unsent, and a
-///   single client that never reads can fill the memory. The routes of the API do this by themselves.
+///   routes and of your fallback. Otherwise hyper keeps accepting pipelined requests while earlier responses are still
+///   unsent, and a single client that never reads can fill the memory. The routes of the API do this by themselves.
 /// - Call [`drain`](Self::drain) and [`stop`](Self::stop) before you shut down.
 #[derive(Clone)]
 pub struct Api {
@@ -116,7 +116,8 @@ struct Route {
 impl Api {
     /// Starts the threads that run your code for the requests. They end once the API and its routers are dropped.
     ///
-    /// `config` supplies the `public_url`s for the header `Raft-Leader`. Web pages of their origins may call the API.
+    /// `config` supplies each server's `public_url`, which the API uses to tell clients where the leader is, in the
+    /// header `Raft-Leader`. Web pages that are served from the origin of any `public_url` may call the API.
     ///
     /// # Errors
     ///
@@ -163,7 +164,7 @@ impl Api {
     }
 
     /// Works like [`drain`](Self::drain), and also ends all present and later watches with the status 503. Call this
-    /// when you stop listening, or a graceful shutdown waits for the watches.
+    /// when you stop listening, because a graceful shutdown would otherwise wait until every watch has timed out.
     pub fn stop(&self) {
         self.drain();
         self.shared.handlers.stop.request();

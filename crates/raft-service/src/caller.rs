@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 /// The sender of a request, as its token identifies it.
 ///
-/// A line `TOKEN name=NAME` in the file of tokens names a caller. `apply` and `query` never see the caller. Instead, each
-/// command and query names its actor, and the server that receives it checks that name:
+/// A line `TOKEN name=NAME` in the file of tokens gives a caller a name. `apply` and `query` never see the caller.
+/// Instead, put the name of the acting user into each command and query, and let the server that receives the request
+/// check that the caller may act under that name:
 ///
 /// ```
 /// use raft_service::Caller;

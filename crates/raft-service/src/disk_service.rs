@@ -22,21 +22,23 @@ pub trait DiskService: DiskMachine {
     /// The result of a query. As for a [service in memory](crate::Service::Answer), it must not contain a `HashSet`.
     type Answer: Serialize + DeserializeOwned;
 
-    /// Answers a query. The result may depend only on the rows and the query, because watchers share it.
+    /// Answers a query. The result may depend only on the rows and the query, because all clients that watch the same
+    /// query share one result.
     ///
     /// This may block on the disk, and the server applies commands meanwhile. The whole answer is in memory, so limit
     /// how many rows it can contain.
     ///
     /// # Errors
     ///
-    /// Pass on each error of the database. The server logs it, and the client gets 503, so that it tries another server.
+    /// Return any error of the database. The server logs it and responds with 503, so that the client tries another
+    /// server.
     fn query(tx: &ReadTransaction, query: &Self::Query) -> Result<Self::Answer, redb::Error>;
 
     /// Checks a client's command before it is proposed, as [`Service::check`](crate::Service::check) does.
     ///
     /// # Errors
     ///
-    /// The client gets the text, with the status 400.
+    /// Return a message to refuse the command. The client gets it with the status 400.
     fn check(_command: &Self::Command) -> Result<(), String> {
         Ok(())
     }

@@ -35,7 +35,7 @@ pub(crate) struct LocalOptions {
     local: u16,
     /// Start the temporary servers from a backup
     ///
-    /// The servers run no workers, and no deadlines after the end of the backup.
+    /// The servers run no workers, and fire no deadlines that lie after the end of the backup.
     #[arg(long, value_name = "FILE", requires = "local")]
     from: Option<PathBuf>,
     /// Leave out the entry of the backup with this index, and all later ones

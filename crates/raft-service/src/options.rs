@@ -34,7 +34,7 @@ pub struct Options {
     /// `TOKEN read` allows only queries and metrics. `TOKEN name=NAME` names the caller.
     #[arg(long, value_name = "FILE")]
     pub tokens: Option<PathBuf>,
-    /// Allow an address for clients beyond loopback without TLS and tokens
+    /// Allow a client address that other machines can reach, even without TLS and tokens
     #[arg(long)]
     pub insecure: bool,
     /// For how long the server keeps serving after SIGTERM, while `/ready` fails

@@ -72,16 +72,17 @@ type Routes<S> = dyn Fn(&Server<S>) -> Router + Send + Sync;
 type BuilderStep<S> = dyn Fn(Builder<S>) -> Builder<S> + Send + Sync;
 
 impl<S: AnyService> Server<S> {
-    /// Takes the address for clients, and starts the replica. `state` is the state before the first command, or
-    /// an `OnDisk`.
+    /// Binds the address for clients, and starts the replica. `state` is the state before the first command, or an
+    /// `OnDisk`.
     ///
     /// From now on, the process catches SIGTERM and SIGINT, and SIGHUP reloads the certificate and the tokens. This also
     /// raises its soft limit of open files, if the connections need that.
     ///
     /// # Errors
     ///
-    /// If a file or an address is unusable, if the replica cannot start, or if an address beyond loopback lacks
-    /// protection.
+    /// Fails if a file or an address is unusable, or if the replica cannot start. It also fails if other machines can
+    /// reach an address that is not protected by TLS and tokens, or by keys, unless `--insecure` or `--insecure-peers`
+    /// allows that.
     pub fn start(options: &Options, state: S) -> Result<Self, Error> {
         raft_process::survive_sighup().context("cannot handle SIGHUP")?;
         Self::with_settings(options.settings()?, &Extensions::default(), state)
@@ -134,9 +135,12 @@ impl<S: AnyService> Server<S> {
 
     /// Works like [`run`](Self::run), and serves further routes at the same address.
     ///
-    /// These routes get TLS and the limits of connections, but no CORS, and no check of tokens or of the `Host`. Their
-    /// handlers run on the async runtime, and must not block. They suit plain requests: a full server treats a response
-    /// that streams like an idle connection, and WebSockets do not work. `/` is yours, so let load balancers check `/ready`.
+    /// These routes get TLS and the connection limits, but no CORS, and no check of tokens or of the `Host` header.
+    /// Their handlers run on the async runtime, and must not block.
+    ///
+    /// The routes are meant for plain requests and responses. WebSockets do not work, and a server that has reached its
+    /// connection limit may close a streaming response as if it were an idle connection. The path `/` is left to your
+    /// routes, so point the health checks of load balancers at `/ready`.
     ///
     /// # Errors
     ///

@@ -15,11 +15,13 @@ pub trait Service: StateMachine {
 
     /// The result of a query.
     ///
-    /// A watch compares digests of answers. The digest ignores the order of maps, but not that of sequences. An answer
-    /// therefore must not contain a `HashSet`, whose order differs between servers. Use a `BTreeSet`.
+    /// A watch detects a change by comparing hashes of answers. The hash ignores the order of a map's entries, but not
+    /// the order of a sequence. An answer therefore must not contain a `HashSet`, which is encoded as a sequence whose
+    /// order differs between servers. Use a `BTreeSet` instead.
     type Answer: Serialize + DeserializeOwned;
 
-    /// Answers a query. The result may depend only on the state and the query, because watchers share it.
+    /// Answers a query. The result may depend only on the state and the query, because all clients that watch the same
+    /// query share one result.
     ///
     /// Keep it quick, because this server applies no commands while it runs.
     fn query(&self, query: &Self::Query) -> Self::Answer;
@@ -39,16 +41,16 @@ pub trait Service: StateMachine {
 
     /// Returns whether a caller may send a command. If not, it gets the status 403. See [`Caller`] for an example.
     ///
-    /// The server that received the request calls this before [`check`](Self::check). By default, every token without `read`
-    /// may send every command.
+    /// The server that received the request calls this before [`check`](Self::check). By default, every token that is
+    /// not marked `read` may send every command.
     fn may_propose(_caller: &Caller, _command: &Self::Command) -> bool {
         true
     }
 
     /// Returns whether a caller may send or watch a query. If not, it gets the status 403.
     ///
-    /// All permitted callers get the same answer, so a query must say whose data it reads. By default, every token may
-    /// send every query.
+    /// The answer does not depend on the caller, so a query must itself say whose data it reads, and this method must
+    /// check that. By default, every token may send every query.
     fn may_query(_caller: &Caller, _query: &Self::Query) -> bool {
         true
     }

@@ -1,8 +1,8 @@
 //! Tests a service without threads, sockets and disks. Enable the feature `testing` in your `[dev-dependencies]`.
 //!
-//! This module re-exports all of [`raft_replica::testing`]. Its two functions create simulations that know the `check`
-//! of your service, so that they try only those [extreme variants](Simulation#extreme-variants) that a client can get
-//! past it.
+//! This module re-exports all of [`raft_replica::testing`]. It adds functions that create a simulation which knows the
+//! `check` of your service. The simulation then tries only those [extreme variants](Simulation#extreme-variants) of a
+//! command that `check` accepts, since a client could not get any others applied.
 
 use std::fmt::Debug;
 

@@ -16,7 +16,8 @@ use crate::api::Leader;
 use crate::error::{Context, Error};
 use crate::stop::Stop;
 
-/// The handle of a [worker](crate::Program::worker), a thread on each server that may cause side effects.
+/// The handle that a [worker](crate::Program::worker) uses to reach its server. A worker is a thread that runs on each
+/// server and, unlike `apply`, may cause side effects.
 ///
 /// The usual worker delivers an *outbox*. `apply` pushes each mail to a [`Feed`](raft_replica::Feed), and the worker on
 /// the leader sends it and then proposes a command that removes it:
@@ -66,18 +67,22 @@ use crate::stop::Stop;
 /// }
 /// ```
 ///
-/// This delivers each mail **at least once**. A server can fail between the two steps, and a former leader may still be
-/// sending while the new one begins. Give the receiver a key made of the feed's name and the id, so that it can drop
-/// duplicates, and let [`may_propose`](crate::Service::may_propose) refuse `Sent` from clients.
+/// This delivers each mail **at least once**. A server can fail after it has sent the mail and before the command
+/// removes it, and a former leader may still be sending while the new one begins. Give the receiver a key made of the
+/// feed's name and the id, so that it can drop duplicates, and let [`may_propose`](crate::Service::may_propose) refuse
+/// `Sent` from clients.
 ///
-/// Handle errors instead of panicking: if one mail causes a panic, it stops each leader in turn.
+/// Handle errors instead of panicking. A panic stops the server, and the next leader would try the same mail and stop
+/// too.
 ///
 /// # Stopping
 ///
-/// A stopping server tells its workers after the [drain](crate::Options::drain), and keeps its replica running for up
-/// to 20 s until they return. A worker can therefore finish and acknowledge its current delivery, and only then does
-/// the server hand over its leadership. No other change of the leader waits for workers. The methods of this
-/// type stop waiting at that moment, but those of the replica do not.
+/// A server that is stopping tells its workers so after the [drain](crate::Options::drain), and keeps its replica
+/// running for up to 20 s until they return. A worker can therefore finish and acknowledge its current delivery before
+/// the server hands over its leadership. Other leader changes do not wait for workers.
+///
+/// The blocking methods of this type return as soon as the worker must stop. Those of the replica do not, so they keep
+/// working for the last delivery.
 pub struct Worker<S: AnyService> {
     pid: Pid,
     replica: Arc<Replica<S>>,
@@ -91,7 +96,8 @@ impl<S: AnyService> Worker<S> {
         &self.replica
     }
 
-    /// Blocks until this server leads and `find` finds something in the state. Returns `None` once the worker must stop.
+    /// Blocks until this server is the leader and `find` returns `Some` for the current state, and returns that result.
+    /// Returns `None` once the worker must stop.
     ///
     /// `find` sees every command that was answered before this call, and runs again after each change. As in
     /// [`Replica::wait_for`], it should be quick, and must not call the replica.

@@ -57,17 +57,18 @@ Examples:
     Init(Init),
     /// Show all members, how many more may fail, and any problems
     ///
-    /// The server asks all others, so this works without a leader. LAG counts committed entries that are not applied.
-    /// The exit status is 0 if this server answers, whatever the state of the cluster is.
+    /// The server that you ask queries all others, so this works without a leader. LAG is the number of committed
+    /// entries that a server has not applied yet. The exit status is 0 if this server answers, whatever the state of
+    /// the cluster is.
     #[command(after_help = "Example:\n  raftctl -d data/1 status --json | jq .failure_tolerance")]
     Status,
-    /// Succeed if this server has caught up in its listed role
+    /// Succeed if this server has caught up, and has the role (voter or learner) that the cluster lists for it
     #[command(after_help = "Example:\n  until raftctl -d data/1 ready; do sleep 1; done")]
     Ready,
-    /// Succeed if the cluster works as before without this server
+    /// Succeed if the cluster would keep working without this server
     ///
-    /// A majority of the others must write and apply a new entry, reach each other, and have enough free space.
-    /// The answer reserves nothing, so stop one server at a time.
+    /// Without this server, a majority must still be able to write and apply a new entry, reach each other, and have
+    /// enough free space. The answer is not a lock: two servers can both get a yes, so stop only one server at a time.
     #[command(after_help = "Example:\n  raftctl -d data/1 can-stop && systemctl restart raft-kv")]
     CanStop,
     /// Make a voter the leader
@@ -80,8 +81,9 @@ Examples:
     Snapshot,
     /// Add, remove, promote or update one server
     ///
-    /// The change starts from the cluster's own list, and fails if another change comes first. The command waits until
-    /// all members are as listed. You can repeat it, for example after a timeout.
+    /// The change is applied to the cluster's current list of servers, not to a file, and fails if someone else changes
+    /// that list first. The command waits until the membership matches the new list. It is safe to repeat, for example
+    /// after a timeout.
     #[command(after_help = "\
 Examples:
   raftctl -d data/1 member add 4 10.0.0.4:4001 --learner --config config.json
@@ -90,7 +92,8 @@ Examples:
     Member(Member),
     /// Print the cluster's list of servers as a configuration file
     ///
-    /// This needs a leader. The log has neither `info` nor `listen`, so these fields come from --config.
+    /// This needs a leader. The cluster does not store the fields `info` and `listen`, so they are copied from the file
+    /// of --config.
     #[command(after_help = "Example:\n  raftctl -d data/1 config --config old.json >new.json")]
     Config {
         /// Take `info` and `listen` from this file, which stays unchanged
@@ -99,8 +102,9 @@ Examples:
     },
     /// Change the members, their roles, urls and keys to those in a file
     ///
-    /// The command shows the plan. If that removes or demotes a voter, it asks at a terminal, and otherwise needs --yes.
-    /// The cluster continues the change if you interrupt this command. To undo it, reconfigure with the old file.
+    /// The command first shows the planned steps. If they remove or demote a voter, it asks for confirmation at a
+    /// terminal, and otherwise needs --yes. The cluster continues the change even if you interrupt this command. To
+    /// undo the change, reconfigure with the old file.
     #[command(after_help = "Example:\n  raftctl -d data/1 reconfigure five.json --dry-run")]
     Reconfigure {
         /// The new configuration
@@ -114,9 +118,10 @@ Examples:
     },
     /// Write a backup of a running or stopped server
     ///
-    /// A running server needs a leader, and gives every answered command. A stopped or corrupt one gives all that is
-    /// readable. The file appears only when it is complete and verified. A backup on standard output is not verified,
-    /// so check the exit status, and `inspect` it where it arrives.
+    /// A backup of a running server needs a leader, and contains every command that has been answered. A backup of a
+    /// stopped or corrupt server contains whatever is readable in its data directory. The file appears only when it is
+    /// complete and verified. A backup on standard output is not verified, so check the exit status, and run `inspect`
+    /// on the file where it arrives.
     #[command(after_help = "\
 Examples:
   raftctl -d data/1 backup monday.backup
@@ -126,7 +131,8 @@ Examples:
         /// The file to write, or - for standard output
         #[arg(value_hint = ValueHint::FilePath)]
         file: Location,
-        /// Continue this earlier backup, or - for standard input, so that the new one lists all commands since
+        /// Start from this earlier backup, or - for standard input, so that the new backup contains every command since
+        /// then
         #[arg(long, value_name = "EARLIER", value_hint = ValueHint::FilePath)]
         #[arg(conflicts_with = "allow_stale")]
         base: Option<Location>,
@@ -139,7 +145,8 @@ Examples:
     },
     /// Fill an empty data directory for the first server of a new cluster
     ///
-    /// Stop the old cluster first, and restore on one server only. The others start with empty directories, and join.
+    /// Stop the old cluster first, and restore on one server only. Start the other servers with empty directories, and
+    /// they will join and copy the data.
     #[command(after_help = "\
 Examples:
   raftctl -d data/1 restore monday.backup --config config.json --pid 1
@@ -147,10 +154,10 @@ Examples:
     Restore(Restore),
     /// Print the commands in a backup or a data directory, as lines of JSON
     ///
-    /// Only the commands after the latest snapshot are left. Each line has the fields `index`, `time`, `request_id`,
-    /// `outcome` and `command`. The index is a string, because jq rounds large numbers. The outcome is `applied`, `retry` or
-    /// `refused`, and only applied commands changed the state. The exit status is 1 if the input is corrupt, after the
-    /// intact commands were printed.
+    /// Only the commands after the latest snapshot can be printed, because the snapshot has replaced earlier ones. Each
+    /// line has the fields `index`, `time`, `request_id`, `outcome` and `command`. The index is a string, because jq
+    /// rounds large numbers. The outcome is `applied`, `retry` or `refused`, and only applied commands changed the
+    /// state. The exit status is 1 if the input is corrupt, after the intact commands were printed.
     #[command(after_help = "\
 Examples:
   raftctl log monday.backup --from 93 | head -1
@@ -176,10 +183,10 @@ Examples:
   raftctl rehearse latest.backup --old ./board --new target/release/board
   raftctl rehearse latest.backup --old ./board --new ./fixed --accept state.jobs -- --relay mail:25")]
     Rehearse(Rehearse),
-    /// Write the state of a machine on disk as a plain file of redb
+    /// Write the state of a state machine on disk as a plain redb database file
     ///
-    /// The file has the last checkpoint. This fails if commands follow that checkpoint, so stop the clients and run
-    /// `raftctl snapshot` first.
+    /// The file contains the state at the last checkpoint. The command fails if later commands follow that checkpoint,
+    /// because only your program can apply them. So stop the clients and run `raftctl snapshot` first.
     #[cfg(feature = "redb")]
     #[command(after_help = "\
 Examples:
@@ -199,8 +206,8 @@ Examples:
     },
     /// Shrink the database of a stopped server after many deletions
     ///
-    /// This packs the rows of partly filled pages, which a running server never does. It works in place, and a crash loses
-    /// no data. Take a snapshot before you stop the server, so that the latest deletions count.
+    /// This merges partly filled pages of the database, which a running server never does. It works in place, and a
+    /// crash loses no data. Take a snapshot before you stop the server, so that the latest deletions count.
     #[command(after_help = "\
 Example:
   raftctl -d data/1 snapshot && raftctl -d data/1 can-stop && systemctl stop documents
@@ -229,7 +236,7 @@ pub struct Init {
     /// The port for clients
     #[arg(long, default_value_t = 8080)]
     pub port: u16,
-    /// The program's further options. The paths in them must begin with `clients/`
+    /// Further options to pass to the program. Any paths in them must begin with `clients/`
     #[arg(long, allow_hyphen_values = true)]
     #[arg(
         default_value = "--tls-cert clients/chain.pem --tls-key clients/key.pem --tokens clients/tokens"
@@ -267,13 +274,13 @@ pub struct Restore {
     /// The configuration of the new cluster
     #[arg(long)]
     pub config: PathBuf,
-    /// The server that gets the directory
+    /// The server of the new cluster that will use the restored directory
     #[arg(long)]
     pub pid: Pid,
     /// Drop the entry with this index and all later ones
     ///
-    /// Take the index from `raftctl log` or from the message of a panic. The command says how many
-    /// commands it drops. It then asks at a terminal, and otherwise needs --yes.
+    /// Take the index from `raftctl log` or from the message of a panic. The command says how many commands it drops.
+    /// It then asks for confirmation at a terminal, and otherwise needs --yes.
     #[arg(long, value_name = "INDEX")]
     pub before: Option<u64>,
     /// Drop the commands without asking
@@ -281,8 +288,8 @@ pub struct Restore {
     pub yes: bool,
     /// Drop the whole state, and prepare the directory for this kind of state machine
     ///
-    /// Use this before you copy the state to a new program by commands. The new cluster repeats no index of the old one,
-    /// and refuses its request ids.
+    /// Use this when you migrate to a new program by sending it the old state as commands. The new cluster starts
+    /// empty, but reuses no log index of the old cluster, and refuses the old cluster's request ids.
     #[arg(long, value_name = "KIND", conflicts_with = "before")]
     pub without_state: Option<Kind>,
     /// Restore into a temporary directory beside the data directory, and delete the result
@@ -314,10 +321,10 @@ impl From<Kind> for MachineKind {
 pub struct Member {
     #[command(subcommand)]
     pub change: Change,
-    /// Also edit this server in a configuration file, and keep all other fields
+    /// Also make the change in this configuration file, and leave the rest of the file as it is
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Return when the cluster has the new list. It then completes the change by itself
+    /// Return as soon as the cluster has accepted the new list. The cluster then completes the change by itself
     #[arg(long, global = true)]
     pub no_wait: bool,
     /// Edit only the file of --config. This needs no server
@@ -329,14 +336,14 @@ pub struct Member {
 pub enum Change {
     /// Add a server
     ///
-    /// The file of --config is edited as soon as the cluster lists the server. Start the server with that file and an
-    /// empty directory, as join-only. The command waits for that, unless you give --no-wait.
+    /// The file of --config is edited as soon as the cluster lists the server. Then start the new server with that file
+    /// and an empty directory, as join-only. The command waits until the server has joined, unless you pass --no-wait.
     Add {
         /// The new server
         pid: Pid,
         /// Where its peers find it: host:port or ipc:///path
         url: String,
-        /// Let it count for no majority, until `member promote`
+        /// Add it as a learner, which does not vote or count towards a majority until `member promote`
         #[arg(long)]
         learner: bool,
         /// Its public key, if the cluster has keys
@@ -364,7 +371,7 @@ pub enum Change {
         /// Its new url
         #[arg(long, group = "fields")]
         url: Option<String>,
-        /// Accept this public key too. This begins a rotation
+        /// Accept this public key in addition to the current one. This begins a key rotation
         #[arg(long, group = "fields", value_name = "KEY", conflicts_with = "key")]
         add_key: Option<PublicKey>,
         /// Accept only this public key, and revoke the other key permanently
@@ -405,10 +412,10 @@ pub struct Export {
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
 pub struct TimeOptions {
-    /// Accept a backup from the future, and continue at the clock of this machine
+    /// Accept a backup whose time is ahead of this machine's clock, and set the cluster's time back to that clock
     #[arg(long)]
     reset_time: bool,
-    /// Accept a backup from the future, and continue at its time
+    /// Accept a backup whose time is ahead of this machine's clock, and continue at the backup's time
     #[arg(long)]
     keep_time: bool,
 }

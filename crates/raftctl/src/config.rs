@@ -19,7 +19,7 @@ pub fn print(client: &Client, path: Option<&Path>) -> Result<Outcome> {
     let file = path.map(ConfigFile::read).transpose()?;
     let list = change::server_list(client)?;
     let text = render(&list, file.as_ref());
-    text.parse::<Config>().context("the cluster's list is no valid configuration at present")?;
+    text.parse::<Config>().context("the cluster's list is not a valid configuration at present")?;
     if let Some(file) = &file {
         let mut missing: Vec<Pid> = list.servers.keys().copied().collect();
         missing.retain(|pid| !file.config().pids().contains(pid));

@@ -29,7 +29,7 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
     if let Some(path) = path {
         edited_file(path, change, &list)?.edited_config()?;
     } else if change.info().is_some() {
-        warn("the log has no `info`, so --info has no effect without --config");
+        warn("the cluster does not store `info`, so --info has no effect without --config");
     }
     let plan = change::plan(&client, &text)?;
     note(change::describe(&plan));
@@ -111,7 +111,7 @@ fn listed(list: &mut ServerList, pid: Pid) -> Result<&mut ListedServer> {
 /// Edits the file of `--config`, if there is one. Reads it again, since the change can take a long time.
 fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     let Some(path) = &member.config else { return Ok(()) };
-    let advice = "the cluster has the new list, but the file has not; repeat the command";
+    let advice = "the cluster has the new list, but the file was not updated; repeat the command";
     let file = edited_file(path, &member.change, list).context(advice)?;
     let config = file.edited_config().context(advice)?;
     file.save().context(advice)?;
@@ -129,7 +129,11 @@ fn edited_file<'a>(path: &'a Path, change: &Change, list: &ServerList) -> Result
     let pid = change.pid();
     let mut file = ConfigFile::read(path)?;
     let in_file = ServerList::from(file.config());
-    ensure!(in_file.cluster == list.cluster, "{} has another cluster name", path.display());
+    ensure!(
+        in_file.cluster == list.cluster,
+        "{} has another cluster name than the running cluster; check --config and -d",
+        path.display()
+    );
     let old = in_file.servers.get(&pid);
     let Some(new) = list.servers.get(&pid) else {
         if old.is_some() {

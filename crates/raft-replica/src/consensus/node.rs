@@ -34,8 +34,8 @@ pub(super) struct Node {
     /// begins at the start of the log, and the leader raises it again.
     commit: Index,
     /// The last index of the latest snapshot that this process started from or installed. As long as `commit` equals
-    /// this index, no leader has told this process of a commit, and `leader_must_have` cannot hold the current leader
-    /// to the committed entries.
+    /// this index, it comes from that snapshot and not from a leader, so `leader_must_have` cannot hold the current
+    /// leader to the committed entries.
     snapshot_commit: Index,
     /// Messages for the next output.
     messages: Vec<(MemberId, Message)>,

@@ -187,8 +187,8 @@ impl Progress {
     }
 
     /// If the follower needs entries that are no longer in memory, returns the index after which to read them from the
-    /// disk. Returns `None` while more than half of `max_inflight_bytes` is unacknowledged, so that each read is
-    /// worthwhile.
+    /// disk. Returns `None` while more than half of `max_inflight_bytes` is unacknowledged, because the caller reads
+    /// about half of that limit at a time.
     pub(super) fn wants_entries_after(&self, node: &Node) -> Option<Index> {
         let is_compacted = self.sent < node.log().start().index;
         let has_capacity = self.inflights.bytes() <= node.config.max_inflight_bytes / 2;

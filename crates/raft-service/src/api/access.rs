@@ -16,16 +16,17 @@ use crate::failure::{Code, Failure};
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Access {
-    /// Every program that reaches the port, but no web page of another site. Use this at a loopback address.
+    /// Admits every program that can reach the port, without a token, but refuses web pages of other sites. Use this
+    /// when the server listens at a loopback address.
     ///
-    /// A web page can point its own name at this machine (DNS rebinding). To prevent that attack, the `Host` of a
-    /// request must be `localhost`, an IP address, or the host of a `public_url` in the configuration. The same holds
-    /// for an `Origin`, whose address must also be a loopback address, unless the program
-    /// [allows](crate::Program::allow_origin) it.
+    /// A hostile web page can make its own host name resolve to this machine (DNS rebinding). To prevent that attack,
+    /// the `Host` header of a request must be `localhost`, an IP address, or the host of a `public_url` in the
+    /// configuration. An `Origin` header must be `localhost`, a loopback address, the host of a `public_url`, or an
+    /// origin that the program [allows](crate::Program::allow_origin).
     Loopback,
-    /// Clients with a bearer token.
+    /// Admits only clients that send one of these bearer tokens.
     Tokens(Tokens),
-    /// Everybody who reaches the port, under any name.
+    /// Admits everyone who can reach the port, and checks neither `Host` nor `Origin`.
     Anyone,
 }
 
@@ -67,9 +68,10 @@ impl Grant<'_> {
 
     pub(super) fn require(&self, needed: Right) -> Result<(), Failure> {
         match self {
-            Self::Token { token, .. } if token.right < needed => {
-                Err(Failure::new(Code::Forbidden, "this token allows only queries"))
-            }
+            Self::Token { token, .. } if token.right < needed => Err(Failure::new(
+                Code::Forbidden,
+                "this token allows only queries; use a token that is not marked `read`",
+            )),
             Self::Token { .. } | Self::Open => Ok(()),
         }
     }

@@ -88,7 +88,10 @@ pub(super) async fn payload(request: &mut Request) -> Result<Payload, Failure> {
 /// Reads the whole body, and leaves an empty request behind. Its headers would keep a buffer of the connection alive.
 pub(super) async fn take_body(request: &mut Request) -> Result<Vec<u8>, Failure> {
     let Ok(bytes) = timeout(BODY_TIMEOUT, read_body(request.body_mut())).await else {
-        return Err(Failure::new(Code::Unavailable, "the body has come too slowly"));
+        return Err(Failure::new(
+            Code::Unavailable,
+            "the request body arrived too slowly; try again",
+        ));
     };
     let bytes = bytes?;
     *request = Request::default();

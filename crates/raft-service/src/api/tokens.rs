@@ -73,8 +73,8 @@ impl Tokens {
     /// A token consists of 16 to 512 visible ASCII characters, and `openssl rand -hex 32` creates a good one. It may be
     /// followed by `read`, which allows only queries and metrics, and by `name=NAME`, which names its [`Caller`].
     ///
-    /// A [`Server`](crate::Server) reloads its file when that changes. An [`Api`](crate::Api) under your own server
-    /// keeps the tokens that this function read.
+    /// A [`Server`](crate::Server) reloads the file whenever it changes. If you run an [`Api`](crate::Api) in an HTTP
+    /// server of your own, the file is not reloaded, and the tokens stay as this function read them.
     ///
     /// # Errors
     ///
