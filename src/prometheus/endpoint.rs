@@ -399,15 +399,16 @@ mod tests {
     #[test]
     fn a_client_that_does_not_read_delays_no_other() {
         let mut registry = Registry::default();
-        // This response does not fit into the buffers of a socket.
-        let help = "x".repeat(12 << 20);
-        registry.register("large", help, Counter::<u64>::default());
+        // The name appears three times, so the response does not fit into the buffers of a socket. A long help text would
+        // do too, but scanning it takes an unoptimized build so long that the connection could time out.
+        let name = "x".repeat(4 << 20);
+        registry.register(name, "", Counter::<u64>::default());
         let endpoint = serve_registry("127.0.0.1:0", registry).unwrap();
         let mut slow = TcpStream::connect(endpoint.address()).unwrap();
         slow.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
         slow.read_exact(&mut [0]).unwrap();
         assert!(respond(endpoint.address(), "GET / HTTP/1.1\r\n\r\n").starts_with("HTTP/1.1 404"));
-        assert!(io::read_to_string(slow).unwrap().ends_with("large_total 0\n"));
+        assert!(io::read_to_string(slow).unwrap().ends_with("x_total 0\n"));
     }
 
     #[test]

@@ -73,7 +73,11 @@ pub(crate) fn supervised() -> (Site, Process) {
 
 /// Waits until the process at the other end exits.
 pub(crate) fn wait_for_the_end_of(mut connection: UnixStream) {
-    connection.set_read_timeout(Some(BOUND)).unwrap();
+    match connection.set_read_timeout(Some(BOUND)) {
+        // macOS refuses this if the other end has closed the connection already. The read cannot block then.
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {}
+        result => result.unwrap(),
+    }
     if let Err(error) = connection.read_to_end(&mut Vec::new()) {
         assert_eq!(error.kind(), ErrorKind::ConnectionReset, "{connection:?}: {error}");
     }
