@@ -410,7 +410,7 @@ function encode(value = null) {
 }
 
 /** Works like `JSON.stringify`, but throws a TypeError where that would change a value, such as NaN or a `Map`. */
-function stringify(original) {
+function stringify(original, ancestors = []) {
   if (typeof original === "bigint") return String(original);
   if (original instanceof Date && Number.isNaN(original.getTime())) throw new TypeError("the date is invalid");
   const value = typeof original?.toJSON === "function" ? original.toJSON() : original;
@@ -420,13 +420,15 @@ function stringify(original) {
     if (/\p{Surrogate}/u.test(value)) throw new TypeError("a string contains a lone surrogate");
     return JSON.stringify(value);
   }
+  if (ancestors.includes(value)) throw new TypeError("JSON cannot express a value that contains itself");
+  const path = [...ancestors, value];
   // Unlike `map`, `Array.from` also visits the holes of an array.
-  if (Array.isArray(value)) return `[${Array.from(value, stringify).join(",")}]`;
+  if (Array.isArray(value)) return `[${Array.from(value, (element) => stringify(element, path)).join(",")}]`;
   const type = Object.prototype.toString.call(value);
   if (type !== "[object Object]") throw new TypeError(`JSON cannot express ${type}`);
   if (Object.getOwnPropertySymbols({ ...value }).length > 0) throw new TypeError("JSON cannot express a symbol as a key");
   const fields = Object.entries(value).filter(([, field]) => field !== undefined);
-  return `{${fields.map(([key, field]) => `${stringify(key)}:${stringify(field)}`).join(",")}}`;
+  return `{${fields.map(([key, field]) => `${stringify(key)}:${stringify(field, path)}`).join(",")}}`;
 }
 
 function stringifyNumber(number) {

@@ -343,6 +343,8 @@ fn a_value_is_sent_exactly_or_refused(language: Language) {
         ("{ absent: undefined, empty: null }", Some(r#"{"empty":null}"#)),
         ("new Date(0)", Some(r#""1970-01-01T00:00:00.000Z""#)),
         ("undefined", Some("null")),
+        ("Array(2).fill({})", Some("[{},{}]")),
+        ("(list => list[0] = { list })([])", None),
         ("[NaN]", None),
         ("-Infinity", None),
         ("[undefined]", None),
