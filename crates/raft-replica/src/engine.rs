@@ -230,10 +230,15 @@ impl Engine {
         servers: Servers,
         status: &ClusterStatus,
     ) -> Result<Plan, ReconfigureError> {
+        let mut unhealthy: Vec<MemberId> = self.leadership.unhealthy_members().collect();
+        if self.router.announced_fitness().is_unhealthy() {
+            unhealthy.push(self.raft.id());
+        }
         membership::dry_run(
             servers,
             status,
             self.availability(),
+            &unhealthy,
             &self.raft,
             self.applying.sessions(),
         )

@@ -102,6 +102,11 @@ impl Leadership {
         }
     }
 
+    /// Returns the members whose latest packet said that they are unhealthy.
+    pub(super) fn unhealthy_members(&self) -> impl Iterator<Item = MemberId> {
+        self.members.iter().filter(|(_, fitness)| fitness.is_unhealthy()).map(|(id, _)| *id)
+    }
+
     /// Returns the voter that should take over the leadership from this server now.
     pub(super) fn poll(&mut self, own: Fitness, space: FreeSpace, raft: &Raft) -> Option<MemberId> {
         if self.next_sample.fire(self.settings.election_timeouts(1) / 2) {

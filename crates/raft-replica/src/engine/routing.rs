@@ -136,6 +136,11 @@ impl Router {
         self.fitness = fitness;
     }
 
+    /// Returns how well this server could lead, as its packets currently announce it.
+    pub(super) fn announced_fitness(&self) -> Fitness {
+        self.fitness
+    }
+
     pub(super) fn handle_connected(&mut self, pid: Pid) {
         self.routes.connect(pid);
     }

@@ -267,16 +267,17 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
         database_reserve_bytes: 0,
     };
     settings.queued_chunks = settings.queued_chunks.max(settings.chunks_in_flight as usize);
-    // A short queue keeps batches small and backlogs away, so most seeds need the usual one.
-    if random.u8(..4) == 0 {
-        settings.waiting_commands = tiny_limit(0..8, random) as u32;
-        settings.waiting_bytes = tiny_limit(11..16, random);
-    }
     if machine == MachineKind::OnDisk {
         // Even an empty database takes over 100 kB.
         settings.chunk_bytes *= 16;
         settings.trim_timeouts = tiny_limit(1..8, random) as u32;
         settings.database_reserve_bytes = tiny_limit(16..20, random) as u64;
+    }
+    // A short queue keeps batches small and backlogs away, so most seeds need the usual one. As in production, the queue
+    // always has space for the largest command.
+    if random.u8(..4) == 0 {
+        settings.waiting_commands = tiny_limit(0..8, random) as u32;
+        settings.waiting_bytes = tiny_limit(11..16, random) + space::ballast_bytes(&settings);
     }
     settings
 }

@@ -19,6 +19,7 @@ pub(in crate::engine) fn dry_run(
     servers: Servers,
     status: &ClusterStatus,
     availability: Availability,
+    unhealthy: &[MemberId],
     raft: &Raft,
     sessions: &Sessions,
 ) -> Result<Plan, ReconfigureError> {
@@ -27,8 +28,11 @@ pub(in crate::engine) fn dry_run(
     let mut steps = address_steps(committed, &servers);
     let dropped_voters = dropped_voters(committed, &servers);
     let mut current = target::with_target(committed, servers);
-    let mut survey = survey(&current, status, availability, raft.leader().unwrap_or(raft.id()));
+    let leader = raft.leader().unwrap_or(raft.id());
+    let mut survey = survey(&current, status, availability, leader);
     survey.distrust(sessions.diverged());
+    // The leader treats any other member that is unhealthy as if it had applied nothing, even if it is up to date.
+    survey.distrust(unhealthy.iter().copied().filter(|id| *id != leader));
     loop {
         match next_step(&current, &survey) {
             Ok(Some(next)) => {

@@ -29,10 +29,10 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Lowers the capability of diverged members to `Write`, because their state is probably wrong. As a result, they
+    /// Lowers the capability of some members to `Write`, for example because their state has diverged. As a result, they
     /// are not promoted, and the planner does not rely on them when it removes a working voter.
-    pub(super) fn distrust(&mut self, diverged: impl Iterator<Item = MemberId>) {
-        for id in diverged {
+    pub(super) fn distrust(&mut self, members: impl Iterator<Item = MemberId>) {
+        for id in members {
             if let Some(capability) = self.capabilities.get_mut(&id) {
                 *capability = Capability::Write;
             }

@@ -262,6 +262,23 @@ fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
     assert_eq!(cluster.committed(ONE), committed);
 }
 
+/// The draining server has applied everything, but the leader does not rely on it. The dry run is asked of server 2.
+#[test]
+fn a_dry_run_waits_for_a_draining_server_as_the_leader_does() {
+    for draining in [THREE, TWO] {
+        let mut cluster = Scenario::new(3);
+        cluster.announce_shutdown(draining);
+        cluster.run(seconds(1));
+        let plan = cluster.plan(file([ONE, draining])).unwrap();
+
+        let call = cluster.reconfigure(ONE, [ONE, draining]);
+        cluster.run(seconds(10));
+        assert_eq!(cluster.result(call), None);
+        assert_eq!(plan.steps, []);
+        cluster.assert_status(ONE, &plan.waiting.unwrap().message);
+    }
+}
+
 #[test]
 fn both_ranges_of_protocol_versions_are_named_until_they_overlap() {
     for (packet, range) in [(b"M\x02\x03\x02", "2 to 3"), (b"P\x01\x01\x01", "0 to 0")] {

@@ -47,6 +47,8 @@ struct Step<'a> {
     /// The member's own messages, with their receivers.
     sent: Vec<(MemberId, &'a Message)>,
     now: Duration,
+    /// The true time, plus what the member's monotonic clock has gained. The member's timeouts follow that clock.
+    own_time: Duration,
     election_timeout: Duration,
 }
 
@@ -68,7 +70,8 @@ struct State {
 }
 
 impl Protocol {
-    pub(super) fn check(&mut self, cluster: &Journals, raft: &Raft, packets: &[(Pid, Packet)]) {
+    pub(super) fn check(&mut self, cluster: &Journals, pid: Pid, packets: &[(Pid, Packet)]) {
+        let raft = cluster.raft(pid).unwrap();
         let process = ProcessId(raft.nonce().0);
         let state = self.processes.entry(process).or_insert_with(|| State::at_start(raft));
         let step = Step {
@@ -77,6 +80,7 @@ impl Protocol {
             raft,
             sent: packets.iter().filter_map(|(_, packet)| own_message(raft, packet)).collect(),
             now: cluster.now(),
+            own_time: cluster.now() + cluster.servers[&pid].clock_gain,
             election_timeout: cluster.settings.raft.election_timeout,
         };
         self.elections.check(&step);

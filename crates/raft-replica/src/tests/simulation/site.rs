@@ -113,7 +113,7 @@ impl Checks {
         }
         self.safety.check(cluster, pid, raft);
         self.advance_model();
-        self.protocol.check(cluster, raft, packets);
+        self.protocol.check(cluster, pid, packets);
         if self.rotten != Some(pid) && !self.may_have_latent_corruption(cluster, raft.id()) {
             self.durability.check(cluster, pid, raft, packets);
         }

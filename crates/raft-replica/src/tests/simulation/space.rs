@@ -46,9 +46,7 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
         }
     }
 
-    let ballast = (settings.reserve_bytes_per_member
-        + settings.database_reserve_bytes as usize / 16)
-        / COMMANDS_PER_RESERVE;
+    let ballast = ballast_bytes(&settings);
     let is_refused = (0..1_000).any(|_| {
         if !fails_snapshots {
             limit_enlarged_disks(&site.cluster, &members, size);
@@ -75,6 +73,12 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     for pid in members {
         site.cluster.repair_disk(pid);
     }
+}
+
+/// Returns the size of the commands that fill the disks.
+pub(super) fn ballast_bytes(settings: &Settings) -> usize {
+    let reserve = settings.reserve_bytes_per_member + settings.database_reserve_bytes as usize / 16;
+    reserve / COMMANDS_PER_RESERVE
 }
 
 /// Leaves a finite amount of free space on the disks that the operator enlarged, so that they fill up again.

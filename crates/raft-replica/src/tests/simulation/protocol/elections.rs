@@ -76,7 +76,7 @@ impl Elections {
                     }
                 }
                 Body::HeartbeatResponse { .. } => {
-                    self.heartbeats.insert(step.process, step.now);
+                    self.heartbeats.insert(step.process, step.own_time);
                 }
                 Body::TimeoutNow => {
                     self.successors.insert((message.term, to));
@@ -116,7 +116,7 @@ impl Elections {
             && step.sent.iter().all(|(_, it)| matches!(it.body, Body::RequestVoteResponse { .. }));
         let keeps_leader = raft.leader().is_some() && raft.leader() == step.before.leader;
         let heartbeat = self.heartbeats.get(&step.process);
-        let is_recent = heartbeat.is_some_and(|at| step.now - *at < step.election_timeout);
+        let is_recent = heartbeat.is_some_and(|at| step.own_time - *at < step.election_timeout);
         let hears_leader = step.keeps_leading() || (only_votes && keeps_leader && is_recent);
         assert!(!hears_leader, "{} grants a PreVote although it hears its leader", raft.id());
     }
