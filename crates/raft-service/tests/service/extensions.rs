@@ -152,7 +152,8 @@ fn a_local_cluster_has_the_routes_and_options_and_only_its_leader_delivers() {
     // All servers stop together, so a worker that still had to propose would find no quorum.
     wait_until(|| query(&Value::Null).send(&url).ok() == json!([]));
     process.signal(Signal::INT);
-    assert_eq!(process.finish().code, Some(0));
+    let finished = process.finish();
+    assert_eq!(finished.code, Some(0), "{finished:?}");
 }
 
 #[test]

@@ -44,7 +44,11 @@ fn an_addition_that_has_timed_out_completes_when_it_is_repeated() {
     let site = Site::of(&[1]);
     let one = site.start(1);
     let add = format!("-d 1 member add 2 {} --config config.json", site.url(2));
-    site.until(&format!("{add} --timeout 500ms"), 1, "waits for server 2 to start");
+    // On a slow machine, an attempt can time out even before it has added the server to the file.
+    wait_until(|| {
+        site.until(&format!("{add} --timeout 500ms"), 1, "waits for server 2 to start");
+        site.config().pids() == [ONE, TWO]
+    });
     let _two = site.start(2);
     site.expect(&add, 0, "server 2 as a voter");
     assert!(one.status().members[1].voter);
