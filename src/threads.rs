@@ -3,8 +3,9 @@
 //! The [output] thread moves envelopes from the outboxes to the peers. The [input] thread moves envelopes from the
 //! peers to the inbox, and passes [feedback] to the output thread.
 //!
-//! Each thread is a loop of *turns*. A turn does all the work that is due and never blocks, and the thread waits only
-//! between turns. The simulation can therefore run the same turns in virtual time, without real threads.
+//! Each thread runs a loop, and one iteration of that loop is called a *turn*. A turn does all the work that is due and
+//! never blocks. Because the threads wait only between turns, the simulation can run the same turns in virtual time,
+//! without real threads.
 
 pub(crate) mod change;
 pub(crate) mod clock;

@@ -6,8 +6,8 @@ use std::time::Duration;
 /// not limit the number of tiny frames.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
-/// The size in bytes above which payloads are sent one at a time: see [`Limits::large_message`]. It
-/// is part of the protocol.
+/// The size in bytes above which payloads are sent one at a time (see [`Limits::large_message`]). The value is part of
+/// the protocol, because sender and receiver must agree on it.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
 /// The limits of a link. Both halves use the same ones.
@@ -15,8 +15,8 @@ pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 pub(crate) struct Limits {
     /// How many unacknowledged bytes a stream may hold.
     pub(crate) window: usize,
-    /// How many unacknowledged bytes a stream accepts from the application while the peer is up, even if the congestion
-    /// window is smaller.
+    /// The minimum number of unacknowledged bytes that a stream to a live peer may hold before the application has to
+    /// wait. That limit normally follows the congestion window, and this value keeps it from becoming too small.
     pub(crate) min_backlog: usize,
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
@@ -40,8 +40,8 @@ impl Limits {
     }
 }
 
-/// The range of the size limit for a frame's payload, in bytes. Congestion control uses `min` on the slowest links, and
-/// `max` on the fastest.
+/// The bounds, in bytes, within which congestion control chooses the maximum size of a frame's payload. It chooses
+/// `min` on the slowest links, and `max` on the fastest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FrameSizes {
     pub(crate) min: usize,
@@ -49,7 +49,7 @@ pub(crate) struct FrameSizes {
 }
 
 impl FrameSizes {
-    /// A slow modem sends the smaller one in a few seconds. A fast network sends the larger one in
-    /// a few milliseconds.
+    /// A slow modem sends a frame of `min` bytes in a few seconds, and a fast network sends a frame of `max` bytes in a
+    /// few milliseconds.
     pub(crate) const DEFAULT: Self = Self { min: 16 << 10, max: 1 << 20 };
 }

@@ -5,17 +5,17 @@ use std::time::Duration;
 use crate::id::IncarnationNumber;
 use crate::link::frame::Acknowledgement;
 
-/// The state of a peer, as the input thread reports it to the sending half of the link to this
-/// peer.
+/// A report about one peer, which the input thread sends to the output thread. The sending half of the link relies on
+/// it, because only the input thread sees the peer's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PeerStatus {
     /// The peer's current process, if the peer was ever heard.
     pub(crate) incarnation: Option<IncarnationNumber>,
     pub(crate) presence: Presence,
-    /// Whether the peer came up since the previous status. Comparing the presences would not show that, because
-    /// a peer can leave and come back between two statuses.
+    /// Whether the peer came up since the previous status. Comparing `presence` with its previous value would not
+    /// always show this, because a peer can leave and come back between two statuses.
     pub(crate) came_up: bool,
-    /// When the peer was last heard.
+    /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
@@ -55,14 +55,16 @@ pub(crate) enum Presence {
     Up,
     /// The peer has been silent for the peer timeout, or refuses connections.
     Down,
-    /// The peer has said goodbye, but is still heard.
+    /// The peer has said goodbye, but its frames are still arriving.
     Left,
-    /// The peer left and is no longer heard. The application only learns that it left.
+    /// The peer has said goodbye and then fallen silent. The application gets no event for the change from `Left` to
+    /// `Gone`.
     Gone,
 }
 
 impl Presence {
-    /// Whether the peer is heard. A peer that is not heard gets only heartbeats.
+    /// Returns whether frames from the peer are currently arriving. While they are not, this server sends the peer only
+    /// heartbeats.
     pub(crate) fn listens(self) -> bool {
         matches!(self, Self::Up | Self::Left)
     }
@@ -79,7 +81,7 @@ impl Presence {
 /// When to send an acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum AckTiming {
-    /// With the next frame, whatever it carries.
+    /// The acknowledgement waits for the next frame that is sent anyway.
     #[default]
     Delayed,
     Immediate,

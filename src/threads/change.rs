@@ -12,13 +12,13 @@ use crate::transport::Outlet;
 
 /// A change of the configuration at run time.
 ///
-/// The output thread applies its part first, and then passes the change to the input thread. Because of this order, the
-/// input thread never reports on a new peer before the output thread knows that peer.
+/// The output thread applies its part first, and then passes the change to the input thread. This order ensures that
+/// the output thread already knows a new peer by the time the input thread sends feedback about that peer.
 pub(crate) struct Change {
     pub(crate) removed: Vec<Pid>,
-    /// The sending halves to new peers.
+    /// The output thread's state for each added peer.
     pub(crate) senders: Vec<PeerSender>,
-    /// The receiving halves from new peers.
+    /// The input thread's state for each added peer.
     pub(crate) receivers: Vec<PeerReceiver>,
     /// New connections to peers whose url changed.
     pub(crate) rerouted: Vec<(Pid, Box<dyn Outlet>)>,

@@ -27,8 +27,8 @@ pub(crate) struct Refusal {
     pub(crate) refuses_for: Duration,
 }
 
-/// How many refusals may wait for the input thread. Further ones are dropped, which is harmless, because the next
-/// failed attempt to connect reports the refusal again.
+/// How many `Refusal` reports may be queued for the input thread. Further reports are dropped. This is harmless,
+/// because the next failed connection attempt produces a new report.
 pub(crate) const REFUSALS: usize = 64;
 
 /// Creates the channel for this number of peers.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 pub(crate) use self::back_off::back_off;
 
-/// How the threads of a server wait for work. Less latency costs more CPU time. See
+/// How the threads of a server wait for work. Lower latency costs more CPU time. See
 /// [`Builder::idle`](crate::Builder::idle).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -27,10 +27,11 @@ const POLL_TIME: Duration = Duration::from_micros(150);
 /// If a yield takes longer than this, the machine is busy, and polling would only waste CPU time.
 const SLOW_YIELD: Duration = Duration::from_micros(150);
 
-/// How long a thread does not poll after it found the machine busy.
+/// How long polling stays disabled after a slow yield has shown that the machine is busy.
 const COOLDOWN: Duration = Duration::from_millis(500);
 
-/// Decides when the output thread goes to sleep. A thread that stays awake yields to all others.
+/// Decides whether the idle output thread polls for work or goes to sleep. While the thread polls, it yields the
+/// processor after each attempt, so that other threads can run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdleStrategy {
     idle: Idle,
@@ -54,7 +55,7 @@ impl IdleStrategy {
         }
     }
 
-    /// Notes that the thread had work.
+    /// Records that the thread has found work.
     pub(crate) fn on_work(&mut self, now: Duration) {
         self.yielded_at = None;
         if let Some(since) = self.since.take() {
@@ -62,7 +63,8 @@ impl IdleStrategy {
         }
     }
 
-    /// Notes that there is no work. Yields and returns `true` if the thread should stay awake.
+    /// Decides what the thread does when it has found no work. If the thread should keep polling, this method yields
+    /// the processor and returns `true`. If the thread should sleep, it returns `false`.
     pub(crate) fn stays_awake(&mut self, now: Duration) -> bool {
         let awake = match self.idle {
             Idle::Adaptive => self.should_poll(now),

@@ -1,4 +1,4 @@
-//! The peers of one thread, and when each of them needs a turn.
+//! The list of peers that each thread keeps, with the time at which the thread must next serve each peer.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, Index, IndexMut};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::id::Pid;
 
-/// The time at which a peer is due if nothing happens before. No clock reaches it.
+/// The due time of a peer that has no timer running. The clock never reaches this value.
 const NEVER: Duration = Duration::MAX;
 
 /// One peer, as one of the two threads sees it.
@@ -16,19 +16,20 @@ pub(crate) trait Peer {
 
     fn pid(&self) -> Pid;
 
-    /// Continues the old link of a peer that was removed and is now added again. A new link would not do, because the
-    /// peer's process may still be running and remember the old sequence numbers.
+    /// Resumes the old link of a peer that was removed and is now added again. A new link would restart its sequence
+    /// numbers, while the peer's process may still be running and expect the old numbers to continue.
     fn revive(&mut self, link: Self::Link, now: Duration);
 }
 
 /// All peers, in the order they were added.
 ///
-/// In each turn, a thread serves only the peers that are due. A peer becomes due when the thread borrows it mutably, by
-/// index, by pid or with `iter_mut`, or when the time that it asked for arrives. Idle peers therefore cost a turn
-/// almost nothing.
+/// In each turn, a thread serves only the peers that are *due*, so idle peers cost almost nothing. A peer becomes due
+/// when its next timeout is reached. It also becomes due whenever the thread borrows it mutably through indexing,
+/// `get_mut` or `iter_mut`, because the change may have created work.
 pub(crate) struct Peers<P: Peer> {
     peers: Vec<P>,
-    /// When each peer is due. The times are kept apart from the peers, because each turn scans all of them.
+    /// The time at which each peer is next due. Every turn scans all these times, so they are stored in a compact
+    /// vector of their own rather than inside the peers.
     due: Vec<Duration>,
     /// The index of each peer, sorted by pid.
     indices: Vec<(Pid, usize)>,
@@ -73,7 +74,7 @@ impl<P: Peer> Peers<P> {
         self.due.fill(Duration::ZERO);
     }
 
-    /// Adds a peer, which continues its link if it was removed before.
+    /// Adds a peer. If the same peer was removed earlier, its old link is resumed.
     pub(crate) fn add(&mut self, mut peer: P, now: Duration) -> &mut P {
         if let Some(link) = self.former.remove(&peer.pid()) {
             peer.revive(link, now);
@@ -85,7 +86,7 @@ impl<P: Peer> Peers<P> {
         &mut self.peers[at]
     }
 
-    /// Removes a peer. `retire` returns its link, which is kept.
+    /// Removes a peer. The closure `retire` extracts the peer's link, which is kept in case the peer is added again.
     pub(crate) fn remove(&mut self, pid: Pid, retire: impl FnOnce(P) -> P::Link) {
         let Some(at) = self.position(pid) else { return };
         self.due.remove(at);
@@ -116,7 +117,8 @@ impl<P: Peer> Peers<P> {
         }
     }
 
-    /// Calls `serve` for each peer that is due. `serve` returns when that peer is due again.
+    /// Calls the closure `serve` for each peer that is due. The closure returns the time at which the peer is next due,
+    /// or `None` if the peer has no timer running.
     pub(crate) fn serve(
         &mut self,
         now: Duration,
@@ -129,7 +131,7 @@ impl<P: Peer> Peers<P> {
         }
     }
 
-    /// Returns when the next peer is due after `now`.
+    /// Returns the earliest time after `now` at which a peer becomes due.
     pub(crate) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
         self.due.iter().copied().filter(|due| *due > now && *due < NEVER).min()
     }

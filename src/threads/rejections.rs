@@ -9,18 +9,21 @@ use crate::threads::counters::Counters;
 use crate::threads::events::EventSink;
 use crate::trace::{self, log};
 
-/// The time between the first two reports of a rejection that continues. It doubles each time.
+/// The time between the first and the second report of a recurring rejection. Each later interval is twice as long as
+/// the previous one.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The longest time between two reports. A server that was removed from the configuration may not
-/// know it, and send for days.
+/// The maximum time between two reports of a recurring rejection. Rejections can recur for days, for example if a
+/// server does not know that it was removed from the configuration and keeps sending.
 const MAX_INTERVAL: Duration = Duration::from_secs(64);
 
-/// How many different rejections are tracked at a time. An attacker can cause any number of them.
+/// How many combinations of reason and address are tracked at a time. The limit is needed because an attacker can
+/// produce any number of combinations. Rejections beyond the limit are reported together as `Rejection::Others`.
 const MAX_RECENT: usize = 16;
 
-/// Counts rejections, and reports them to the application. The first rejection for a reason is reported at once. The
-/// later ones are counted, and reported at intervals that double each time. Each thread keeps its own counts.
+/// Counts rejected frames and connections, and reports them to the application. The first rejection with a given reason
+/// and address is reported at once. Repetitions are counted and reported in summaries, at intervals that double each
+/// time. The input thread and the output thread each have their own reporter.
 #[derive(Debug)]
 pub(crate) struct RejectionReporter {
     events: EventSink,
@@ -33,9 +36,9 @@ pub(crate) struct RejectionReporter {
 struct Recent {
     reason: Rejection,
     address: Option<IpAddr>,
-    /// How many are not reported yet.
+    /// How many of these rejections have not been reported yet.
     count: u64,
-    /// When they are reported.
+    /// The earliest time at which the next report may be sent.
     due: Duration,
     /// The time between the last report and `due`.
     interval: Duration,
@@ -53,7 +56,8 @@ impl RejectionReporter {
         }
     }
 
-    /// Returns `false` if there is no space for another reason.
+    /// Counts a rejection towards the next report. Returns `false`, without counting it, if this combination of reason
+    /// and address is new and the list of tracked combinations is full.
     fn count(&mut self, reason: Rejection, address: Option<IpAddr>) -> bool {
         let is_same = |known: &&mut Recent| known.reason == reason && known.address == address;
         if let Some(known) = self.recent.iter_mut().find(is_same) {
@@ -93,15 +97,16 @@ impl RejectionReporter {
         self.recent.retain(|recent| recent.count > 0 || recent.continues(now));
     }
 
-    /// Returns when the next report is due.
+    /// Returns the time at which the next report is due.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.recent.iter().filter(|recent| recent.count > 0).map(|recent| recent.due).min()
     }
 }
 
 impl Recent {
-    /// Returns whether a rejection at `now` continues the current series. The series ends if a whole interval passes
-    /// after `due` without a rejection, and the next rejection is then reported at once.
+    /// Returns whether a rejection at `now` would belong to the current series of repeated rejections. A series ends
+    /// when a whole `interval` has passed after `due`. A rejection after that starts a new series, for which the time
+    /// between reports begins again at `INTERVAL`.
     fn continues(&self, now: Duration) -> bool {
         now < self.due + self.interval
     }

@@ -11,7 +11,7 @@ use crate::threads::events::{EventChannel, EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
 
-/// The checked options of a server.
+/// The validated options of a server.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) own: Pid,
@@ -47,7 +47,8 @@ impl Shared {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }
 
-    /// Creates a sink for events. If both threads already ended, its channel is closed.
+    /// Creates a sink for events. If both threads have already exited, the event channel no longer exists, and the
+    /// returned sink discards all events.
     pub(super) fn sink(&self, quota: Quota) -> EventSink {
         if let Some(channel) = self.events.upgrade() {
             return channel.sink(quota);

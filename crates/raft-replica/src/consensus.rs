@@ -1,10 +1,9 @@
 //! The Raft protocol, without I/O, clock and threads.
 //!
-//! The caller passes in messages, elapsed time and completed writes. Then it calls
-//! [`poll_output`](Raft::poll_output), sends the messages and starts the write. The rules and their
-//! names follow etcd-io/raft and [Ongaro's thesis](https://github.com/ongardie/dissertation). All
-//! section numbers refer to the thesis. The files in `consensus/transcripts/` show the protocol at
-//! work, message by message.
+//! The caller passes in messages, elapsed time and completed writes. It then calls [`poll_output`](Raft::poll_output),
+//! and carries out the result by sending messages and starting a disk write. The rules and their names follow
+//! etcd-io/raft and [Ongaro's thesis](https://github.com/ongardie/dissertation). All section numbers refer to the
+//! thesis. The files in `consensus/transcripts/` show the protocol at work, message by message.
 //!
 //! Each role (follower, candidate, leader) is a type that works on the shared [`Node`]. [`Raft`] passes each input to
 //! the current role, and switches between the roles.
@@ -39,10 +38,10 @@
 //!    are committed on its leader and known to match ([`Follower::handle_message`]). By 4, the logs of all later
 //!    leaders contain the same entries at those indexes.
 //!
-//! Compaction removes only committed entries. By property 4, every leader agrees on them, so a follower accepts any id
-//! before its snapshot ([`Log::matches`]). A leader may read compacted entries back from its disk for a follower that
-//! is behind. The disk also holds entries that were overwritten, so the leader sends only those whose ids it knows to
-//! be committed ([`Progress::send_history`]).
+//! Compaction removes only committed entries. By property 4, every leader agrees on those entries, so a follower treats
+//! any id before its snapshot as a match ([`Log::matches`]). A leader may read compacted entries back from its disk for
+//! a follower that is behind. The log files can also contain stale entries that were never committed, so the leader
+//! checks each entry against the ids of the committed entries before sending it ([`Progress::send_history`]).
 //!
 //! Quorums also overlap while the membership changes, by the rules in [`Raft::change_membership`].
 //!
@@ -111,7 +110,7 @@ enum Role {
     Leader(Leader),
 }
 
-/// The work that the caller must do.
+/// The work that `Raft::poll_output` hands to the caller, because `Raft` performs no I/O itself.
 #[derive(Debug)]
 pub(crate) struct Output {
     /// Messages to send now.
@@ -128,8 +127,8 @@ pub(crate) struct WantedEntries {
     pub follower: MemberId,
     /// The follower needs the entries that come after this index.
     pub after: Index,
-    /// About how many bytes of entries to read, so that they fit within the limit for unacknowledged bytes to this
-    /// follower.
+    /// Roughly how many bytes of entries to read. The amount is chosen to fit within the leader's limit for
+    /// unacknowledged bytes in flight to this follower.
     pub bytes: usize,
 }
 
@@ -137,22 +136,25 @@ pub(crate) struct WantedEntries {
 impl Raft {
     /// Starts as a follower, with the term, vote and log that were recovered from the disk.
     ///
-    /// `seed` must be random and differ for each process. Besides randomizing the election timeout, it serves as the
-    /// `Nonce` by which this process tells responses to its own requests from responses to those of its predecessor.
+    /// `seed` must be random, and must be different after each restart. It randomizes the election timeout, and also
+    /// serves as the `Nonce` in this process's requests. Responses echo the nonce, so the process can ignore responses
+    /// to requests that were sent before the restart.
     pub(crate) fn new(id: MemberId, config: Config, state: HardState, log: Log, seed: u64) -> Self {
         let timer = ElectionTimer::new(config.election_timeout, seed);
         let node = Node::new(id, config, state, log, Nonce(seed));
         let role = Role::Follower(Follower::default());
         let mut raft = Self { node, role, timer, violation: None };
-        // A snapshot is stored separately from the term, so a crash can leave a snapshot whose last entry has a later
-        // term than the stored one. Catch up with that term, since the log must never be ahead of the term.
+        // The snapshot and the current term are stored separately, so after a crash, the snapshot's last entry can have
+        // a later term than the stored current term. In that case, adopt the snapshot's term, because no entry in the
+        // log may have a later term than the current one.
         raft.become_follower(raft.log().last().term);
         raft
     }
 
     /// Starts a cluster. This member leads the first term without an election.
     ///
-    /// Unlike in the thesis, it needs no votes. This is safe because no other member has a log, so none can campaign.
+    /// Unlike in the thesis, this first leader needs no votes. That is safe because no other member has a log yet, so
+    /// no other member can campaign.
     pub(crate) fn bootstrap(&mut self, membership: Membership, now: Timestamp) {
         // The log should be empty here. This is only a debug assertion, because a hostile packet could make it fail: a
         // server that belongs to no cluster yet could have accepted forged entries. Input from the network must never
@@ -199,7 +201,7 @@ impl Raft {
         self.node.commit()
     }
 
-    /// Returns the index of the last entry on this member's disk.
+    /// Returns the index up to which this member's log has been synced to its disk.
     pub(crate) fn durable(&self) -> Index {
         self.node.writes.durable()
     }
@@ -214,7 +216,8 @@ impl Raft {
         self.node.committed_membership()
     }
 
-    /// Returns whether this member has committed an entry of this term, and has reached its leader's commit index.
+    /// Returns whether this member is up to date with the cluster. That is the case if its commit index includes an
+    /// entry of the current term, and has reached the commit index that the leader last announced.
     pub(crate) fn is_caught_up(&self) -> bool {
         let has_reached_leader = match &self.role {
             Role::Follower(follower) => {
@@ -237,8 +240,9 @@ impl Raft {
 
     /// Returns whether this member has started a cluster, but its first entry is not durable yet.
     ///
-    /// The member sends nothing during that time. After a crash it would have forgotten the cluster, and could
-    /// bootstrap again and lead the first term a second time, with different entries.
+    /// The member sends no messages until that entry is durable. A crash before then would make it forget the cluster,
+    /// so it could bootstrap again and lead the first term a second time. Other members could then receive two
+    /// different entries with the same term and index.
     fn is_bootstrapping(&self) -> bool {
         self.is_leader() && self.durable() == Index::ZERO
     }
@@ -253,17 +257,17 @@ impl Raft {
         }
         let Message { term, body } = message;
         if term > self.term() + MAX_TERM_STEP {
-            // Cap the jump at `MAX_TERM_STEP`, so that one forged message cannot exhaust the term counter. A member
-            // that really is this far behind catches up in several steps. A member that has a leader ignores the
-            // message altogether.
+            // The message's term is implausibly far ahead. Raise this member's term by only `MAX_TERM_STEP`, so that
+            // one forged message cannot exhaust the term counter. A member that really is this far behind catches up in
+            // several steps. A member that has a leader ignores the message altogether.
             if self.leader().is_none() {
                 self.become_follower(self.term() + MAX_TERM_STEP);
             }
             return;
         }
         // Terms are Raft's logical clock: a member that sees a later term is out of date, so it adopts that term and
-        // becomes a follower (§3.3). A `RequestVote` is the exception, because it must not depose a leader that is
-        // still alive (§4.2.3). `handle_request_vote` decides about its term.
+        // becomes a follower (§3.3). A `RequestVote` is the exception, because a candidate must not depose a leader
+        // that is still alive (§4.2.3). For that message, `handle_request_vote` decides whether to adopt the term.
         if term > self.term() && !matches!(body, Body::RequestVote { .. }) {
             self.become_follower(term);
         }
@@ -280,8 +284,8 @@ impl Raft {
                     self.handle_refusal();
                 }
             }
-            // Accept a read index even if it comes from an earlier term. The sender has verified that it was still the
-            // latest leader when the read began, and that fact remains true even if it has been deposed since.
+            // Accept a read index even if the response has an earlier term. The sender has verified that it was the
+            // latest leader when the read began, so the index is valid even if the sender has been deposed since.
             Body::ReadIndexResponse { id, index } => self.node.reads.confirm(id, index),
             _ if body.is_from_leader() => self.handle_leader_message(from, term, body),
             // A response of an earlier term says nothing about the sender's log in this term.
@@ -308,14 +312,14 @@ impl Raft {
         }
     }
 
-    /// Notes that all writes up to this number are durable.
+    /// Records that all writes up to and including `number` are durable.
     pub(crate) fn handle_written(&mut self, number: WriteNumber) {
         let was_state_durable = self.node.is_state_durable();
         self.node.writes.complete(number);
         if !was_state_durable {
-            // A new term or vote was waiting for the disk until now. Restart the election timer, so that a slow disk
-            // does not use up the time for the election. Also count the votes again, because a candidate cannot win
-            // before its own vote is durable, and may have been waiting only for that.
+            // This member has been waiting for its new term or vote to reach the disk. Restart the election timer, so
+            // that the time spent on a slow write does not count against the election. Also count the votes again: a
+            // candidate cannot win until its own vote is durable, so this write may have completed its victory.
             self.timer.reset();
             self.tally_votes();
         }
@@ -323,10 +327,11 @@ impl Raft {
         self.with_leader(Leader::advance_commit);
     }
 
-    /// Notes that the transport reports a peer as down. If that peer is this member's leader, the member campaigns
+    /// Handles the transport's report that a peer is down. If that peer is this member's leader, this member campaigns
     /// soon, instead of waiting for the whole election timeout.
     ///
-    /// A wrong report is harmless: the other voters still hear from the leader, so they refuse the `PreVote`.
+    /// A false report is harmless. If the leader is in fact alive, the other voters still hear from it, and refuse this
+    /// member's `PreVote`.
     pub(crate) fn handle_peer_down(&mut self, id: MemberId) {
         match &self.role {
             Role::Follower(follower) if follower.leader() == Some(id) => {
@@ -337,12 +342,13 @@ impl Raft {
         }
     }
 
-    /// Notes that a packet to a peer may be lost.
+    /// Handles the transport's report that a packet to a peer may have been lost. A leader stops sending entries to
+    /// that peer until it knows which entries have arrived. Other roles ignore the report.
     pub(crate) fn handle_loss(&mut self, id: MemberId) {
         self.with_leader(|leader, _| leader.handle_loss(id));
     }
 
-    /// Returns when the next call of [`tick`](Self::tick) is due.
+    /// Returns the time that remains until the caller must call [`tick`](Self::tick) again.
     pub(crate) fn poll_timeout(&self) -> Duration {
         if self.is_bootstrapping() {
             return self.node.config.heartbeat_interval();
@@ -369,20 +375,20 @@ impl Raft {
 
     /// Returns whether a message may be processed at all: it is well formed, and comes from an acceptable sender.
     fn admits(&self, from: MemberId, message: &Message) -> bool {
-        // Accept messages from leaders and candidates even if this member does not know them as members, because its
-        // log may lack the entry that added them (§4.1). All other messages must come from a known member. That
-        // includes `ReadIndexResponse`: a member with an empty log may still end up in another cluster, where the read
-        // index would be meaningless.
+        // Accept messages from leaders and candidates even if they are not in this member's membership, because this
+        // member's log may lack the entry that added them (§4.1). All other messages must come from a known member. In
+        // particular, a member whose log is still empty must not accept a `ReadIndexResponse`, because it might later
+        // join a different cluster, where that read index would be meaningless.
         let may_send = message.body.is_from_leader()
             || matches!(message.body, Body::RequestVote { .. })
             || self.log().membership().members.contains_key(&from);
         may_send && from != self.id() && message.is_valid() && !self.is_bootstrapping()
     }
 
-    /// Handles a message whose sender claims to lead its term (§3.3 and §3.4).
+    /// Handles a message that only a leader sends. The sender claims to be the leader of `term` (§3.3 and §3.4).
     fn handle_leader_message(&mut self, from: MemberId, term: Term, body: Body) {
         if term < self.term() {
-            // The sender is a deposed leader. The response carries the current term, which makes it step down.
+            // The sender is a deposed leader. Respond with the current term, so that the sender steps down.
             self.node.send(from, Body::StaleTerm);
             return;
         }
@@ -393,8 +399,9 @@ impl Raft {
             }
             Some(_) => {}
             None => {
-                // This is the first message from the leader of this term. A candidate has lost the election, and
-                // follows the winner (§3.4). Reads that are still unconfirmed must now be sent to this leader.
+                // This member had no leader, so it now follows the sender. If this member was a candidate, it has lost
+                // the election (§3.4). Any reads that are still unconfirmed must be requested again from the new
+                // leader.
                 self.role = Role::Follower(Follower::of(from));
                 self.node.reads.retry();
             }
@@ -434,7 +441,8 @@ impl Raft {
         let Role::Leader(leader) = &mut self.role else { return };
         action(leader, &mut self.node);
         if leader.must_step_down(&self.node) {
-            // Ask the best follower to campaign at once, so that the cluster need not wait for an election timeout.
+            // Ask the follower with the most entries to campaign at once, so that the cluster need not wait for an
+            // election timeout.
             if let Some(successor) = leader.successor(&self.node) {
                 self.node.send(successor, Body::TimeoutNow);
             }
@@ -457,8 +465,8 @@ impl Raft {
 
     /// Becomes the leader, and appends `first` as the first entry of the term.
     ///
-    /// A leader may commit entries of earlier terms only by committing an entry of its own (§3.6.2), and it cannot
-    /// serve reads before it has done so (§6.4). So it appends an entry at once, without waiting for a command.
+    /// A new leader appends an entry at once, without waiting for a command. This is because it must commit an entry of
+    /// its own term before it can commit entries of earlier terms (§3.6.2) or serve reads (§6.4).
     fn become_leader(&mut self, first: Payload, now: Timestamp) {
         self.node.append(first, now);
         self.node.reads.retry();
@@ -489,8 +497,9 @@ impl Raft {
             return;
         }
         if self.node.is_disk_busy() {
-            // The disk is still writing an earlier term or vote, or is stalled. This member could collect the votes of
-            // the others and then be unable to lead, because its own vote never becomes durable. Try again soon.
+            // Postpone the campaign briefly, because the disk is stalled or is still writing an earlier term or vote.
+            // If this member campaigned now, it could collect the votes of the others and still be unable to lead,
+            // because a candidate cannot win until its own vote is durable.
             self.timer.shorten();
             return;
         }
@@ -504,7 +513,8 @@ impl Raft {
         };
         candidate.request_votes(&mut self.node, kind);
         self.role = Role::Candidate(candidate);
-        // The only voter of a cluster is a quorum by itself, and gets no response that would trigger the count.
+        // Count the votes right away. If this member is the only voter, its own vote is a quorum, and no response will
+        // ever arrive to trigger the count.
         self.tally_votes();
     }
 
@@ -540,11 +550,14 @@ impl Raft {
         if !request.is_up_to_date(&self.node) {
             // The candidate's log is behind this member's, so the `PreVote` is refused below.
             //
-            // If this member is a learner, it also starts a `PreVote` of its own. The request shows that the candidate
-            // counts this member as a voter, which happens if the candidate's log has a promotion that a later leader
-            // overwrote. Such a candidate may depend on this member's vote and never get it, so that no voter can win.
-            // The learner breaks the deadlock by winning itself, and steps down after its first commit. This is safe,
-            // because it needs a quorum of the voters like any other candidate.
+            // If this member is a learner (a non-voting member), it also starts a `PreVote` of its own, to break a
+            // possible deadlock. Candidates ask only voters, so the candidate's log must list this member as a voter.
+            // That happens if the candidate still has an entry that promoted this member, and a later leader has
+            // discarded that entry. The candidate may then need this member's vote but never get it, in which case no
+            // voter can win an election.
+            //
+            // The learner can win instead, and steps down after its first commit. This is safe because, like any other
+            // candidate, the learner needs the votes of a quorum of the voters.
             if !self.node.may_be_voter() && !self.is_candidate() {
                 self.campaign(VoteKind::PreVote);
             }
@@ -552,8 +565,9 @@ impl Raft {
             return;
         }
         if self.node.is_disk_busy() {
-            // This member could not make a real vote durable in time. If it granted the `PreVote`, the candidate would
-            // begin one term after another without ever getting the vote.
+            // Refuse, because this member's disk is too busy to store a real vote in time. If this member granted the
+            // `PreVote`, the candidate would start one election after another, each in a new term, without ever getting
+            // the vote.
             request.refuse(&mut self.node);
             return;
         }
@@ -577,16 +591,16 @@ impl Raft {
         }
     }
 
-    /// Handles a refused vote. During a `PreVote`, the candidate tries again soon, because the voter may have refused
-    /// only because it has not noticed yet that the leader is gone.
+    /// Handles a refusal from a voter. If this candidate is in a `PreVote`, it shortens its election timer to try again
+    /// soon. The voter may simply not have noticed yet that the leader is gone, and may grant the next request.
     fn handle_refusal(&mut self) {
         if matches!(&self.role, Role::Candidate(candidate) if candidate.is_in_pre_vote()) {
             self.timer.shorten();
         }
     }
 
-    /// Takes the next step if a quorum has agreed: from the election to leadership, or from the `PreVote` to the
-    /// election.
+    /// Counts a candidate's votes. A candidate that has won the election becomes the leader, and a candidate that has
+    /// won the `PreVote` starts the real election.
     fn tally_votes(&mut self) {
         let Role::Candidate(candidate) = &self.role else { return };
         if candidate.has_won(&self.node) {
@@ -616,7 +630,8 @@ impl Raft {
         self.as_leader().is_some_and(|leader| leader.accepts_proposals(&self.node))
     }
 
-    /// Appends an entry, and returns its index. The member must [accept proposals](Self::accepts_proposals).
+    /// Appends an entry, and returns its index. The caller must first check that this member
+    /// [accepts proposals](Self::accepts_proposals).
     pub(crate) fn propose(&mut self, payload: Payload, now: Timestamp) -> Index {
         assert!(self.is_leader(), "only a leader appends entries");
         assert!(!matches!(payload, Payload::Membership(_)), "a membership has rules of its own");
@@ -628,8 +643,9 @@ impl Raft {
     /// The previous change must be committed, so that only one change is in progress at a time (§4.1).
     ///
     /// The leader must also have committed an entry of its own term. Until then, another member's log may hold an
-    /// uncommitted change from an earlier leader, and that change could still take effect. Its quorums need not overlap
-    /// with those of a new change, so two leaders could commit conflicting entries (Ongaro on raft-dev, July 2015).
+    /// uncommitted change from an earlier leader, and that old change could still take effect. A quorum under the old
+    /// change need not overlap with a quorum under the new change, so two leaders could commit conflicting entries
+    /// (Ongaro on raft-dev, July 2015).
     pub(crate) fn can_change_membership(&self) -> bool {
         self.accepts_proposals() && self.node.is_membership_settled()
     }
@@ -637,10 +653,10 @@ impl Raft {
     /// Appends a membership, and returns its index. Returns `None` if the change affects several voters, removes the
     /// last voter, or is not allowed yet.
     ///
-    /// The new membership takes effect as soon as it is appended, without waiting for its commit. It differs from the
-    /// previous membership in at most one voter, so every quorum of the one overlaps every quorum of the other (§4.1).
-    /// Memberships older than that can no longer elect a leader or commit an entry: see
-    /// [`Self::can_change_membership`].
+    /// The new membership takes effect as soon as it is appended, even before it is committed. It differs from the
+    /// previous membership in at most one voter, so every new quorum overlaps every previous quorum (§4.1). Still older
+    /// memberships do not matter, because [`Self::can_change_membership`] ensures that they can no longer elect a
+    /// leader or commit an entry.
     pub(crate) fn change_membership(&mut self, next: Membership, now: Timestamp) -> Option<Index> {
         let is_single_change = self.log().membership().is_single_change_to(&next);
         let has_voter = next.voters().next().is_some();
@@ -690,8 +706,8 @@ impl Raft {
         })
     }
 
-    /// Sends a follower the entries that were read from the disk for it. If `entries` is empty, the
-    /// follower needs a snapshot.
+    /// Sends a follower the entries that the caller has read from the disk in response to `wanted`. The caller passes
+    /// an empty `entries` if it could not find them, in which case the follower needs a snapshot.
     pub(crate) fn handle_history(&mut self, wanted: WantedEntries, entries: &[LogEntry]) {
         if entries.is_empty() {
             self.node.forget_history_up_to(wanted.after);
@@ -699,37 +715,42 @@ impl Raft {
         self.with_leader(|leader, node| leader.send_history(node, wanted.follower, entries));
     }
 
-    /// Notes that a follower installed a snapshot up to an index.
+    /// Records that the follower `id` has installed a snapshot that ends at `index`, so that the leader can resume
+    /// replication from there.
     pub(crate) fn handle_snapshot_sent(&mut self, id: MemberId, index: Index) {
         let index = index.min(self.commit());
         self.with_leader(|leader, _| leader.handle_snapshot_sent(id, index));
     }
 
-    /// Returns whether a snapshot that ends with the entry `last` is worth installing: `last` is plausible, is beyond
-    /// the commit index, and is missing from the log.
+    /// Returns whether this member should install a snapshot whose last entry is `last`. It should if that entry is
+    /// beyond the commit index and is missing from the log. A snapshot with an implausibly high index or term is
+    /// rejected.
     pub(crate) fn needs_snapshot(&self, last: LogId) -> bool {
         let is_valid = last.index <= MAX_INDEX && last.term <= self.term() + MAX_TERM_STEP;
         is_valid && last.index > self.commit() && !self.log().matches(last)
     }
 
-    /// Installs a snapshot that this member [needed](Self::needs_snapshot), once the snapshot is durable. `log` is an
-    /// empty log that starts at the snapshot's last entry.
+    /// Installs a snapshot. The caller must have made the snapshot durable, and must have checked that this member
+    /// [needs](Self::needs_snapshot) it. `log` is an empty log that starts at the snapshot's last entry.
     pub(crate) fn install_snapshot(&mut self, log: Log) {
         let last = log.start();
-        // Become a follower first, for two reasons. The snapshot may come from a later term, and the log must never be
-        // ahead of the term. Also, only a follower may replace its log: a leader only appends, and a candidate's votes
-        // were granted for the log that it had when it asked.
+        // Become a follower first, for two reasons. First, the snapshot may come from a later term, which this member
+        // must adopt because no entry in its log may have a later term than the current one. Second, only a follower
+        // may replace its log: a leader may only append, and a candidate received its votes on the basis of its present
+        // log.
         if last.term > self.term() || !matches!(self.role, Role::Follower(_)) {
             self.become_follower(last.term);
         }
         self.node.install_snapshot(log);
     }
 
-    /// Drops entries up to `to`, which a snapshot covers, from memory, until the log is no larger than `keep_bytes`.
-    /// The entries that remain let slow followers catch up without a snapshot.
+    /// Drops the oldest entries from memory until the log is no larger than `keep_bytes`, but never drops an entry
+    /// after the index `to`. The caller must have a snapshot that covers the log up to `to`. Keeping some old entries
+    /// lets slow followers catch up without a snapshot.
     pub(crate) fn compact(&mut self, to: Index, keep_bytes: usize) {
-        // First send the entries that the leader has held back for batching. Otherwise a follower that is keeping up
-        // could fall behind the start of the log merely because of that delay.
+        // First send the entries that the leader has held back for batching. Otherwise those entries could be dropped
+        // from memory before they are sent, and even a fast follower would have to catch up from the disk or from a
+        // snapshot.
         self.with_leader(Leader::flush);
         self.node.compact(to, keep_bytes);
     }

@@ -3,16 +3,17 @@
 //! A *turn* begins with [`tick`](Engine::tick), continues with any number of inputs, and ends with
 //! [`poll_output`](Engine::poll_output). The engine passes each input to the part that is responsible for it.
 //!
-//! Each part owns its fields, and a method that needs another part borrows it as an argument. No part appends to the
-//! log itself. Instead, it returns the entries that it wants, and [`Engine::append`] appends them.
+//! A *part* is one of the components that `Engine` has as fields, such as `Calls` or `Router`. Each part owns its
+//! state, and a method that needs another part borrows that part as an argument. No part appends to the log itself.
+//! Instead, a part returns the entries that it wants to append, and [`Engine::append`] appends them.
 //!
 //! # Invariants
 //!
 //! Each part states its invariants, and checks them in one of three ways:
 //!
 //! - `assert!` stops the server. It protects the data from a bug in this process, and no input can make it fail.
-//! - `debug_assert!` checks bookkeeping that endangers no data. It also checks rules that a single cause could break on
-//!   all servers at once, where an `assert!` would stop the whole cluster.
+//! - `debug_assert!` checks bookkeeping that cannot endanger data. It is also used for rules that could fail on all
+//!   servers at once, because an `assert!` would then stop the whole cluster.
 //! - `check_invariants` checks relations between several fields or parts. Only the simulation calls it, after each
 //!   turn. `tests/audit.rs` also compares the state of the parts with the jobs and reports of all earlier turns.
 
@@ -86,12 +87,13 @@ use crate::status::{ClusterStatus, Condition, ConditionKind, Plan, ReconfigureEr
 use crate::storage::{Recovered, Retention};
 use crate::timestamp::Timestamp;
 
-/// How long an evicted server waits for the log thread to mark its data directory as retired, in election timeouts.
-/// After this time, the server stops even without the mark.
+/// How long a server that was evicted from the cluster waits for the log thread to mark the data directory as retired.
+/// The unit is election timeouts. After this time, the server stops even if the directory has not been marked.
 const MAX_RETIREMENT: u32 = 20;
 
-/// The content of a link probe, which makes the probe larger than a jumbo frame. A link with a wrong MTU still carries
-/// small packets such as heartbeats, so only a large packet reveals the fault.
+/// The padding of a link probe, the packet with which servers test their direct links. It makes the probe larger than a
+/// jumbo frame. A link with a wrong MTU still carries small packets such as heartbeats, so only a large packet reveals
+/// the fault.
 const PROBE_PADDING: &[u8] = &[0; 10_000];
 
 #[derive(Debug)]
@@ -117,7 +119,8 @@ pub(crate) struct Engine {
     faults: Faults,
     inquiries: Inquiries,
     /// Whether the state machine has applied the entry that opened this process's session. That entry was appended
-    /// after the process started, so the state machine has then caught up with everything committed before the start.
+    /// after the process started. Once it is applied, the state machine has therefore caught up with everything that
+    /// was committed before the start.
     has_applied_session: bool,
     /// The leader that the last `Event::Leader` announced to the application.
     reported_leader: Option<Pid>,
@@ -244,7 +247,8 @@ impl Engine {
         )
     }
 
-    /// Returns a copy of the next few log entries after the index `after`, for a backup that is being written.
+    /// Returns a copy of the next few log entries after the index `after`. A backup calls this repeatedly to copy the
+    /// log piece by piece.
     pub(crate) fn excerpt(&self, after: Index) -> LogExcerpt {
         let snapshot = self.snapshots.compaction().latest_index();
         LogExcerpt::new(&self.raft, snapshot, after, self.settings.excerpt_entries)
@@ -260,23 +264,24 @@ impl Engine {
 
 /// The start of a turn, and the requests of the application.
 impl Engine {
-    /// Begins a turn, and advances all timers by `elapsed`, the time since the previous turn. Neither argument can be
-    /// trusted, because the wall clock can be set to any date, and the monotonic clock can jump.
+    /// Begins a turn, and advances all timers by `elapsed`, the time since the previous turn. The engine does not rely
+    /// on either argument being accurate: `wall_clock` can be set to any date, and `elapsed` comes from a monotonic
+    /// clock that can jump.
     pub(crate) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
         let reading = self.clock.tick(elapsed, wall_clock, self.raft.log());
         self.calls.tick(elapsed);
         self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);
 
-        // Limit the time that passes in one turn. After a pause of the process, the timeouts would otherwise expire
-        // before the engine has handled the packets that arrived during the pause.
+        // Cap the elapsed time for the remaining timers. If the process was paused for a long time, these timers would
+        // otherwise expire before the engine has handled the packets that arrived during the pause.
         let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
         self.raft.tick(elapsed);
         self.conditions.tick(elapsed);
         self.router.tick(elapsed, reading);
         // A server that has neither a leader nor any data forgets which cluster it belongs to, so that it can join
-        // another one. This is needed if the server that bootstrapped the cluster has lost the only copy of the first
-        // entry, so that the servers must bootstrap again.
+        // another one. This is needed when the server that bootstrapped the cluster loses the only copy of the first
+        // log entry. That cluster cannot continue, and the servers must bootstrap a new one.
         //
         // The start of a turn is a safe moment for this, because Raft has no pending output that could be sent to the
         // next cluster by mistake. Raft keeps its term and its vote, in case the old cluster continues after all.
@@ -303,7 +308,7 @@ impl Engine {
         );
     }
 
-    /// Proposes the next commands of this process.
+    /// Queues a batch of this process's commands, which the engine will propose to the leader.
     pub(crate) fn propose(&mut self, batch: CommandBatch) {
         self.proposer.push(batch);
     }
@@ -321,7 +326,7 @@ impl Engine {
         self.calls.begin(call, timeout, read)
     }
 
-    /// Begins to ask all members for their state. Returns the id under which the result will appear in
+    /// Starts an inquiry, which asks all members for their status. Returns the id under which the result will appear in
     /// [`Output::answers`].
     pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> InquiryId {
         self.inquiries.begin(question, timeout)
@@ -366,8 +371,9 @@ impl Engine {
         }
     }
 
-    /// Records that the direct link to a peer is down. If packets still reach the peer through a relay, Raft is only
-    /// told that some packets may be lost, so a follower does not give up on a leader that it can still reach.
+    /// Records that the direct link to a peer is down. If another server can still relay packets to that peer, Raft is
+    /// told only that some packets may have been lost, not that the peer is down. This keeps a follower from
+    /// campaigning against a leader that it can still reach.
     fn handle_disconnected(&mut self, pid: Pid) {
         self.router.handle_disconnected(pid);
         let has_detour = self.router.reaches(pid);
@@ -414,8 +420,9 @@ impl Engine {
         if cluster == self.router.cluster() {
             self.clock.observe(from.member, clock);
             self.flow_control.handle_progress(from.member, progress, &self.raft);
-            // Treat an unhealthy member, such as one that is about to stop, as if it had applied nothing. The leader
-            // then does not promote that member to a voter, and this server does not measure its own lag against it.
+            // Treat an unhealthy member, such as one that is about to stop, as if it had applied no entries. This has
+            // two effects: the leader does not promote that member to a voter, and this server ignores that member when
+            // it checks whether its own state machine is lagging.
             let applied = if fitness.is_unhealthy() { Index::ZERO } else { applied };
             self.members.handle_applied(from.member, applied, &self.raft);
             self.problems.handle_applied_elsewhere(from.member, applied);
@@ -468,8 +475,8 @@ impl Engine {
             Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {
                 self.problems.handle_entries_dropped();
             }
-            // Refuse a leadership transfer if this server cannot lead. The leader may have chosen this server based on
-            // outdated information about its health, and will try another voter.
+            // Ignore the leader's request to take over if this server cannot lead, because it is stopping or its log is
+            // full. The leader may have chosen this server based on outdated information, and will try another voter.
             Body::TimeoutNow if !self.fitness().can_lead() => {}
             _ => self.raft.handle_message(from, message),
         }
@@ -483,7 +490,8 @@ impl Engine {
         self.follow_deadline(decision);
     }
 
-    /// Handles a proposal of another server, or of this one if `from` is `None`. Only a leader accepts it.
+    /// Handles a proposal from the server `from`, or from this server if `from` is `None`. The proposal is dropped
+    /// unless this server is the leader and can accept it.
     fn handle_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
         let is_accepted = match proposal {
             Proposal::OpenSession(_) => self.accepts_proposals(),
@@ -501,8 +509,9 @@ impl Engine {
         }
     }
 
-    /// Appends the parts of a proposal that are not in the log yet. If earlier commands of the same session are
-    /// missing, asks the proposer to retransmit them instead.
+    /// Appends the parts of a proposal that are not in the log yet. If earlier commands of the same session have not
+    /// arrived, the leader cannot append the proposal, and asks the proposing server to retransmit the missing
+    /// commands.
     fn append_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
         let admitted = self.admission.admit(proposal, &self.raft, &self.applying);
         self.append(admitted.entries);
@@ -518,8 +527,9 @@ impl Engine {
             self.router.send(from, Content::InstallSnapshotResponse(chunk, ChunkResult::Done));
             return;
         }
-        // Accept chunks only from the leader, and only after the state machine has loaded the previous snapshot.
-        // Otherwise open snapshot files could pile up in the queue of a slow state machine.
+        // Accept a snapshot chunk only if it comes from the leader, and only if the state machine has finished loading
+        // the previous snapshot. Without the second condition, open snapshot files could pile up in the queue of a slow
+        // state machine.
         if self.raft.leader() == Some(from) && !self.applying.is_loading_snapshot() {
             self.snapshots.handle_chunk(from, chunk, data, &mut self.output);
         }
@@ -587,8 +597,9 @@ impl Engine {
         }
     }
 
-    /// Records the index of the last command that the state machine has completed. This is reported even in the middle
-    /// of a job of many commands, so that a long job is not mistaken for a state machine that hangs.
+    /// Records the index of the last command that the state machine has completed. The state machine receives commands
+    /// in jobs, but this index is updated even in the middle of a job, so that the engine does not mistake a long job
+    /// for a hang.
     pub(crate) fn handle_progress(&mut self, index: Index) {
         self.applying.handle_progress(index);
         self.router.handle_progress(index);
@@ -622,8 +633,9 @@ impl Engine {
             SnapshotReport::Verified { snapshot, offset, result } => {
                 self.snapshots.handle_verified(snapshot, offset, result, output);
             }
-            // A trim frees the unused space of a database by punching holes into its file, which some file systems do
-            // not support. Warn about that only when the disk is low on space.
+            // A trim frees the unused space of a database by punching holes into the database file. Some file systems
+            // do not support holes. While the disk has plenty of free space, that does no harm, so treat the trim as
+            // successful instead of raising a warning.
             SnapshotReport::Trimmed(Err(error))
                 if error.kind() == io::ErrorKind::Unsupported && self.space.is_disk_ample() =>
             {
@@ -664,8 +676,8 @@ impl Engine {
         if !self.raft.needs_snapshot(last) {
             return;
         }
-        // Queue the pending writes of the old log first, so that the log thread performs them before the `Compact` job
-        // below replaces that log on disk.
+        // Queue the pending writes of the old log first. The log thread runs its jobs in order, and must finish those
+        // writes before the `Compact` job below replaces the old log on disk.
         self.flush_raft();
         self.raft.install_snapshot(snapshot.empty_log());
         self.snapshots.handle_installed();
@@ -689,8 +701,9 @@ impl Engine {
             self.output.events.push(Event::Leader(leader));
         }
         self.poll_conditions();
-        // A restored cluster serves no linearizable reads until a majority of the listed voters has joined. Until then,
-        // the other servers may still run the old cluster, which has later commands, so a read could be stale.
+        // A cluster that was restored from a backup serves no linearizable reads until a majority of the voters in its
+        // server list has joined. Until then, the servers that have not joined may still be running the old cluster.
+        // The old cluster has commands that the backup lacks, so a read from the restored cluster could be stale.
         if !self.raft.committed_membership().awaits_voters {
             self.output.ready_reads = self.applying.poll_reads(self.raft.confirmed_read());
         }
@@ -698,7 +711,7 @@ impl Engine {
         std::mem::take(&mut self.output)
     }
 
-    /// Returns how long the caller may wait at most before it begins the next turn.
+    /// Returns the maximum time that the caller may wait before it begins the next turn.
     pub(crate) fn poll_timeout(&self) -> Duration {
         let longest = self.settings.heartbeat_interval();
         if !self.lifecycle.takes_part() {
@@ -721,11 +734,13 @@ impl Engine {
     ///    three depend on the free space.
     /// 4. `poll_gate`, which begins or ends the refusal of commands, runs before `send_proposals`, because a batch that
     ///    was sent to the leader can no longer be refused.
-    /// 5. The deadlines are polled after the other steps that append entries. Any new entry triggers a deadline that is
-    ///    due, so the leader then needs no empty entry for that purpose.
+    /// 5. The state machine's deadlines are polled after the other steps that append entries. When a deadline is due,
+    ///    the leader appends an empty entry to trigger it, but that is unnecessary if an earlier step has just appended
+    ///    an entry.
     /// 6. `poll_leadership` runs after all appends, because a leader accepts no entries once it has begun a transfer.
-    /// 7. `flush_raft` runs after all appends, and after `poll_leadership` has updated the fitness that its packets
-    ///    carry. `Space` then subtracts the resulting write from the free space.
+    /// 7. `flush_raft` runs after all appends. It also runs after `poll_leadership`, because that step updates this
+    ///    server's fitness to lead, which every packet carries. Afterwards, `Space` subtracts the size of the new log
+    ///    write from the free disk space.
     /// 8. `check_lifecycle` runs last. If it ran before `poll_leadership`, a leader that is shutting down would see no
     ///    transfer in progress, conclude that it has no successor, and exit. `check_lifecycle` may also retire the
     ///    server or discard the state machine's jobs, and no step may add a job after that.
@@ -745,7 +760,8 @@ impl Engine {
         }
         self.poll_leadership();
 
-        // No later step appends, so all new entries share one write and one packet for each follower.
+        // All entries of this turn have been appended by now, so they can share one disk write, and one packet to each
+        // follower.
         self.flush_raft();
         let dispatched = self.applying.dispatched();
         self.snapshots.poll(dispatched, &mut self.raft, &mut self.router, &mut self.output);
@@ -832,9 +848,11 @@ impl Engine {
         let fitness = self.fitness();
         let has_space = !self.space.is_low_on_space();
         // A server that is draining its clients before a shutdown announces itself as unhealthy, so that the other
-        // servers do not rely on it. It still uses its real fitness to decide whether to hand over the leadership. The
-        // application's background workers run on the leader until the shutdown, so after an early handover, the
-        // workers of the successor would repeat their work.
+        // servers do not rely on it.
+        //
+        // However, a draining leader uses its real fitness below, so that it does not hand over the leadership early.
+        // The application's background workers keep running on this server until the shutdown. If a successor took over
+        // now, it would start its own workers, and both servers would do the same work.
         let is_draining = self.conditions.remembered().any(|it| it.kind == ConditionKind::Stopping);
         let announced =
             if is_draining { fitness.min(Fitness::Unhealthy { has_space }) } else { fitness };
@@ -846,7 +864,8 @@ impl Engine {
         }
     }
 
-    /// Returns how well this server could lead.
+    /// Returns this server's fitness, a rating of how suitable it is as the leader. Servers announce their fitness in
+    /// every packet, and a leader uses the ratings to decide whether to hand over, and to which server.
     fn fitness(&self) -> Fitness {
         let Self { raft, applying, snapshots, space, .. } = self;
         if self.lifecycle != Lifecycle::Running {
@@ -867,8 +886,8 @@ impl Engine {
     /// Tells the log thread how many bytes of old segments to keep for lagging followers. These segments are not needed
     /// for safety, so they are the first thing to delete when space is scarce.
     fn poll_retention(&mut self) {
-        // A disk quota does not show in the measured free space, only in write errors. Treat such errors like a full
-        // disk.
+        // Treat write errors like a full disk. This is because an exhausted disk quota does not show up in the measured
+        // free space, and can only be noticed when a write fails.
         let has_error = self.problems.has_write_error() || self.snapshots.have_write_error();
         let retention = if self.space.is_disk_almost_full() || has_error {
             Retention::NOTHING
@@ -901,8 +920,8 @@ impl Engine {
         }
     }
 
-    /// Appends the commands that flow control has held back, as far as it releases them. Flow control delays commands
-    /// at the leader while the state machines of a majority lag behind.
+    /// Appends the delayed commands that flow control now releases. Flow control makes the leader delay new commands
+    /// while the state machines of a majority of the servers lag behind the log.
     fn poll_flow_control(&mut self) {
         self.flow_control.update(&self.raft, &self.router);
         while self.flow_control.is_holding() && self.accepts_commands() {
@@ -972,8 +991,9 @@ impl Engine {
         if self.raft.committed_membership().removed.contains(&self.raft.id()) {
             self.retire(Eviction::Removed);
         } else if self.proposer.has_ended() {
-            // Another process has taken over this member's session. Discard the apply jobs, because their responses
-            // could belong to that process's commands, and must not reach the callers of this one.
+            // Another process has taken over this member's session, so this process must stop. Discard this turn's jobs
+            // for the state machine. They could contain the other process's commands, and the results of those commands
+            // must not be delivered to callers in this process.
             self.output.apply.clear();
             self.lifecycle = Lifecycle::Stopped(Stop::SessionEnded);
         } else if !self.raft.is_leader() || self.raft.accepts_proposals() {
@@ -993,12 +1013,13 @@ impl Engine {
 
 /// Appending to the log as the leader.
 impl Engine {
-    /// Appends entries, and stamps them with the current time. All new entries go through here, except the first entry
-    /// of a cluster and the first entry of each term.
+    /// Appends entries, and stamps them with the current time. The leader creates all its entries through this
+    /// function, except the first entry of a cluster and the first entry of each term.
     ///
-    /// This server must [accept proposals](Raft::accepts_proposals): if the log kept growing during a leadership
-    /// transfer, the successor might never catch up. To append a membership, the server must also be
-    /// [able to change it](Raft::can_change_membership).
+    /// The caller must first check that this server [accepts proposals](Raft::accepts_proposals). For example, a leader
+    /// must not append during a leadership transfer, because its successor might never catch up with a growing log.
+    /// Before appending a membership, the caller must also check that
+    /// [a change is allowed](Raft::can_change_membership).
     fn append(&mut self, entries: impl IntoIterator<Item = Payload>) {
         debug_assert!(self.raft.accepts_proposals(), "a leader appends while it hands over");
         let now = self.clock.entry_time(self.raft.log().membership());
@@ -1012,9 +1033,9 @@ impl Engine {
         }
     }
 
-    /// Returns whether this server is the leader, and can append the library's own entries, such as an empty entry that
-    /// tests the members' disks, or the opening of a session. Commands have a stricter space limit: see
-    /// `accepts_commands`.
+    /// Returns whether this server is the leader and can append the library's own entries, such as the entry that opens
+    /// a session, or an empty entry that tests the members' disks. The application's commands need more free space than
+    /// these entries, so `accepts_commands` checks them separately.
     fn accepts_proposals(&self) -> bool {
         let awaits_voters = self.raft.log().membership().awaits_voters;
         self.raft.accepts_proposals() && !awaits_voters && self.has_space_for(Work::Bookkeeping)

@@ -85,9 +85,10 @@ use crate::request_id::RequestId;
 /// error. In the state, such a value causes a [warning](crate::ConditionKind::SnapshotChangesValue) at the next
 /// snapshot. [`State`] lists the other limits of a state.
 ///
-/// A command is also refused if a serde attribute makes it decode as a different value. The server compares only what
-/// `Serialize` writes, so it cannot notice a skipped or redacted field, or `untagged` variants that look alike. Test
-/// your state machine with `Simulation` to find those.
+/// A command is also refused if a serde attribute makes it decode as a different value. To detect that, the server
+/// serializes the original and the decoded command, and compares the output. It therefore cannot notice a field that
+/// `Serialize` skips or redacts, or two `untagged` variants that serialize alike. Test your state machine with
+/// `Simulation` to find those mistakes.
 ///
 /// A command must not have a map with a key that begins with `$serde_json::private::`, because serde_json can decode such a
 /// map as another value, or fail to. The server refuses these commands, but if `apply` turns strings from clients into
@@ -111,7 +112,8 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// This must be deterministic: the result may depend only on the state, the command and the entry. Take the time
     /// from [`Entry::time`] and random numbers from [`Entry::seed`]. Never depend on the order of a `HashMap`.
     ///
-    /// It must also change nothing but the state, because it runs on every server, and again after a restart.
+    /// The method must also have no side effects outside the state, because it runs on every server, and runs again for
+    /// the same commands after a restart.
     ///
     /// To reject a command, respond with an error of your own. A panic stops all servers, and they panic at the same
     /// entry when they restart.
@@ -127,10 +129,11 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// During a rolling upgrade, old and new programs apply the same entries. A new program must therefore apply old
     /// commands exactly as the old one does, for as long as `entry.version` is the old version.
     ///
-    /// A new field must be an `Option`, and `Some` must require the new version. An old server ignores the field while
-    /// it is `None`, and stops if it has any other value. That safeguard does not work for types with `tag`, `untagged`
-    /// or `flatten`, because serde silently drops their unknown fields. For those, only `Simulation::upgrade_from`
-    /// finds a mistake. [`writing/changing.md`] in the book covers each kind of change.
+    /// A new field in a command must be an `Option`, and this method must return the new version whenever the field is
+    /// `Some`. An old server ignores an unknown field that is `None`. As a safeguard, the server stops if the field has
+    /// any other value. That safeguard does not work for types with `tag`, `untagged` or `flatten`, because serde
+    /// silently drops their unknown fields. For those types, only `Simulation::upgrade_from` finds a mistake.
+    /// [`writing/changing.md`] in the book covers each kind of change.
     ///
     #[doc = concat!("[`writing/changing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/changing.md")]
     fn required_version(_command: &Self::Command) -> u32 {
@@ -139,15 +142,18 @@ pub trait StateMachine: State + Send + Sync + 'static {
 
     /// Returns whether a command makes the state smaller, or repairs a state whose snapshots fail.
     ///
-    /// All disks tend to fill up together, and even a deletion must be written to the log. Each server therefore reserves
-    /// some space, both on its disk and within the size limit of its log. When a quorum responds, but too few of those voters
-    /// have space beyond their reserve, ordinary commands fail with [`NoSpace`](crate::ProposeError::NoSpace).
+    /// All disks tend to fill up together, and even a deletion must be written to the log. Each server therefore
+    /// reserves some space, both on its disk and within the size limit of its log. Ordinary commands fail with
+    /// [`NoSpace`](crate::ProposeError::NoSpace) when a quorum of the voters is reachable, but fewer than a quorum have
+    /// free space beyond their reserve.
     ///
-    /// Commands that free space are still accepted then. A server that is low on space tries to take a snapshot soon
-    /// after such a command, and once there is enough space again, ordinary commands are accepted automatically.
+    /// Commands for which this method returns `true` are still accepted during such a shortage. A server that is low on
+    /// space tries to take a snapshot soon after such a command. Once there is enough space again, ordinary commands
+    /// are accepted automatically.
     ///
-    /// Only the proposing server calls this, so the result may change between versions. Each such command uses a part of the
-    /// reserve until a snapshot succeeds, even if it frees nothing. Once the reserve is used up, all commands wait.
+    /// Only the server that proposes a command calls this method, so different versions of your program may safely
+    /// return different results. Each command for which it returns `true` takes up a part of the reserve until a
+    /// snapshot succeeds, even if the command frees nothing. Once the reserve is used up, all commands wait.
     fn frees_space(_command: &Self::Command) -> bool {
         false
     }
@@ -165,7 +171,8 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// Each server calls this once before each entry whose time is at or after the [`deadline`](Self::deadline), so a
     /// command never sees an expired lease. If that entry is a command, `apply` follows with the same index and time.
     ///
-    /// An idle leader appends an empty entry when the deadline is due, by default at most 50 per second.
+    /// If no command arrives when the deadline is due, the leader appends an empty entry to trigger this call. By
+    /// default, it appends at most 50 such entries per second.
     fn on_deadline(&mut self, _entry: &Entry) {}
 }
 
@@ -190,13 +197,13 @@ pub trait StateMachine: State + Send + Sync + 'static {
 /// space](StateMachine::frees_space).
 ///
 /// The check has limits. It does not compare the decoded state with the original, so it misses a field with `skip`. The
+/// check also needs enough memory for a second copy of the state, plus a margin of about the size of the process. The
 /// server watches the free memory while it decodes, and [abandons the check](crate::ConditionKind::SnapshotUnchecked)
-/// before that runs out. To finish, the check needs enough memory for a second copy of the state, plus a margin of
-/// about the size of the process.
+/// before the memory runs out.
 ///
-/// `clone` and `drop` recurse without a limit. The server runs them on [large stacks](crate::large_stack_thread), and
-/// your own threads that copy a deep part of the state need one too. An overflow aborts the process, so make `apply`
-/// limit how deeply clients can nest the state.
+/// `clone` and `drop` recurse through a nested state without a depth limit. The server runs them on [large
+/// stacks](crate::large_stack_thread). If your own threads copy a deeply nested part of the state, they need large
+/// stacks too. A stack overflow aborts the process, so make `apply` limit how deeply clients can nest the state.
 ///
 /// # Shared values
 ///
@@ -285,8 +292,8 @@ pub trait State {
     /// Return an error if the file cannot be read or decoded. The server then stops.
     fn restore(&mut self, file: &mut dyn Read) -> io::Result<()>;
 
-    /// Implements [`Replica::state_checksums`](crate::Replica::state_checksums). The library does not know the parts of a
-    /// format of your own, so the default hashes the whole snapshot.
+    /// Implements [`Replica::state_checksums`](crate::Replica::state_checksums). The library cannot split a custom
+    /// snapshot format into fields, so the default returns a single checksum of the whole snapshot.
     #[doc(hidden)]
     fn checksums_of_parts(&self) -> io::Result<BTreeMap<String, u64>> {
         let checksum = self.snapshot().checksum()?;
@@ -320,16 +327,17 @@ pub struct Entry {
     /// The number of the entry. It increases from one entry to the next, but not always by one. It is not a
     /// [`LogPosition`](crate::LogPosition), which tells how far a server has got.
     ///
-    /// In a cluster that [starts from a backup](crate::backup::restore), it jumps to the nanoseconds since 1970, so
-    /// that it stays a valid [fencing token](crate::backup::restore#fencing-tokens) if the clocks of the restoring
-    /// machines are correct. Such a number fits into an `i64`, but not into an `f64`.
+    /// In a cluster that [starts from a backup](crate::backup::restore), the index jumps to the number of nanoseconds
+    /// since 1970. It therefore exceeds the indices of the old cluster and stays a valid [fencing
+    /// token](crate::backup::restore#fencing-tokens), provided that the clocks of the restoring machines are correct.
+    /// Such a number fits into an `i64`, but not into an `f64`.
     pub index: u64,
     /// The time at which the leader appended the entry. Use it instead of [`SystemTime::now`].
     ///
-    /// It follows the clocks of a majority of the voters. A wrong clock on a minority cannot move it ahead by more than
-    /// two [election timeouts](crate::Builder::election_timeout), even if that clock belongs to the leader. If the
-    /// clocks of a majority were ahead and are then corrected, this time runs 10% slower until they have caught up, and
-    /// the status [warns](crate::ConditionKind::TimeAhead).
+    /// This time follows the clocks of a majority of the voters. Wrong clocks on a minority cannot move it ahead by
+    /// more than two [election timeouts](crate::Builder::election_timeout), even if the leader is in that minority. If
+    /// the clocks of a majority were ahead and are then corrected, the time of the entries runs 10% slower until the
+    /// clocks have caught up with it. Meanwhile, the status shows a [warning](crate::ConditionKind::TimeAhead).
     ///
     /// It never goes back, with one exception: an operator can [reset](crate::backup::RestoreTime::Reset) it when a
     /// cluster starts from a backup. Your code must therefore not panic if a time in your state is later than this one.
@@ -343,16 +351,17 @@ pub struct Entry {
     /// other outputs from the same seed.
     ///
     /// **Every data directory and every backup contains the secret.** A cluster that starts from a backup replays the
-    /// old entries with their seeds, and generates a new secret for its own.
+    /// old entries with their original seeds, and generates a new secret for the entries that it appends afterwards.
     pub seed: u64,
     /// A random number that is safe to publish, because it reveals nothing about the seed.
     ///
-    /// An [`EventId`] includes it, to tell this entry from one with the same index in another cluster.
+    /// An [`EventId`] includes the tag, to distinguish this entry from an entry with the same index in another cluster.
     pub tag: u64,
     /// The version of the cluster. No program with a lower [`VERSION`](StateMachine::VERSION) applies this entry.
     ///
-    /// A new field of the state must keep its default until this reaches the version that added the field, because
-    /// an older server would drop it from a snapshot.
+    /// If you add a field to the state, the field must keep its default value until `version` reaches the version that
+    /// added the field. Until then, the cluster may still contain older servers, which would leave the field out of
+    /// their snapshots.
     pub version: u32,
 }
 
@@ -414,8 +423,8 @@ pub(crate) fn encode_once<M: Machine>(
     encode_item::<M>(owner, Some(id), command, |_| {})
 }
 
-/// Encodes a command as a batch of its own. `inspect` is called with the command after a round trip through the
-/// encoding, which is the value that `apply` will get.
+/// Encodes a command as a batch of its own. The encoded command is decoded again as a check, and `inspect` is called
+/// with the decoded value, which is the value that `apply` will get.
 pub(crate) fn encode_item<M: Machine>(
     owner: Option<&str>,
     id: Option<RequestId>,

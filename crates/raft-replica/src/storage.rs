@@ -14,11 +14,11 @@
 //!
 //! `ID` is the id of a member. Files with other names are never touched.
 //!
-//! A *server* is a place in the configuration, identified by its pid. A *member* is one identity of that server in
-//! Raft, with its own random id, vote and log. A member whose files are corrupt may have forgotten a vote or an entry,
-//! so it must never run again, and the server continues as a new member. Replacing `identity` makes that switch in one
-//! atomic step. The old member's files are kept until the new member has caught up and has the role that the
-//! configuration gives the server, because until then they may hold the last copy of an entry.
+//! A *server* is an entry in the configuration, identified by its pid. It takes part in Raft as a *member*, which has
+//! its own random id, vote and log. A member whose files are corrupt may have forgotten a vote or an entry, so it must
+//! never run again. The server then continues as a new member, and makes that switch atomically by replacing the file
+//! `identity`. The old member's files may hold the last copy of an entry. They are therefore kept until the new member
+//! has caught up and has been given the server's configured role.
 
 mod compact;
 mod directory;
@@ -62,7 +62,7 @@ pub(crate) use snapshots::{
     piece,
 };
 
-/// Returns the last cluster that the files of a member name.
+/// Returns the cluster id that was most recently written to the member's files.
 #[cfg(test)]
 pub(crate) fn cluster_of(
     disk: &SimulatedDisk,

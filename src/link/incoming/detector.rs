@@ -13,16 +13,17 @@ pub(super) struct FailureDetector {
     heartbeat: Duration,
     peer_timeout: Duration,
     reconnect_grace: Duration,
-    /// The peer's current process, if one was heard.
+    /// The peer's current process, or `None` if no frame has arrived from the peer yet.
     process: Option<IncarnationNumber>,
     presence: Presence,
-    /// When the last frame from the peer arrived. If none has arrived yet, when this server began to wait for the peer.
+    /// The arrival time of the last frame from the peer. Until the first frame arrives, this is the time at which this
+    /// server began to wait for the peer.
     heard_at: Duration,
-    /// The latest time at which the peer is known to have heard this server.
+    /// The latest time at which the peer is known to have received a frame from this server.
     confirmed_at: Duration,
-    /// Whether the application has been told that the peer does not hear this server.
+    /// Whether the application has been told that the link is one-way: this server's frames do not reach the peer.
     one_way: bool,
-    /// Whether the application has been told that the peer was never heard.
+    /// Whether the application has been told that no frame has ever arrived from the peer.
     absent: bool,
     events: VecDeque<PeerEvent>,
 }
@@ -34,14 +35,14 @@ pub(super) enum Transition {
     None,
     /// The peer came up.
     Up,
-    /// Any other change: the peer stopped responding, or a peer that had said goodbye and fallen silent is heard again.
+    /// The peer stopped responding, or it changed from `Gone` back to `Left` because its frames are arriving again.
     Other,
 }
 
 /// An observation about the peer, for the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum PeerEvent {
-    /// The peer was not heard within the first peer timeout.
+    /// No frame arrived from the peer during the first peer timeout after it was added.
     Absent,
     Process(IncarnationNumber, ProcessChange),
 }
@@ -54,7 +55,7 @@ pub(crate) enum ProcessChange {
     /// Another process took its place.
     Replaced,
     Left,
-    /// The process is heard, but has not heard this server for the peer timeout.
+    /// Frames from the process still arrive, but it has received nothing from this server for the peer timeout.
     OneWay,
 }
 
@@ -100,12 +101,12 @@ impl FailureDetector {
         self.heard_at
     }
 
-    /// Whether the peer was not heard for the peer timeout.
+    /// Returns whether no frame has arrived from the peer for a whole peer timeout.
     pub(super) fn is_silent(&self, now: Duration) -> bool {
         now >= self.heard_at + self.peer_timeout
     }
 
-    /// Whether the peer was not heard within the peer timeout after it was added.
+    /// Returns whether the peer has stayed silent ever since it was added, and that was at least a peer timeout ago.
     pub(super) fn is_absent(&self) -> bool {
         self.absent && self.presence == Presence::Awaited
     }
@@ -155,7 +156,8 @@ impl FailureDetector {
         }
     }
 
-    /// Records that the peer last heard this server `silence` ago.
+    /// Records the peer's report that it last received a frame from this server `silence` ago. If the link was one-way
+    /// and works in both directions again, the peer is reported as up.
     pub(super) fn note_confirmation(&mut self, silence: Duration, now: Duration) {
         self.confirmed_at = self.confirmed_at.max(now.saturating_sub(silence));
         let is_up = self.presence == Presence::Up;
@@ -186,9 +188,9 @@ impl FailureDetector {
         transition
     }
 
-    /// Marks the peer as down if it has refused connections for the whole grace period, and has not been heard
-    /// meanwhile. Frames that arrived in the first half of the grace period are not a sign of life, because they may
-    /// have been in flight when the connection closed.
+    /// Marks the peer as down if it has refused connections for at least the grace period, and has sent nothing
+    /// meanwhile. `refused_for` is the time since the connection closed. Frames that arrived within half a grace period
+    /// of the close are not a sign of life, because they may already have been in flight.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);
@@ -220,22 +222,22 @@ impl FailureDetector {
         deadlines.into_iter().flatten().min()
     }
 
-    /// When the peer counts as down or gone, unless it is heard before.
+    /// Returns the time at which the peer will count as down or gone, unless another of its frames arrives first.
     fn down_at(&self) -> Option<Duration> {
         self.presence.listens().then(|| self.heard_at + self.peer_timeout)
     }
 
-    /// When to report that the peer was never heard.
+    /// Returns the time at which to report the peer as absent, if no frame has arrived from it yet.
     fn absent_at(&self) -> Option<Duration> {
         let awaited = self.presence == Presence::Awaited && !self.absent;
         awaited.then(|| self.heard_at + self.peer_timeout)
     }
 
-    /// When to report that the peer does not hear this server.
+    /// Returns the time at which to report that this server's frames do not reach the peer.
     fn one_way_at(&self) -> Option<Duration> {
         let two_way = self.presence == Presence::Up && !self.one_way;
-        // The link is one-way only if frames from the peer kept arriving after the peer last heard this server. If both
-        // stopped at about the same time, the link is cut in both directions, and the peer will be reported as down.
+        // The link is one-way only if the peer's frames kept arriving after this server's frames stopped reaching the
+        // peer. If both directions failed at about the same time, the peer will be reported as down instead.
         let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
         (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
     }
@@ -246,7 +248,7 @@ impl FailureDetector {
         self.events.clear();
     }
 
-    /// Starts all timeouts again.
+    /// Restarts all timeouts when a removed peer is added again.
     pub(super) fn revive(&mut self, now: Duration) {
         self.heard_at = now;
         self.confirmed_at = now;
@@ -254,7 +256,7 @@ impl FailureDetector {
         self.absent = false;
     }
 
-    /// Sets all times to `now`, so that the model can compare states.
+    /// Sets all times to `now`, so that the model checker treats states that differ only in their times as equal.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.heard_at = now;

@@ -13,12 +13,12 @@ pub(super) struct Reassembly {
 }
 
 impl Reassembly {
-    /// Begins the payload that this fragment belongs to.
+    /// Creates an empty buffer for the payload that `fragment` belongs to. The caller must still append the fragment.
     pub(super) fn new(fragment: &Payload) -> Self {
         Self { kind: fragment.kind, whole_len: fragment.whole_len, body: Vec::new() }
     }
 
-    /// Whether a fragment claims to be a part of this payload.
+    /// Returns whether `fragment` declares the same kind and total length as the payload that is being assembled.
     pub(super) fn matches(&self, fragment: &Payload) -> bool {
         self.kind == fragment.kind && self.whole_len == fragment.whole_len
     }
@@ -50,7 +50,7 @@ impl Reassembly {
         }
     }
 
-    /// Returns the complete payload, or `None` if it does not match what its fragments claimed.
+    /// Returns the complete payload, or `None` if the assembled bytes are not a valid payload of the declared kind.
     pub(super) fn finish(self) -> Option<Payload> {
         wire::whole(self.kind, self.body.into())
     }

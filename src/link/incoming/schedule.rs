@@ -7,14 +7,16 @@ use crate::link::AckTiming;
 /// How long an acknowledgement may be delayed, in the hope that it can piggyback on a frame that is sent anyway.
 pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 
-/// When the next status is due, and how urgent its acknowledgement is.
+/// Tracks when the receiving half must next send a `PeerStatus` to the sending half, and how urgently the
+/// acknowledgement in that status must go out to the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct StatusSchedule {
-    /// How urgent the next status is, if one is due.
+    /// The urgency of the status that is waiting to be reported, or `None` if no status is due.
     pending: Option<AckTiming>,
-    /// When the peer had last been heard, according to the last status that was reported to the sending half.
+    /// The `heard_at` of the last reported status. As far as the sending half knows, the peer's last frame arrived at
+    /// this time.
     reported_at: Duration,
-    /// Whether the sending half knows that the current process is up.
+    /// Whether the sending half has been told that the peer's current process is up.
     announced: bool,
     /// The latest time for the next acknowledgement.
     acknowledge_at: Option<Duration>,
@@ -63,7 +65,7 @@ impl StatusSchedule {
         self.acknowledge_at = Some(self.acknowledge_at.map_or(due, |earlier| earlier.min(due)));
     }
 
-    /// Notes that a payload of `bytes` entered the inbox. Returns how many bytes entered since the last
+    /// Records that a payload of `bytes` entered the inbox. Returns how many bytes entered since the last
     /// acknowledgement.
     pub(super) fn count_delivered(&mut self, bytes: usize) -> usize {
         self.unacknowledged += bytes;
@@ -87,8 +89,9 @@ impl StatusSchedule {
         self.acknowledge_at
     }
 
-    /// Returns the timing of the status that is due, if any. The caller reports this status, which
-    /// says that the peer was last heard at `heard_at`.
+    /// Takes the pending request for a status, if there is one, and returns the urgency of its acknowledgement. The
+    /// caller must then report a status to the sending half. `heard_at` is the arrival time of the peer's last frame,
+    /// as given in that status.
     pub(super) fn poll(&mut self, heard_at: Duration) -> Option<AckTiming> {
         let ack_timing = self.pending.take()?;
         self.announced = true;
@@ -108,7 +111,7 @@ impl StatusSchedule {
         self.reported_at = now;
     }
 
-    /// Sets all times to `now`, so that the model can compare states.
+    /// Sets all times to `now`, so that the model checker treats states that differ only in their times as equal.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.reported_at = now;

@@ -3,7 +3,7 @@
 use crate::link::frame::Payload;
 use crate::stats::{Dropped, PeerStats};
 
-/// The counters of a stream. They count envelopes, unless their name says bytes.
+/// The statistics of one stream. Fields whose names end in `_bytes` count bytes, and all others count envelopes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Counts {
     pub(super) accepted: u64,

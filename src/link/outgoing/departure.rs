@@ -5,11 +5,11 @@
 pub(super) enum Departure {
     /// This server has not left.
     Staying,
-    /// This server removed the peer, and then added it again. The link continues after its goodbye.
+    /// This server removed the peer and then added it again, so the link continues despite the earlier goodbye.
     Resumed,
     /// Nothing more will be pushed. The goodbye follows once all streams are empty.
     GoodbyeDue,
-    /// The goodbye is queued, or acknowledged.
+    /// The goodbye has been queued. It may already have been sent and acknowledged.
     GoodbyeQueued,
 }
 

@@ -6,7 +6,8 @@ use super::probe::Probe;
 use super::streams::Streams;
 use crate::link::frame::{STREAMS, StreamId};
 
-/// The timers of heartbeats and probes, and the requests for acknowledgements that they cause.
+/// Holds the timers for heartbeats and for probes, which are heartbeats that ask for an overdue acknowledgement. It
+/// also tracks which streams still have to send such a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Heartbeats {
     /// The heartbeat interval: the longest time without sending a frame. It also caps the wait between two probes.
@@ -23,12 +24,13 @@ impl Heartbeats {
         Self { interval, last_sent: None, probe: Probe::default(), ack_requests: [false; STREAMS] }
     }
 
-    /// When to send a heartbeat, unless another frame is sent before.
+    /// Returns the time at which the next heartbeat is due. Sending any other frame postpones it.
     pub(super) fn due(&self) -> Duration {
         self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
     }
 
-    /// When to send the next probe. `timeout` is the wait for the first one.
+    /// Returns the time at which the next probe is due. `timeout` is the wait before the first probe, and each
+    /// unanswered probe doubles the wait.
     pub(super) fn probe_due(&self, timeout: Duration) -> Duration {
         self.probe.due(timeout, self.interval)
     }
@@ -46,7 +48,8 @@ impl Heartbeats {
         self.probe.handle_pause(pause);
     }
 
-    /// Requests acknowledgements because they are overdue, and doubles the wait for the next probe.
+    /// Starts a probe: every stream with unacknowledged frames will request an acknowledgement. The wait before the
+    /// next probe doubles.
     pub(super) fn probe(&mut self, streams: &Streams, now: Duration) {
         self.probe.handle_probe(now);
         self.request_acks(streams);

@@ -1,4 +1,4 @@
-//! Removes times and counters from the sending half, so that the model can compare states.
+//! Test-only access to the sending half. The simulation and the model checker use it to inspect and compare states.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ impl Outgoing {
         self.heartbeats.handle_progress(now);
     }
 
-    /// Notes that the peer's current process acknowledged the payloads that the streams just removed.
+    /// Records the payloads that were just acknowledged, together with the process of the peer that acknowledged them.
     pub(super) fn record_acknowledged(&mut self) {
         let by = self.peer_process().expect("the peer was heard");
         for stream in StreamId::all() {
@@ -28,7 +28,7 @@ impl Outgoing {
         }
     }
 
-    /// Returns the payloads that were acknowledged since the last call, and by which process.
+    /// Returns the payloads that were acknowledged since the last call, each with the process that acknowledged it.
     pub(crate) fn take_acknowledged(&mut self) -> Vec<(IncarnationNumber, Payload)> {
         std::mem::take(&mut self.acknowledged)
     }
@@ -38,12 +38,13 @@ impl Outgoing {
         self.peer.intake() == Intake::Removed
     }
 
-    /// Returns the retransmission epoch of the first stream. It begins with 1.
+    /// Returns the retransmission epoch of the mailbox's stream. Epochs are numbered from 1.
     pub(crate) fn epochs(&self) -> u32 {
         self.streams[StreamId::MAILBOX].epoch.to_wire()
     }
 
-    /// Whether the sending half received this status. The acknowledgement from the peer is not compared.
+    /// Returns whether the sending half's view of the peer matches `status`. The comparison ignores `received_ack`,
+    /// `came_up` and the timing fields.
     pub(crate) fn knows(&self, status: &PeerStatus) -> bool {
         let state = |status: &PeerStatus| {
             let PeerStatus { incarnation, presence, max_message, settled, ack_to_send, .. } =
@@ -53,7 +54,7 @@ impl Outgoing {
         state(self.peer.status()) == state(status)
     }
 
-    /// The current process of the peer, if it is heard.
+    /// Returns the peer's current process, or `None` if no frames are arriving from the peer.
     pub(crate) fn listener(&self) -> Option<IncarnationNumber> {
         if self.peer.listens() { self.peer_process() } else { None }
     }

@@ -17,8 +17,9 @@ const SHARED_FOR: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pacer {
     congestion: CongestionWindow,
-    /// Until when a stream with little traffic counts as sharing the connection with a busy one. During that time the
-    /// congestion window is reduced, because the quiet stream's payloads have to wait behind all bytes in flight.
+    /// The time until which the congestion window stays reduced because a quiet stream shares the connection with a
+    /// busy one. The smaller window shortens the wait for the quiet stream's payloads, which queue behind all bytes in
+    /// flight.
     shared_until: Duration,
     /// Bytes sent since the last frame that requested an acknowledgement.
     bytes_since_ack_request: usize,
@@ -26,7 +27,7 @@ pub(super) struct Pacer {
     ack_requested_at: Duration,
 }
 
-/// The next frame with a payload, without the rest of its header.
+/// The data that the pacer has chosen to send next. `Outgoing` adds the remaining header fields to make a frame of it.
 pub(super) struct Transmission {
     pub(super) start: FrameStart,
     pub(super) piece: Piece,
@@ -94,17 +95,19 @@ impl Pacer {
         streams.flight() + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
     }
 
-    /// Notes that a stream with little traffic queued a payload while another stream is busy.
+    /// Records that an idle stream has queued a payload while another stream is busy. This reduces the congestion
+    /// window for `SHARED_FOR`, so that the idle stream's payloads wait behind less data.
     pub(super) fn handle_sharing(&mut self, now: Duration) {
         self.shared_until = now + SHARED_FOR;
     }
 
-    /// Handles an acknowledgement of `bytes` more bytes.
+    /// Passes an acknowledgement to congestion control. `bytes` is the number of newly acknowledged bytes.
     pub(super) fn handle_ack(&mut self, ack: &Acknowledgement, bytes: usize, now: Duration) {
         self.congestion.on_ack(ack, bytes, now);
     }
 
-    /// Notes that a stream goes back to resend.
+    /// Discards the round-trip measurements in progress when a stream rewinds to resend. An acknowledgement could then
+    /// belong to either copy of a frame.
     pub(super) fn handle_resend(&mut self) {
         self.congestion.discard_samples();
         self.bytes_since_ack_request = 0;
@@ -114,7 +117,8 @@ impl Pacer {
         self.congestion.discard_samples();
     }
 
-    /// Starts again with the initial window, since the path may have changed.
+    /// Resets the congestion window to its initial size. This is used when the network path may have changed, for
+    /// example after a reconnect.
     pub(super) fn restart(&mut self) {
         self.congestion.restart();
     }
@@ -126,7 +130,7 @@ impl Pacer {
         &mut self.congestion
     }
 
-    /// Forgets all measurements, so that the model can compare states.
+    /// Forgets all measurements, so that the model checker can compare states.
     pub(super) fn reset_times(&mut self, limits: &Limits, now: Duration) {
         *self = Self { shared_until: self.shared_until, ..Self::new(limits, now) };
     }

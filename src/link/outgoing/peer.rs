@@ -10,13 +10,13 @@ use crate::stats::PeerState;
 /// The state of the peer, as reported by the receiving half, and whether the peer hears this server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PeerView {
-    /// This process.
+    /// The incarnation number of this server's own process.
     own: IncarnationNumber,
     heartbeat: Duration,
     peer_timeout: Duration,
     /// The last status from the receiving half.
     status: PeerStatus,
-    /// The latest time at which the peer is known to have heard this server.
+    /// The latest time at which the peer is known to have received a frame from this server.
     confirmed: Duration,
     /// When the peer came up.
     up_since: Duration,
@@ -25,9 +25,9 @@ pub(super) struct PeerView {
 /// How a status differs from the previous one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerChange {
-    /// Whether the peer has a new process. This is also true for the first process that is heard.
+    /// Whether the peer has a new process. The first contact with the peer also counts as a restart.
     pub(super) restarted: bool,
-    /// Whether the peer is heard again, or resumed the link after its goodbye.
+    /// Whether the peer is back: its frames arrive again after a silence, or it resumed the link after its goodbye.
     pub(super) returned: bool,
     /// Whether the peer lowered its limit for the size of a message.
     pub(super) accepts_less: bool,
@@ -66,7 +66,8 @@ impl PeerView {
         change
     }
 
-    /// Records when the peer last heard this server: `silence` before its acknowledgement arrived at `received_at`.
+    /// Records the time at which the peer last received a frame from this server. The peer's acknowledgement, which
+    /// arrived at `received_at`, says how long ago that was (`silence`).
     pub(super) fn note_confirmation(&mut self, silence: Silence, received_at: Duration) {
         if let Some(silence) = silence.duration() {
             self.confirmed = self.confirmed.max(received_at.saturating_sub(silence));
@@ -87,7 +88,7 @@ impl PeerView {
         self.status.presence == Presence::Up
     }
 
-    /// Whether the peer is heard.
+    /// Returns whether frames from the peer are currently arriving.
     pub(super) fn listens(&self) -> bool {
         self.status.presence.listens()
     }
@@ -109,7 +110,7 @@ impl PeerView {
         self.confirmed_at() + self.peer_timeout
     }
 
-    /// Whether both servers hear each other, and the peer accepts envelopes.
+    /// Returns whether the peer is up, receives this server's frames, and accepts envelopes.
     pub(super) fn is_alive(&self, now: Duration) -> bool {
         self.is_up() && self.is_reachable(now) && self.is_open()
     }
@@ -122,9 +123,10 @@ impl PeerView {
 
     /// Returns whether the peer accepts envelopes, according to its last acknowledgement.
     ///
-    /// A report that the peer has disconnected counts only if it is addressed to this process. Otherwise it may be an
-    /// old frame that was meant for a previous process of this server. If both servers obeyed such frames, both would
-    /// stop sending, and neither would ever learn that the other is running.
+    /// A report that the peer has ended or has removed this server counts only if it is addressed to this server's
+    /// current process. Any other such report may be a late frame that was meant for a previous process, so the peer is
+    /// treated as open. If both servers obeyed late reports, both would stop sending, and neither would ever learn that
+    /// the other is running.
     pub(super) fn intake(&self) -> Intake {
         let ack = &self.status.received_ack;
         match ack.intake {
@@ -152,8 +154,8 @@ impl PeerView {
         }
     }
 
-    /// Whether frames from the peer kept arriving for some time after the peer last heard this server. That
-    /// distinguishes a one-way failure from a link that is cut in both directions.
+    /// Returns whether the peer's frames kept arriving for at least two heartbeat intervals after this server's frames
+    /// stopped reaching the peer. This distinguishes a one-way failure from a link that is cut in both directions.
     fn is_one_way(&self) -> bool {
         self.status.heard_at >= self.confirmed_at() + self.heartbeat * 2
     }
@@ -171,8 +173,7 @@ impl PeerView {
         self.status.ack_timing = ack_timing;
     }
 
-    /// Sets all times to `now`, and forgets the last acknowledgement, so that the model can compare
-    /// states.
+    /// Sets all times to `now`, and forgets the last acknowledgement, so that the model checker can compare states.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.status.received_ack =

@@ -6,12 +6,13 @@ use std::time::Duration;
 ///
 /// Frames can be lost when a connection breaks, and the peer notices the gap only when a later frame arrives. If an
 /// acknowledgement is overdue, the sender therefore sends a *probe*: a heartbeat that reveals the gap and requests an
-/// acknowledgement. Each probe without progress doubles the wait for the next one.
+/// acknowledgement. The wait doubles after each probe, until the peer acknowledges new data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Probe {
-    /// When the last progress was made, or when the last probe was sent.
+    /// The start of the current wait: the time of the last probe or the last progress, whichever is later. Progress
+    /// means that new data was acknowledged, or that sending began with nothing in flight.
     since: Duration,
-    /// How many probes were sent since the last progress.
+    /// How many probes were sent since `handle_progress` last reset the timer.
     probes: u32,
 }
 
@@ -29,8 +30,8 @@ impl Probe {
         self.since += pause;
     }
 
-    /// Returns when to send the next probe. `timeout` is the wait for the first one, and
-    /// `max_timeout` is the longest wait.
+    /// Returns the time at which the next probe is due. The wait starts at `timeout` and doubles with each probe, up to
+    /// `max_timeout`.
     pub(super) fn due(&self, timeout: Duration, max_timeout: Duration) -> Duration {
         let doubled = timeout.saturating_mul(1_u32.checked_shl(self.probes).unwrap_or(u32::MAX));
         self.since + doubled.min(max_timeout)

@@ -38,7 +38,7 @@ impl Streams {
         self.queues.iter().any(SendQueue::has_unsent)
     }
 
-    /// Whether any stream has dropped envelopes that the peer is not yet informed of.
+    /// Returns whether any stream still has to tell the peer about dropped envelopes.
     pub(super) fn have_missed(&self) -> bool {
         self.queues.iter().any(SendQueue::has_missed)
     }
@@ -63,13 +63,13 @@ impl Streams {
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
     }
 
-    /// Lets the stream after this one send next.
+    /// Passes the round-robin turn to the stream after `stream`.
     pub(super) fn rotate_past(&mut self, stream: StreamId) {
         self.next_stream = stream.next();
     }
 
-    /// Queues an empty batch in each stream that has dropped envelopes since its last payload, so that the peer learns
-    /// of them even if nothing else is sent.
+    /// Queues an empty batch in each stream where envelopes were dropped after the last queued payload. The batch's
+    /// header reports the number of dropped envelopes, so the peer learns of the loss even if nothing else is sent.
     pub(super) fn queue_markers(&mut self, window: usize) {
         for queue in &mut self.queues {
             if queue.has_missed() && queue.fits(0, window) {
@@ -114,7 +114,7 @@ impl Streams {
         any
     }
 
-    /// Goes back in all streams, to resend everything that is not acknowledged.
+    /// Rewinds all streams, so that everything unacknowledged is resent.
     pub(super) fn go_back(&mut self) {
         for queue in &mut self.queues {
             queue.go_back();
@@ -135,8 +135,8 @@ impl Streams {
         }
     }
 
-    /// Drops every envelope that is for another process than `process`. Returns whether there was
-    /// any.
+    /// Drops every envelope that is restricted to a process other than `process`, which is the peer's current one.
+    /// Returns whether any was dropped.
     pub(super) fn drop_bound_to_others(&mut self, process: IncarnationNumber) -> bool {
         let mut any = false;
         for queue in &mut self.queues {
@@ -145,7 +145,8 @@ impl Streams {
         any
     }
 
-    /// Drops every envelope that is for one process only, because that process closed its inbox.
+    /// Drops every envelope that is restricted to a single process of the peer. This is called when the peer's process
+    /// has closed its inbox, so those envelopes can never be delivered.
     pub(super) fn drop_bound_to_closed(&mut self) {
         for queue in &mut self.queues {
             queue.drop_bound_to_closed();
@@ -161,7 +162,8 @@ impl Streams {
         any
     }
 
-    /// Empties the streams and resets their counters. Each stream keeps its next sequence.
+    /// Empties the streams and resets their statistics when a removed peer is added again. The sequence numbers are
+    /// kept, because the peer may still remember them.
     pub(super) fn revive(&mut self) {
         self.next_stream = StreamId::MAILBOX;
         for queue in &mut self.queues {
@@ -198,8 +200,8 @@ impl Streams {
         self.queues.into_iter().flat_map(SendQueue::into_undelivered)
     }
 
-    /// Forgets times and counts, so that the model can compare states. The model uses the mailbox's
-    /// stream only.
+    /// Forgets times and counts, so that the model checker can compare states. All streams except the mailbox's are
+    /// cleared, because the model checker does not use them.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.next_stream = StreamId::MAILBOX;

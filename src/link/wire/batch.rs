@@ -6,14 +6,15 @@
 //! | 8 or 0 | `msg_id` |
 //! | length | the message |
 //!
-//! Bits 1 and 2 encode the `msg_id`. If they are 0, the `msg_id` follows. If they are 1, it equals
-//! the previous one. If they are 2, it is greater by one. Before the first envelope it is zero.
-//! Consecutive ids and unused ids therefore take no space.
+//! Bits 1 and 2 say how to find the `msg_id`. The value 0 means that the `msg_id` follows in 8 bytes, 1 means that it
+//! equals the previous envelope's id, and 2 means that it is one greater than that id. For the first envelope, the
+//! previous id counts as zero. The ids therefore take no space if the application numbers its messages consecutively,
+//! or does not set ids at all.
 //!
-//! Each envelope occupies one *slot* of its batch. When the sender takes an envelope out of a batch, for example
-//! because the peer's previous process has received it, it leaves a [`PLACEHOLDER`] in that slot. The remaining
-//! envelopes thus keep their slot numbers. When the receiver reports that the first 100 slots have entered its inbox,
-//! both servers agree on which envelopes that means, even if the sender has taken some out since.
+//! Each envelope occupies one *slot* of its batch. The sender sometimes removes an envelope from a batch, for example
+//! because the peer received that envelope before it restarted. The sender then writes a [`PLACEHOLDER`] into the empty
+//! slot, so the remaining envelopes keep their slot numbers. When the receiver reports that the first 100 slots have
+//! entered its inbox, both servers agree on which envelopes are meant, even if the sender has since removed some.
 
 use bytes::Bytes;
 
@@ -52,7 +53,7 @@ struct Head {
 }
 
 impl Head {
-    /// Appends the head to a body. `previous_id` is the id of the previous envelope.
+    /// Appends this head to the body of a batch. `previous_id` is the `msg_id` of the previous envelope in the batch.
     #[inline]
     fn write(self, body: &mut Vec<u8>, previous_id: i64) {
         let id = match self.msg_id.wrapping_sub(previous_id) {
@@ -94,8 +95,8 @@ impl Head {
     }
 }
 
-/// Returns the payload with this body, or `None` if the body is not a valid batch. [`Envelopes`]
-/// can read every batch that this function accepts.
+/// Validates the body of a received batch and wraps it in a payload. Returns `None` if the body is malformed.
+/// [`Envelopes`] can read every batch that this function accepts.
 pub(super) fn decode_batch(whole: Bytes) -> Option<Payload> {
     let mut body = &whole[..];
     let mut envelopes = 0_u32;
@@ -133,7 +134,7 @@ pub(crate) struct BatchBuilder {
     delivery: Delivery,
     /// The id of the last envelope.
     previous_id: i64,
-    /// The length of the previous batch, in bytes. It serves as the initial capacity of this one.
+    /// The length of the previous batch, in bytes. The builder reserves this much memory when it starts the next batch.
     previous_len: usize,
 }
 
@@ -169,8 +170,10 @@ impl BatchBuilder {
         self.envelopes == 0
     }
 
-    /// Returns the batch as a payload, and begins an empty one. A buffer that is less than half full is shrunk, because
-    /// the window counts only the length, and would otherwise not bound the memory.
+    /// Returns the finished batch as a payload, and leaves the builder empty.
+    ///
+    /// If the buffer is less than half full, its spare capacity is released. This is because the send window limits
+    /// memory by adding up the lengths of the queued payloads, and does not see their unused capacity.
     pub(crate) fn take(&mut self) -> Payload {
         let mut body = std::mem::take(&mut self.body);
         self.previous_len = body.len();
@@ -183,13 +186,14 @@ impl BatchBuilder {
     }
 }
 
-/// The two parts of a payload. Either may contain no envelopes.
+/// The result of `split`: the envelopes that stay in the payload, and those that were taken out. Either part may be
+/// empty.
 pub(crate) struct Split {
     pub(crate) kept: Payload,
     pub(crate) taken: Payload,
 }
 
-/// What [`split`] knows about an envelope when it decides where the envelope goes.
+/// Describes one envelope to the predicate of [`split`], which decides whether to take the envelope out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
     /// The position in the batch, from 0.
@@ -243,11 +247,12 @@ struct Addressing {
     from: Pid,
     incarnation: Incarnation,
     to: Pid,
-    /// Whether the envelopes return undelivered to the process that sent them. Such envelopes keep
-    /// the delivery options that they were sent with. A returned broadcast is addressed to the one
-    /// peer that missed it, so that sending it again does not repeat it at the others.
+    /// Whether this server sent the envelopes itself, and is now handing them back to its application as undeliverable.
+    /// Envelopes that are handed back keep their original delivery options. A broadcast is readdressed to the one peer
+    /// that missed it, so the application can resend it without giving the other peers a duplicate.
     returned: bool,
-    /// For envelopes that are addressed to one particular process of the peer, that process.
+    /// The incarnation of the peer that the bound envelopes are meant for. An envelope is bound if the application
+    /// addressed it to one particular process of the peer.
     bound_to: Incarnation,
 }
 
@@ -263,7 +268,8 @@ struct Reader {
 }
 
 impl Envelopes {
-    /// Iterates over a payload that `process` of the server `from` sent to this server, `to`.
+    /// Iterates over the envelopes of a received payload. `from` is the sending server, `process` is the incarnation of
+    /// that server, and `to` is this server.
     pub(crate) fn received(
         payload: Payload,
         from: Pid,
@@ -275,8 +281,9 @@ impl Envelopes {
         Self::new(payload, ends)
     }
 
-    /// Iterates over envelopes that this server sent over a link and now gets back, with their delivery options.
-    /// `bound_to` is the receiving process of those envelopes that were addressed to one process only.
+    /// Iterates over the envelopes of a payload that this server queued for sending, in order to report them to the
+    /// application. The envelopes keep their delivery options. If any of them were addressed to one particular process
+    /// of the peer, `bound_to` identifies that process.
     pub(crate) fn returned(
         payload: Payload,
         link: link::Ends,
@@ -312,7 +319,7 @@ impl Envelopes {
         self.batch.slots.saturating_sub(1)
     }
 
-    /// Skips the envelopes before this slot, and returns how many there were.
+    /// Skips all envelopes whose slot number is less than `slot`, and returns how many were skipped.
     pub(crate) fn skip_to(&mut self, slot: u32) -> u64 {
         let mut skipped = 0;
         self.batch.skip_placeholders();
@@ -361,8 +368,8 @@ impl Reader {
 impl Iterator for Envelopes {
     type Item = Envelope;
 
-    // Always inlined, because otherwise each envelope costs a function call and two more copies, which loses a fifth of
-    // the throughput.
+    // Always inline this function. Without inlining, each envelope costs a function call and two more copies, and
+    // throughput drops by a fifth.
     #[inline(always)]
     fn next(&mut self) -> Option<Envelope> {
         let Addressing { from, incarnation, to: peer, returned, bound_to } = self.ends;

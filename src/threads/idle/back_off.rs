@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 /// The longest that a thread backs off.
 const BACK_OFF: Duration = Duration::from_micros(100);
 
-/// Yields the processor while the thread at the other end of a channel catches up. `done` returns how many envelopes
-/// that thread has added or removed. Returns once `done` reaches `enough`, or as soon as the other thread turns out to
-/// be slow.
+/// Yields the processor repeatedly, to give the thread at the other end of a channel time to catch up. The closure
+/// `done` reports that thread's progress, as the number of envelopes that it has added or removed. The wait ends when
+/// the progress reaches `enough`, when the other thread turns out to be slow, or after `BACK_OFF`.
 ///
 /// When two threads on different cores work on neighbouring slots of a channel, every envelope moves a cache line from
 /// one core to the other, which makes the channel several times slower. Backing off keeps the two threads apart.

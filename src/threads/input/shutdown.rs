@@ -1,4 +1,4 @@
-//! Decides when the inbox ends, and when the input thread ends.
+//! Decides when to close the inbox, and when the input thread may exit.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use crate::report::ShutdownCause;
 use crate::threads::lifecycle::Stage;
 use crate::threads::peers::Peers;
 
-/// The longest time that the thread waits for peers to confirm its last acknowledgement.
+/// How long the input thread waits, before it exits, for the peers to confirm that they have received this server's
+/// last acknowledgement.
 const PARTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The input thread's side of the shutdown, and its timers.
@@ -16,17 +17,19 @@ pub(super) struct Shutdown {
     idle_timeout: Option<Duration>,
     linger: Duration,
     stage: Stage,
-    /// When the last envelope entered the inbox, or when the last outbox ended if that was later.
+    /// The time from which the idle timeout is measured. It is reset whenever an envelope enters the inbox, and when
+    /// the server leaves the `Open` stage.
     active_at: Duration,
     /// Whether the application has called `join`.
     is_joined: bool,
     /// How many envelopes the application had taken from the inbox at the last turn.
     taken: usize,
-    /// After the application has called `join`: since when envelopes have been waiting without the application taking
-    /// one. If that lasts for the linger time, the inbox is closed, because `join` would otherwise wait for ever.
+    /// The time since which envelopes have been waiting without the application reading any. This is tracked only after
+    /// the application has called `join`. If the application reads nothing for the whole linger time, the inbox is
+    /// closed, because `join` would otherwise block forever.
     unread_since: Option<Duration>,
-    /// When the thread finished its own work, and began to wait for the peers to
-    /// [confirm](crate::link::Incoming::is_parting) its last acknowledgement.
+    /// The time at which the thread finished its own work, and began to wait for the peers to
+    /// [confirm](crate::link::Incoming::is_parting) that they have received this server's last acknowledgement.
     parting_since: Option<Duration>,
 }
 
@@ -63,8 +66,9 @@ impl Shutdown {
         self.is_joined = true;
     }
 
-    /// Watches whether the application still reads its inbox after it has called `join`. The watch begins only when
-    /// the last outbox is dropped, because until then another thread may still be working on a message.
+    /// Tracks whether the application still reads its inbox after calling `join`. Tracking begins only once the last
+    /// outbox is dropped. While an outbox exists, another thread of the application may just be busy with a message,
+    /// and may read the inbox again later.
     pub(super) fn watch_reader(
         &mut self,
         inbox: &BoundedInbox,
@@ -88,24 +92,25 @@ impl Shutdown {
         self.active_at = now;
     }
 
-    /// Extends all timers by a pause of the process.
+    /// Extends all timers by `pause`, the time for which the process was paused.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.active_at += pause;
         self.unread_since = self.unread_since.map(|since| since + pause);
         self.parting_since = self.parting_since.map(|since| since + pause);
     }
 
-    /// Returns why the inbox should end now, if it should.
+    /// Returns the reason to close the inbox now, or `None` if the inbox should stay open.
     pub(super) fn ending(
         &self,
         peers: &Peers<PeerReceiver>,
         now: Duration,
     ) -> Option<ShutdownCause> {
         let is_alone = match self.stage {
-            // A shutdown has closed the inbox already.
+            // In `Open`, the application may still send, so the inbox stays open. In the other two stages, the shutdown
+            // has already closed the inbox.
             Stage::Open | Stage::Stopping | Stage::Ending => return None,
-            // In this stage, the server still waits for acknowledgements. A peer that was never heard may yet start in
-            // time, so it does not count as gone.
+            // In this stage, the server still waits for acknowledgements. A peer that this server has never heard from
+            // may still start and acknowledge its messages, so such a peer does not count as gone.
             Stage::Leaving => peers.iter().all(PeerReceiver::is_gone),
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),
         };
@@ -121,7 +126,8 @@ impl Shutdown {
         }
     }
 
-    /// Returns when the inbox ends unless an envelope arrives or is taken before.
+    /// Returns the time at which the inbox will be closed, either because no new envelope has arrived or because the
+    /// application has stopped reading. Returns `None` if neither of these two timeouts is running.
     pub(super) fn inbox_deadline(
         &self,
         peers: &Peers<PeerReceiver>,
@@ -130,7 +136,8 @@ impl Shutdown {
         [self.idle_deadline(peers, now), self.unread_deadline()].into_iter().flatten().min()
     }
 
-    /// Returns when the idle timeout is over. It does not run while an outbox is open, or while frames wait for space.
+    /// Returns the time at which the idle timeout expires. The timeout does not run while an outbox is open, or while
+    /// received frames are waiting for space in the inbox.
     fn idle_deadline(&self, peers: &Peers<PeerReceiver>, now: Duration) -> Option<Duration> {
         if self.stage == Stage::Open || has_arrivals(peers, now) {
             return None;
@@ -143,14 +150,15 @@ impl Shutdown {
         self.unread_since.map(|since| since.saturating_add(self.linger))
     }
 
-    /// Starts or continues waiting for the peers to confirm this server's last acknowledgement. Returns `true` once no
-    /// peer needs to be waited for, or `PARTING_TIMEOUT` has passed.
+    /// Returns whether the thread may stop waiting for the peers to confirm this server's last acknowledgement. The
+    /// wait begins with the first call. It ends when no confirmation is outstanding, or after `PARTING_TIMEOUT`.
     pub(super) fn poll_parted(&mut self, peers: &[PeerReceiver], now: Duration) -> bool {
         let since = *self.parting_since.get_or_insert(now);
         !peers.iter().any(|peer| peer.link.is_parting()) || now >= since + PARTING_TIMEOUT
     }
 
-    /// Returns when the thread stops waiting for the peers to confirm its last acknowledgement.
+    /// Returns the time at which the thread gives up waiting for the peers to confirm this server's last
+    /// acknowledgement.
     pub(super) fn parting_deadline(&self) -> Option<Duration> {
         self.parting_since.map(|since| since + PARTING_TIMEOUT)
     }

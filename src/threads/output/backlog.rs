@@ -3,8 +3,8 @@
 /// Once more than this many messages are counted, the counts are halved, so that recent messages weigh more.
 const DECAY_AFTER: usize = 1_024;
 
-/// The sizes of the messages that were recently taken from an outbox. A channel does not reveal the sizes of the
-/// messages that still wait in it, so they are estimated from these.
+/// Statistics on the sizes of the messages that were recently taken from an outbox. A channel does not reveal the sizes
+/// of the messages that are still queued in it, so `estimate` assumes that they resemble the recent messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sizes {
     messages: usize,
@@ -25,8 +25,9 @@ impl Sizes {
         self.largest = self.largest.max(bytes);
     }
 
-    /// Estimates the total size of `messages` waiting messages, from the mean of the recent ones and `next`, the size
-    /// of the next one. The largest amount is left out of the mean, because it may be an outlier, such as a snapshot.
+    /// Estimates the total size of the queued messages, by multiplying their number, `messages`, by the mean size of
+    /// recent messages. The mean includes `next`, the size of the message that will be dispatched next. The largest
+    /// sample is left out of the mean, because it may be an outlier, such as a snapshot.
     pub(super) fn estimate(self, messages: usize, next: usize) -> usize {
         let bytes = self.bytes + next - self.largest.max(next);
         bytes.checked_div(self.messages).map_or(0, |mean| mean.saturating_mul(messages))

@@ -2,8 +2,8 @@
 
 use crossbeam_channel::{Receiver, TryRecvError, never};
 
-/// Receives without blocking. A disconnected channel is replaced by one that is never ready, because it would otherwise
-/// end every wait at once, and the thread would spin.
+/// Receives a message without blocking. If the channel is disconnected, replaces it with a channel that is never ready.
+/// This is because `Select` treats a disconnected channel as always ready, which would make the thread spin.
 pub(super) fn try_next<T>(channel: &mut Receiver<T>) -> Option<T> {
     let received = channel.try_recv();
     if let Err(TryRecvError::Disconnected) = received {

@@ -23,8 +23,9 @@ use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
 use crate::transport::Outlet;
 
-/// A lower bound, in bytes, for the quota of returned messages that wait for the application. The quota is based on the
-/// window, or on this value if the window is smaller.
+/// The minimum byte quota for undeliverable messages that the application has not yet read from its event channel. The
+/// quota is normally computed from the size of the send window. If the window is smaller than this value, the quota is
+/// computed from this value.
 const MIN_RETURNED: usize = 1024 * 1024;
 
 /// Owns the sending halves of all links. Queues each envelope in the links of its receivers, or returns it to the
@@ -34,14 +35,14 @@ pub(crate) struct Dispatcher {
     max_message: u32,
     peers: Peers<PeerSender>,
     packer: Packer,
-    /// For each peer, whether a full batch fitted when the current batch began.
+    /// For each peer, whether its link had space for a batch of the maximum size when the current batch was started.
     capacities: Vec<Capacity>,
-    /// Whether a broadcast must wait for space.
+    /// Whether any peer lacks the space for a batch, in which case a broadcast must wait.
     any_full: bool,
     any_unreachable: bool,
-    /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. If so, the envelopes that
-    /// are in the outboxes now must be exempted from the quota of events, so that all undeliverable ones can be
-    /// returned.
+    /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. Such a change can make many
+    /// envelopes in the outboxes undeliverable. The thread then exempts those envelopes from the quota of unread
+    /// events, so that the application gets an `Undeliverable` event for each of them.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
     /// Reports undeliverable envelopes and receipts.
@@ -54,13 +55,14 @@ pub(crate) struct Dispatcher {
 /// The result of dispatching an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dispatched {
-    /// It is in the current batch, or was returned.
+    /// The envelope was added to the current batch, or was handed back to the application because its receiver is not a
+    /// peer.
     Batched,
-    /// It was sent as a payload of its own.
+    /// The envelope was dispatched as a payload of its own.
     Single,
-    /// It belongs in the next batch, since the current one is full.
+    /// The envelope was not dispatched, because the current batch is full. It must go into the next batch.
     BatchFull,
-    /// It waits until a peer frees space.
+    /// The envelope was not dispatched, because it must wait until a receiver's link has the needed space.
     Blocked(Needed),
 }
 
@@ -73,7 +75,7 @@ pub(super) enum Needed {
 }
 
 impl Dispatcher {
-    /// Takes one outlet for each peer, in the order of the peers.
+    /// Creates the dispatcher. `outlets` must contain one outlet for each peer, in the order of `shared.plan.peers`.
     pub(crate) fn new(
         shared: &Shared,
         outlets: Vec<Box<dyn Outlet>>,
@@ -165,7 +167,8 @@ impl Dispatcher {
                 on_refusal(Refusal { peer: peer.pid(), refuses_for });
             }
             peer.transmit(now);
-            // The counters must include an envelope before the application sees its event.
+            // Publish the counters before reporting events, so that the statistics already include an envelope by the
+            // time the application sees an event about it.
             peer.publish(now);
             if peer.poll_availability_change(now) {
                 self.has_peer_change |= self.events.admit_peer_change();
@@ -181,7 +184,7 @@ impl Dispatcher {
         std::mem::take(&mut self.has_peer_change)
     }
 
-    /// Returns when to [serve](Self::serve) again.
+    /// Returns the time at which [`serve`](Self::serve) must be called again.
     pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
         // `serve` normally schedules each peer for a later time. A peer whose connection has just broken is still due,
         // and must be served again at once.
@@ -199,7 +202,8 @@ impl Dispatcher {
         reports
     }
 
-    /// Returns whether the peer with this index is among the receivers `to`, and lacks the needed space.
+    /// Returns whether the peer at index `peer` blocks an envelope that is addressed to `to`. A peer blocks the
+    /// envelope if the peer is one of its receivers, and the link to that peer lacks the `needed` space on `stream`.
     pub(super) fn blocks(
         &self,
         peer: usize,
@@ -225,7 +229,7 @@ impl Dispatcher {
         }
     }
 
-    /// Returns the receivers of an envelope, if they are peers.
+    /// Looks up the receivers of an envelope. Returns `None` if the envelope is addressed to a pid that is not a peer.
     #[inline]
     fn addressee(&self, to: Recipient) -> Option<Addressee> {
         match to {
@@ -234,7 +238,8 @@ impl Dispatcher {
         }
     }
 
-    /// Records for each receiver in `to` how large its batches may be, and whether such a batch fits into the stream.
+    /// Prepares for a new batch. For each receiver in `to`, records the maximum size of a batch, and whether the link
+    /// has space for a batch of that size on `stream`.
     pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
         self.any_unreachable = false;
@@ -259,16 +264,17 @@ impl Dispatcher {
             self.return_unaddressed(envelope.clone());
             return Dispatched::Batched;
         };
-        // Read pending feedback before the check below, and not after it. Feedback can reveal that the peer has
-        // restarted, and an envelope that had already passed the check for the old process would then join a batch for
-        // the new one.
+        // Read pending feedback now, before the code below checks whether the envelope is meant for the peer's current
+        // process. Feedback can reveal that the peer has restarted. If the feedback were read after the check, an
+        // envelope for the old process could pass the check and then end up in a batch for the new process.
         if self.any_unreachable {
             self.refresh_capacities(stream, now);
         }
         if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee, now) {
             self.flush(stream, now);
-            // The envelope may be a reply to a new process that the application already knows of, while that process's
-            // status still waits in the feedback channel. Read the feedback before judging the envelope.
+            // The peer may have restarted, and the application may already be replying to the new process, while the
+            // news of the restart is still in the feedback channel. Read the feedback first, so that such a reply is
+            // not rejected as being addressed to the wrong process.
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
         }
@@ -288,8 +294,9 @@ impl Dispatcher {
 
     /// Reads pending feedback from the input thread, and measures the peers' capacities again.
     ///
-    /// The application may already have seen [`Event::Up`] for a peer that this thread still believes to be down. An
-    /// envelope that it sends in response must not be returned as undeliverable.
+    /// This is needed because the application may already have seen [`Event::Up`] for a peer that the output thread
+    /// still believes to be down. If the application reacts by sending to that peer, the envelope must not be rejected
+    /// as undeliverable.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;
@@ -299,7 +306,8 @@ impl Dispatcher {
         self.measure_capacities(Recipient::Broadcast, stream, now);
     }
 
-    /// Returns whether a receiver lacks the space for a batch with this envelope.
+    /// Returns whether the envelope must wait because the link to one of its receivers has no space for a batch. An
+    /// envelope that was sent with `or_return` never waits.
     #[inline]
     fn must_wait(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let full = match addressee {
@@ -309,8 +317,8 @@ impl Dispatcher {
         full && !envelope.delivery.never_waits()
     }
 
-    /// Returns whether an envelope that is bound to one process is addressed to the peer's current process, and that
-    /// process can receive it.
+    /// Checks an envelope that is addressed to one particular process of a peer. Returns `true` if that process is the
+    /// peer's current process and is able to receive.
     #[inline]
     fn is_for_current_process(
         &self,
@@ -391,9 +399,10 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // Use the capacity that was measured when the batch began, even if space has become free since. Otherwise
-            // an `or_return` envelope could take that space ahead of ordinary envelopes that are already waiting for
-            // it.
+            // Use the capacity that was measured when the batch began, even if space has become free since. An envelope
+            // sent with `or_return` joins a batch even when the link is full, and is supposed to be handed back to the
+            // application here. With a fresh measurement, it could take the freed space ahead of ordinary envelopes
+            // that are already waiting.
             let peer = &mut self.peers[at];
             let bound_to = peer.link.peer_process();
             peer.push(payload, stream, bound_to, self.capacities[at], now);

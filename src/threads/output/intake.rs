@@ -16,14 +16,14 @@ use crate::threads::counters::Counters;
 use crate::threads::shared::Shared;
 use crate::trace::log;
 
-/// A turn with this many envelopes shows that the application sends in bulk.
+/// If one turn takes at least this many envelopes, the application is assumed to be sending in bulk.
 const BULK: usize = 256;
 
-/// After this many bytes, a turn skips the remaining outboxes.
+/// Once a turn has taken this many bytes, it leaves the remaining outboxes for the next turn.
 const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
 
-/// The application gets a warning when more bytes than this wait in the outboxes. That can happen because an outbox
-/// limits the number of its messages, but not their size.
+/// The application gets a `Backlog` event when the outboxes hold more than this many bytes. A backlog can grow this
+/// large because an outbox limits the number of its messages, but not their size.
 const LARGE_BACKLOG: usize = 128 << 20;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
@@ -46,7 +46,7 @@ pub(crate) struct OutboxIntake {
 struct Taken {
     envelopes: usize,
     bytes: usize,
-    /// How many outboxes were not empty, and the index of the last one.
+    /// How many outboxes supplied envelopes. `last` is the index of the last outbox that did.
     outboxes: usize,
     last: usize,
 }
@@ -102,8 +102,9 @@ impl OutboxIntake {
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Makes sure that the envelopes which are in the outboxes now will return as events if they are undeliverable,
-    /// however many there are. Call this when a peer may have gone down, stopped, restarted or been removed.
+    /// Exempts all envelopes that are currently in the outboxes from the quota of unread events. If they turn out to be
+    /// undeliverable, the application then gets an `Undeliverable` event for each of them, however many there are. Call
+    /// this when a peer may have gone down, stopped, restarted or been removed.
     pub(super) fn protect_contents(&mut self) {
         self.add_new_outboxes();
         for outbox in &mut self.outboxes {
@@ -111,8 +112,9 @@ impl OutboxIntake {
         }
     }
 
-    /// If the application sends in bulk, waits briefly for the outbox to fill up. Larger batches cost less per
-    /// envelope, and the application and this thread then do not contend for the channel.
+    /// Waits briefly for the outbox to fill up, if the application is sending in bulk through a single outbox. Waiting
+    /// produces larger batches, which cost less per envelope. It also keeps this thread from contending with the
+    /// application for the channel.
     pub(super) fn let_fill(&self) {
         let is_bulk = self.taken.envelopes >= BULK && self.taken.outboxes == 1;
         if !is_bulk {
@@ -129,7 +131,8 @@ impl OutboxIntake {
         self.outboxes.iter().enumerate().filter_map(|(at, outbox)| Some((at, outbox.source()?)))
     }
 
-    /// Keeps an envelope that was received from one of the [`sources`](Self::sources).
+    /// Stores an envelope that the thread received from one of the [`sources`](Self::sources) while it was waiting. The
+    /// next turn dispatches the envelope. `at` is the index of the outbox.
     pub(super) fn handle_received(&mut self, at: usize, envelope: Envelope) {
         self.outboxes[at].handle_received(envelope);
     }
@@ -147,7 +150,7 @@ impl OutboxIntake {
         self.outboxes.is_empty() && self.new_outboxes.is_empty()
     }
 
-    /// Closes the outboxes. Their envelopes are still sent.
+    /// Closes the outboxes to new envelopes. The envelopes that are already in the outboxes will still be sent.
     pub(super) fn close(&mut self) {
         self.add_new_outboxes();
         self.new_outboxes = never();
@@ -158,7 +161,8 @@ impl OutboxIntake {
         self.counters.update(|stats| stats.discarded += discarded as u64);
     }
 
-    /// Returns whether an envelope waits for space.
+    /// Returns whether any envelope has been taken from an outbox but not yet dispatched, for example because a link is
+    /// full.
     pub(super) fn has_deferred(&self) -> bool {
         self.outboxes.iter().any(OutboxReceiver::has_deferred)
     }
@@ -166,8 +170,8 @@ impl OutboxIntake {
     /// Dispatches all envelopes that were taken from an outbox and are waiting for space at a peer, ignoring
     /// backpressure.
     pub(super) fn force_deferred(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
-        // It is safe to suspend the quota of events here: the outboxes are closed, so only a limited number of
-        // envelopes can still be returned.
+        // Suspend the quota of unread events, so that every undeliverable envelope is reported to the application.
+        // Memory stays bounded, because the outboxes are closed and no new envelopes can arrive.
         dispatcher.events().lift_quota();
         for outbox in &mut self.outboxes {
             outbox.force_deferred(dispatcher, now);
@@ -207,7 +211,8 @@ impl OutboxIntake {
         }
     }
 
-    /// Reports a large backlog. It is reported again only after it has fallen to half of the threshold in between.
+    /// Emits a `Backlog` event if the outboxes hold more than `LARGE_BACKLOG` bytes. After one such event, the backlog
+    /// must shrink to half of that size before another event can be emitted.
     fn report_backlog(&mut self, dispatcher: &mut Dispatcher) {
         if !self.has_backlog && !self.has_deferred() {
             return;

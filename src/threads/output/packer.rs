@@ -10,29 +10,31 @@ use crate::message::Envelope;
 /// The largest batch of envelopes in one frame, in bytes.
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
-/// Messages of at least this many bytes get a frame of their own, without being copied. Smaller ones are batched,
-/// because at least two of them fit into a batch, and copying them is cheaper than sending another frame. Every extra
-/// frame means waking five threads.
+/// A message of at least this many bytes is sent in a frame of its own, which avoids copying it. Smaller messages are
+/// copied into batches, because the copy is cheaper than an extra frame: every frame wakes five threads on its way to
+/// the receiver.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// Packs envelopes into as few batches as their order allows.
 ///
-/// As long as there are only broadcasts, they are encoded once, in a batch that all peers share. After the first
-/// envelope for a single peer, each peer gets a batch of its own, and further broadcasts are copied into each of them.
-/// That way, broadcasts and direct messages keep their order, and still travel in large frames.
+/// As long as all envelopes are broadcasts, they are encoded once, in a batch that all peers share. After the first
+/// envelope for a single peer, each peer gets a separate batch, and further broadcasts are copied into every separate
+/// batch. This keeps broadcasts and direct messages in order, while both still travel in large frames.
 #[derive(Debug)]
 pub(crate) struct Packer {
     shared: BatchBuilder,
-    /// For each peer, what follows the shared batch.
+    /// One separate batch for each peer, which is sent after the shared batch.
     separate: Vec<BatchBuilder>,
-    /// Whether an envelope for a single peer has been pushed since the last flush, which ends the shared batch.
+    /// Whether an envelope for a single peer has been pushed since the last flush. If so, nothing more may be added to
+    /// the shared batch.
     separated: bool,
     /// The total size of the batches, in bytes.
     bytes: usize,
-    /// The largest batch for each peer, and for a broadcast, in bytes.
+    /// The maximum size of a batch for each peer, in bytes. `limit` is the smallest of these sizes, and applies to
+    /// broadcasts.
     limits: Vec<usize>,
     limit: usize,
-    /// The upper bound for all of these limits.
+    /// The upper bound for `limit` and for every entry of `limits`.
     max_batch: usize,
     max_message: usize,
 }
@@ -82,24 +84,24 @@ impl Packer {
         }
     }
 
-    /// Changes the number of peers. The batches must be empty.
+    /// Changes the number of peers. The caller must flush the packer first.
     pub(crate) fn resize(&mut self, peers: usize) {
         self.separate.resize_with(peers, BatchBuilder::default);
         self.limits.resize(peers, self.max_batch);
     }
 
-    /// Limits the batches of a peer to `bytes`. Returns the limit that applies.
+    /// Limits the batches of a peer to `bytes`, or to `max_batch` if that is smaller. Returns the resulting limit.
     pub(crate) fn set_limit(&mut self, peer: usize, bytes: usize) -> usize {
         self.limits[peer] = bytes.min(self.max_batch);
         self.limits[peer]
     }
 
-    /// Updates the limit for broadcasts, after the limits of the peers change.
+    /// Sets the size limit for broadcasts to the smallest limit of any peer. Call this after `set_limit`.
     pub(crate) fn share_limits(&mut self) {
         self.limit = self.limits.iter().copied().fold(self.max_batch, usize::min);
     }
 
-    /// Returns the largest batch for these peers, in bytes.
+    /// Returns the maximum size of a batch for `addressee`, in bytes.
     pub(crate) fn limit(&self, addressee: Addressee) -> usize {
         match addressee {
             Addressee::All => self.limit,

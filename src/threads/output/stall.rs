@@ -14,7 +14,7 @@ pub(super) struct Stall {
     reported: bool,
 }
 
-/// A change that the application learns of.
+/// A change that is reported to the application as an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StallChange {
     Stalled,
@@ -26,8 +26,8 @@ impl Stall {
         Self { stall_after, since: None, before: Duration::ZERO, reported: false }
     }
 
-    /// Notes whether the peer blocks an outbox. Returns `Stalled` once a peer that is up has done so for `stall_after`,
-    /// and `Flowing` when such a stall ends.
+    /// Records whether the peer currently blocks an outbox. Returns `Stalled` when the peer is up and has been blocking
+    /// for `stall_after`. Returns `Flowing` when a peer that was reported as stalled stops blocking.
     pub(super) fn update(
         &mut self,
         blocks_outbox: bool,
@@ -51,7 +51,8 @@ impl Stall {
         Some(StallChange::Flowing)
     }
 
-    /// Returns when to report the peer if nothing changes.
+    /// Returns the time at which the peer must be reported as stalled if it keeps blocking. Returns `None` if the peer
+    /// is not blocking, or has already been reported.
     pub(super) fn due(&self) -> Option<Duration> {
         if self.reported {
             return None;

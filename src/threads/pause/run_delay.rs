@@ -9,11 +9,12 @@ use std::time::Duration;
 /// often it ran.
 pub(super) const OF_THIS_THREAD: &str = "/proc/thread-self/schedstat";
 
-/// The shortest time between two reads of the file. Each takes a microsecond.
+/// The minimum time between two reads of the `schedstat` file. Reads are rate-limited because each one takes about a
+/// microsecond.
 const PERIOD: Duration = Duration::from_millis(2);
 
-/// How long a thread was ready but did not run, because other threads had the processors or a quota
-/// was used up.
+/// Measures how long a thread was ready to run but had to wait, because other threads occupied the processors or
+/// because the process had used up its CPU quota.
 #[derive(Debug)]
 pub(super) struct RunDelay {
     file: File,
@@ -22,14 +23,15 @@ pub(super) struct RunDelay {
 }
 
 impl RunDelay {
-    /// Opens such a file. Returns `None` if the system does not provide it.
+    /// Opens the `schedstat` file at `path`. Returns `None` if the system does not provide the file.
     pub(super) fn open(path: &Path, now: Duration) -> Option<Self> {
         let file = File::open(path).ok()?;
         let total = read(&file)?;
         Some(Self { file, total, read_at: now })
     }
 
-    /// Returns how much the delay grew since the last read, or zero if that was less than [`PERIOD`] ago.
+    /// Returns how long the thread has waited for a processor since the file was last read. If the last read was less
+    /// than [`PERIOD`] ago, returns zero without reading the file.
     pub(super) fn growth(&mut self, now: Duration) -> Duration {
         if now < self.read_at + PERIOD {
             return Duration::ZERO;

@@ -1,17 +1,17 @@
 //! How long the asker of a question waits for the answer.
 //!
-//! The library chooses the `msg_id` of a question. The lower half is a number that identifies the
-//! question to its asker. The upper half says how long the asker waits.
+//! The library chooses the `msg_id` of a question. The lower 32 bits hold a number with which the asking server matches
+//! the answer to the question. The upper 32 bits say how long the asker waits.
 //!
-//! The clocks of two servers cannot be compared, so while the question is in flight, the upper half contains the
-//! remaining time in milliseconds. When the question enters the inbox, the receiving server converts that into a
+//! The clocks of two servers cannot be compared, so while the question is in flight, the upper bits hold the remaining
+//! time in milliseconds. When the question enters the inbox, the receiving server converts the remaining time into a
 //! deadline on its own clock.
 
 use std::time::{Duration, Instant};
 
 use crate::message::Envelope;
 
-/// The asker waits without a limit, or its limit is unknown.
+/// The value of `deadline` which means that the asker waits without a time limit, or that the limit is unknown.
 const FOREVER: u32 = u32::MAX;
 
 /// The `msg_id` of a question.
@@ -50,8 +50,8 @@ impl QuestionId {
     }
 }
 
-/// The clock that tells a server whether an asker still waits. It starts again from zero after 49
-/// days.
+/// The millisecond clock on which a server measures the deadlines of received questions. Its value has 32 bits, so it
+/// wraps around to zero after 49 days.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeadlineClock(Instant);
 
@@ -65,7 +65,7 @@ impl DeadlineClock {
         u32::from_be_bytes([a, b, c, d])
     }
 
-    /// Returns the id that a question gets in the inbox, if it arrives now.
+    /// Converts the remaining time in the id of a question that has just arrived into a deadline on this clock.
     pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
         match id.deadline {
             FOREVER => id,

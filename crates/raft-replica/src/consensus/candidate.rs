@@ -11,15 +11,15 @@ use super::message::{Body, VoteKind};
 use super::node::Node;
 use crate::id::MemberId;
 
-/// How often per term a candidate abandons its `PreVote` in favour of a rival. There is a limit because the rival may
-/// be unable to win, and could then keep this candidate from ever winning.
+/// The maximum number of times per term that a candidate abandons its `PreVote` to let a rival candidate go first.
+/// Without a limit, a rival that is unable to win could block this candidate forever.
 const MAX_YIELDS: u8 = 3;
 
-/// A candidate within one term.
+/// The state of a candidate in the current term.
 ///
-/// Unlike in etcd, votes for this term still count during the `PreVote` for the next one. This is
-/// safe because a `PreVote` changes neither term nor log. As a result, an election can succeed even
-/// if it takes longer than the timeout.
+/// If an election times out, the candidate starts a `PreVote` for the next term. Unlike in etcd, late votes for the
+/// current term still count during that `PreVote`, so an election can succeed even if it takes longer than the timeout.
+/// This is safe because a `PreVote` changes neither the term nor the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Candidate {
     /// The members that voted for this candidate in the current term. `None` if the candidate has not started a real
@@ -27,7 +27,7 @@ pub(super) struct Candidate {
     votes: Option<BTreeSet<MemberId>>,
     /// The members that would vote for this candidate in the next term. `None` unless a `PreVote` is in progress.
     pre_votes: Option<BTreeSet<MemberId>>,
-    /// How often this candidate has yielded to a rival. See `MAX_YIELDS`.
+    /// How many times this candidate has abandoned its `PreVote` to let a rival go first. Limited by `MAX_YIELDS`.
     yields: u8,
 }
 
@@ -35,9 +35,10 @@ impl Candidate {
     /// Counts the candidate's own vote, and asks all other voters for theirs.
     ///
     /// Unlike in the thesis, the requests are sent while the candidate's own vote is still being written. If the
-    /// candidate crashes at that point, it forgets the election, and after a restart may campaign in the same term
-    /// again, possibly with a shorter log. Votes that were granted for the longer log must not count then. They cannot,
-    /// because each response echoes the request's nonce, and the restarted process has a different nonce.
+    /// candidate crashes before that write completes, it forgets the election, and may campaign in the same term again
+    /// after the restart, possibly with a shorter log. Votes from the first campaign must not count in the second,
+    /// because they were granted for the longer log. The nonce ensures this: each response echoes the request's nonce,
+    /// and the restarted process has a different one.
     pub(super) fn request_votes(&mut self, node: &mut Node, kind: VoteKind) {
         *self.granted(kind) = Some(BTreeSet::from([node.id]));
         let last = node.log().last();
@@ -69,8 +70,9 @@ impl Candidate {
         self.yields += 1;
     }
 
-    /// Returns whether the candidate has won the election. Its own vote must be durable first. Otherwise it could lead,
-    /// crash, forget the term, and win the same term a second time.
+    /// Returns whether the candidate has won the election. Besides a quorum of votes, this requires that the
+    /// candidate's own vote is durable. Otherwise the candidate could become leader, crash, forget the term, and win
+    /// the same term a second time.
     pub(super) fn has_won(&self, node: &Node) -> bool {
         is_quorum(self.votes.as_ref(), node) && node.is_state_durable()
     }

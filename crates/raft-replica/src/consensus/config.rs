@@ -9,9 +9,11 @@ pub(crate) struct Config {
     pub election_timeout: Duration,
     /// The limit for the size of the entries in one `AppendEntries`. A larger entry is sent in a message of its own.
     pub max_append_bytes: usize,
-    /// The limit for the unacknowledged entries in flight to one follower. A larger entry travels alone.
+    /// The maximum total size of the unacknowledged entries in flight to one follower. A single entry that exceeds this
+    /// limit is sent when nothing else is in flight.
     pub max_inflight_bytes: usize,
-    /// How many `ReadIndex` requests wait at the leader. It drops further ones, and their senders retry.
+    /// The maximum number of `ReadIndex` requests that may wait at the leader. The leader drops any further requests,
+    /// and their senders retry.
     pub max_pending_reads: usize,
 }
 
@@ -31,7 +33,9 @@ impl Config {
         self.election_timeout / 5
     }
 
-    /// Returns how long a leader waits for a quorum, for its disk, or for the target of a transfer.
+    /// Returns how long a leader waits before it gives up. The leader steps down if it has not heard from a quorum for
+    /// this long, or if its disk lags behind for this long. The same duration is the base timeout for a leadership
+    /// transfer.
     pub(super) fn leader_timeout(&self) -> Duration {
         2 * self.election_timeout
     }

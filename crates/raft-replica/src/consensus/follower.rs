@@ -19,7 +19,8 @@ pub(super) struct Follower {
     since_last_contact: Duration,
     /// The log is known to match the leader's up to this index.
     matched: Index,
-    /// The leader's commit index. It can be beyond the end of this log, because heartbeats overtake entries.
+    /// The commit index that the leader last announced. It can be beyond the end of this follower's log, because a
+    /// heartbeat can arrive before the entries that were sent ahead of it.
     leader_commit: Index,
 }
 
@@ -44,8 +45,8 @@ impl Follower {
         self.since_last_contact += elapsed;
     }
 
-    /// Handles a message from the leader of the current term. Then commits up to the leader's commit index, as far as
-    /// the logs are known to match (figure 3.1).
+    /// Handles a message from the leader of the current term. Afterwards, raises this follower's commit index to the
+    /// leader's, but not beyond the last entry that is known to match the leader's log (figure 3.1).
     pub(super) fn handle_message(
         &mut self,
         node: &mut Node,
@@ -54,18 +55,19 @@ impl Follower {
     ) -> Result<(), Violation> {
         self.since_last_contact = Duration::ZERO;
         let result = match body {
-            // Drop the entries, because the disk is stalled on a write so old that a snapshot has already replaced it.
-            // The leader would keep this follower going with snapshots, and send more entries after each one, whose
-            // writes would pile up in memory. Drop empty `AppendEntries` (probes) too, because rejecting one would make
-            // the leader retransmit.
+            // Ignore `AppendEntries` while the disk is stalled on a write so old that a snapshot has already replaced
+            // its entries. Otherwise memory would grow without bound: the leader would send one snapshot after another,
+            // each followed by more entries, and those entries would queue up behind the stalled write. Probes
+            // (`AppendEntries` without entries) are ignored as well, because rejecting a probe would make the leader
+            // retransmit.
             Body::AppendEntries { .. } if node.is_disk_overtaken() => Ok(()),
             Body::AppendEntries { attempt, previous, entries, commit } => {
                 self.leader_commit = self.leader_commit.max(commit);
                 self.handle_append_entries(node, leader, attempt, previous, entries)
             }
             Body::Heartbeat { round, matched, commit } => {
-                // Overwrite the value instead of taking the maximum, so that the next heartbeat corrects a wrong commit
-                // index. Otherwise one bad message would have an effect for the rest of the term.
+                // Overwrite `leader_commit` instead of taking the maximum. If a bad message has set it too high, the
+                // next heartbeat corrects it. With the maximum, the wrong value would stay for the rest of the term.
                 self.leader_commit = commit;
                 self.handle_heartbeat(node, leader, round, matched)
             }
@@ -84,8 +86,9 @@ impl Follower {
         previous: LogId,
         entries: Vec<LogEntry>,
     ) -> Result<(), Violation> {
-        // The consistency check. If the log lacks the entry before the new ones, it has a gap or has diverged from the
-        // leader's. Reject the request, with a hint that tells the leader how far to go back.
+        // This is Raft's consistency check. If this log lacks `previous`, the entry just before the new ones, then this
+        // log is either too short or has diverged from the leader's. Reject the request, with a hint that tells the
+        // leader how far to go back.
         if !node.log().matches(previous) {
             let hint = node.log().find_conflict(previous).unwrap_or(node.log().start());
             node.send(leader, Body::AppendEntriesRejected { attempt, hint });
@@ -106,7 +109,8 @@ impl Follower {
             for entry in entries.into_iter().skip(known) {
                 node.push(entry);
             }
-            // The leader counts the acknowledgement towards a commit, so it must wait until the entries are durable.
+            // Send the acknowledgement only after the entries are durable, because the leader counts it towards a
+            // commit.
             node.send_after_write(leader, response(last));
         } else {
             // The request has no entries (it is a probe), or only entries that the log already has. There is nothing to
@@ -120,9 +124,10 @@ impl Follower {
 
     /// Answers a heartbeat.
     ///
-    /// `matched` is the last entry that this follower acknowledged to the leader. Unlike in etcd, the follower checks
-    /// that it still has that entry. If it does not, its disk may have been rolled back to an older state, and the
-    /// leader must stop counting on it.
+    /// `matched` is the last entry that this follower has acknowledged, according to the leader. Unlike in etcd, the
+    /// follower checks that it still has that entry, and rejects the heartbeat if the entry is missing. The rejection
+    /// tells the leader that the follower's disk may have been rolled back to an older state, so that the leader can
+    /// stop counting this follower towards quorums.
     fn handle_heartbeat(
         &mut self,
         node: &mut Node,
@@ -142,9 +147,9 @@ impl Follower {
     }
 }
 
-/// Judges a mismatch between this log and the leader's at `index`. A mismatch is normal for an uncommitted entry. If
-/// the leader is required to have this entry because it is committed, Raft's safety is broken, and this returns a
-/// violation.
+/// Decides whether a mismatch between this log and the leader's at `index` is a safety violation. A mismatch at an
+/// uncommitted entry is normal, and returns `Ok`. A mismatch at a committed entry that the leader must have means that
+/// Raft's safety is broken, and returns the violation.
 fn check_mismatch(node: &Node, leader: MemberId, index: Index) -> Result<(), Violation> {
     if node.leader_must_have(index) {
         return Err(Violation::ContradictedCommit { term: node.term(), leader, index });
@@ -154,9 +159,9 @@ fn check_mismatch(node: &Node, leader: MemberId, index: Index) -> Result<(), Vio
 
 /// Returns the last entry up to `limit` that the follower may acknowledge now.
 ///
-/// Nothing may be acknowledged until the current term is durable too. Otherwise the follower could restart in an
-/// earlier term and let that term's leader replace the entry. To the current leader, that would look like a disk that
-/// has lost acknowledged data.
+/// The follower acknowledges nothing until its current term is durable. Otherwise it could crash, restart in an earlier
+/// term, and let the leader of that earlier term replace an acknowledged entry. The current leader would then conclude
+/// that the follower's disk has lost data.
 fn durable_up_to(node: &Node, limit: LogId) -> LogId {
     if !node.is_state_durable() {
         return LogId::default();
@@ -165,6 +170,7 @@ fn durable_up_to(node: &Node, limit: LogId) -> LogId {
     if limit.index <= durable {
         return limit;
     }
-    // The last durable entry may already be compacted, so that its term is unknown. Acknowledge nothing then.
+    // If the last durable entry has been compacted, its term is no longer known. In that case, return the zero id,
+    // which acknowledges nothing.
     node.log().id(durable).unwrap_or_default()
 }

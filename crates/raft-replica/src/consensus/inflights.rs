@@ -1,4 +1,5 @@
-//! The `AppendEntries` messages in flight to one follower. Their size limits the pipeline (§10.2.2).
+//! Tracks the unacknowledged `AppendEntries` messages to one follower. The leader uses their total size to limit how
+//! much it sends without waiting for an acknowledgement (§10.2.2).
 
 use std::collections::VecDeque;
 
@@ -8,7 +9,7 @@ use crate::id::Index;
 pub(super) struct Inflights {
     /// The messages in the order of their entries.
     messages: VecDeque<Inflight>,
-    /// The sum of their sizes.
+    /// The total size of `messages`, in bytes.
     bytes: usize,
 }
 
@@ -33,7 +34,8 @@ impl Inflights {
         self.bytes += bytes;
     }
 
-    /// Removes the messages that end at or before an index, since they are acknowledged.
+    /// Removes the messages whose last entry is at or before `index`. Called when the follower has acknowledged the
+    /// entries up to `index`.
     pub(super) fn remove_up_to(&mut self, index: Index) {
         let count = self.count_up_to(index);
         for message in self.messages.drain(..count) {
@@ -41,7 +43,7 @@ impl Inflights {
         }
     }
 
-    /// Removes the messages that end after an index, since they are lost.
+    /// Removes the messages whose last entry is after `index`. Called when the leader considers those messages lost.
     pub(super) fn remove_after(&mut self, index: Index) {
         let count = self.count_up_to(index);
         for message in self.messages.drain(count..) {

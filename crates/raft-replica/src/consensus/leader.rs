@@ -1,11 +1,13 @@
 //! The leader: commits entries, confirms reads, and transfers its leadership.
 //!
-//! - The leader commits an index only if its entry is durable on a quorum and belongs to this term (§3.6.2).
-//! - It answers a read only if each member of a quorum was still in this term after the read began, which proves that
-//!   no later leader was elected before the read (§6.4). Normally the evidence is a new round of heartbeats. If the
-//!   leader and the follower that asks form a quorum by themselves, [the request is evidence
-//!   enough](Leader::completes_quorum). Reads never depend on a clock.
-//! - It keeps a [`Progress`] for each other member of the last membership in its log. Only voters count for a quorum.
+//! - The leader commits an index only if the entry at that index is durable on a quorum and belongs to the current term
+//!   (§3.6.2).
+//! - The leader answers a read only after it has learned that a quorum was still in its term after the read began. That
+//!   proves that no later leader was elected before the read (§6.4). Normally the leader learns this from a new round
+//!   of heartbeats. If the leader and the requesting follower form a quorum by themselves,
+//!   [the request is evidence enough](Leader::completes_quorum). Reads never depend on a clock.
+//! - The leader keeps a [`Progress`] for each other member of the last membership in its log. Only voters count towards
+//!   a quorum.
 //!
 //! A leader may be deposed without knowing it. That is safe: a quorum has then moved on to a later term, so the old
 //! leader can get neither acknowledgements from a quorum, nor confirmation for a read that begins afterwards.
@@ -23,8 +25,8 @@ use crate::id::{Index, MemberId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Leader {
     followers: BTreeMap<MemberId, Progress>,
-    /// The number of the latest round of heartbeats. Followers echo it, which shows that they were still in this term
-    /// after the round began.
+    /// The number of the latest round of heartbeats. Each follower echoes the number in its response, which proves that
+    /// the follower was still in this term after the round began.
     round: Round,
     until_heartbeat: Duration,
     /// The followers that get new entries at once. The others get them in batches.
@@ -32,7 +34,7 @@ pub(super) struct Leader {
     /// The followers that get an extra heartbeat at once when a read has to be confirmed. The others get only the
     /// periodic heartbeats.
     read_quorum: Thrift<Round>,
-    /// The reads that wait for a quorum to confirm this leader, in the order of their rounds.
+    /// The reads that are waiting until a quorum confirms that this member is still the leader, oldest first.
     reads: VecDeque<PendingRead>,
     transfer: Option<Transfer>,
 }
@@ -41,11 +43,12 @@ pub(super) struct Leader {
 struct PendingRead {
     from: MemberId,
     id: ReadId,
-    /// The commit index when the request arrived. `None` if the leader had not yet committed an entry of its term. The
-    /// read then gets the commit index at the time of its confirmation.
+    /// The read index, which is the leader's commit index at the time the request arrived. `None` if the leader had not
+    /// yet committed an entry of its term, because its commit index may then have been too low. Such a read uses the
+    /// commit index at the time the read is confirmed.
     index: Option<Index>,
-    /// The first round of heartbeats that begins after the request arrived. A quorum must respond to this round or a
-    /// later one.
+    /// The first round of heartbeats that begins after the request arrived. The read is confirmed once a quorum has
+    /// responded to this round or a later one.
     round: Round,
 }
 
@@ -53,7 +56,8 @@ struct PendingRead {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Transfer {
     to: MemberId,
-    /// The time since the transfer was requested. It restarts when `TimeoutNow` is sent.
+    /// The time since the transfer was requested, which is used to abort a slow transfer. It is reset to zero when the
+    /// leader sends `TimeoutNow`, to give the target time for its election.
     elapsed: Duration,
     has_sent_timeout_now: bool,
 }
@@ -83,8 +87,9 @@ impl Leader {
         self.followers.iter().map(|(id, progress)| (*id, progress))
     }
 
-    /// Returns whether the leader takes new proposals. It refuses them during a transfer, once it is no longer a voter,
-    /// and shortly before it steps down because of a slow disk, so that its successor can receive the whole log.
+    /// Returns whether the leader accepts new proposals. The leader refuses them when it is about to hand over, so that
+    /// its successor can catch up with a log that no longer grows. That is the case during a leadership transfer, once
+    /// the leader is no longer a voter, and shortly before it steps down because of a slow disk.
     pub(super) fn accepts_proposals(&self, node: &Node) -> bool {
         let limit = node.config.leader_timeout() - node.config.heartbeat_interval();
         self.transfer.is_none() && node.is_voter() && !node.writes.lags_behind_quorum(limit)
@@ -95,7 +100,7 @@ impl Leader {
     /// - It is no longer a voter, and that change is committed (§4.2.2).
     /// - It has not heard from a quorum for too long (`CheckQuorum`, §6.2). It may be partitioned from the others, and
     ///   clients should look for another leader.
-    /// - Its disk is stalled on entries that a quorum has written much faster.
+    /// - Its disk is stalled on a write, although a quorum has written the same entries much faster.
     pub(super) fn must_step_down(&self, node: &Node) -> bool {
         let limit = node.config.leader_timeout();
         let is_removed = !node.is_voter() && node.is_membership_settled();
@@ -104,7 +109,8 @@ impl Leader {
         is_removed || !has_quorum || node.writes.lags_behind_quorum(limit)
     }
 
-    /// Returns the active voter with the most entries. It is the most likely to win an election at once.
+    /// Returns the follower that should take over when this leader steps down. Among the voters that have responded
+    /// recently, this is the one with the most entries, because it is the most likely to win an election.
     pub(super) fn successor(&self, node: &Node) -> Option<MemberId> {
         let eligible = self.progress().filter(|(id, _)| self.is_eligible(node, *id));
         eligible.max_by_key(|(_, progress)| progress.matched()).map(|(id, _)| id)
@@ -115,7 +121,8 @@ impl Leader {
         match *body {
             Body::ReadIndex { id } => self.handle_read_index(node, from, id),
             Body::TransferLeader { to } => self.begin_transfer(node, to),
-            // Ignore a response to a round that has not begun. Recording it would confirm future reads in advance.
+            // Ignore a response to a round of heartbeats that the leader has not sent yet. If the leader recorded it,
+            // future reads would count as confirmed by this follower without any real response.
             Body::HeartbeatResponse { round, .. } if round > self.round => {}
             _ => {
                 if let Some(progress) = self.followers.get_mut(&from) {
@@ -156,8 +163,9 @@ impl Leader {
         // proposals again (§3.10).
         if let Some(mut transfer) = self.transfer.take() {
             transfer.elapsed += elapsed;
-            // The target may have to finish one write before it can write its vote, so allow for two writes. Assume
-            // that its disk is as slow as the leader's.
+            // Extend the timeout by the duration of two disk writes, because the target may have to finish a write in
+            // progress before it can write its vote. The leader does not know the target's write latency, so it uses
+            // its own as an estimate.
             let timeout = node.config.leader_timeout();
             let limit = timeout + 2 * node.writes.latency().min(4 * timeout);
             if transfer.elapsed < limit && self.is_eligible(node, transfer.to) {
@@ -175,8 +183,8 @@ impl Leader {
     /// Commits the entries that are durable on a quorum (§3.5). The leader need not be part of that quorum (§10.2.1).
     pub(super) fn advance_commit(&mut self, node: &mut Node) {
         let index = self.quorum_value(node, node.writes.durable(), Progress::matched);
-        // Counting replicas commits only entries of the leader's own term. An entry of an earlier term can still be
-        // replaced even if a quorum stores it (§3.6.2, and `transcripts/figure_8.txt`). Such an entry is committed
+        // Commit only if the entry at `index` belongs to the leader's own term. An entry of an earlier term can still
+        // be replaced even if a quorum stores it (§3.6.2, and `transcripts/figure_8.txt`). Such an entry is committed
         // indirectly, together with the first entry of this term.
         if node.log().term(index) != Some(node.term()) {
             return;
@@ -206,8 +214,9 @@ impl Leader {
         if is_heartbeat_due || read_round > self.round {
             self.round = self.round.next();
         }
-        // To save messages, the leader contacts only as many followers at once as a quorum needs (see `Thrift`). Time
-        // the pending reads and writes, so that the other followers are contacted too if these respond late.
+        // To save messages, the leader at first contacts only as many followers as a quorum needs (see `Thrift`). Start
+        // timing the pending reads and writes. If the chosen followers take too long to respond, the leader will
+        // contact the remaining followers as well.
         if !self.reads.is_empty() {
             self.read_quorum.handle_request(read_round);
         }
@@ -240,8 +249,8 @@ impl Leader {
         self.flush(node);
     }
 
-    /// Tells the target of a transfer to campaign, once it has the leader's whole log (§3.10). The target's log is then
-    /// at least as up to date as any other follower's, so it can win their votes.
+    /// Tells the target of a transfer to campaign, once the target has acknowledged the leader's whole log (§3.10). At
+    /// that point, no other follower has a more up-to-date log, so the target can win their votes.
     fn send_timeout_now(&mut self, node: &mut Node) {
         let Some(transfer) = &mut self.transfer else { return };
         let matched = self.followers.get(&transfer.to).map(Progress::matched);
@@ -254,12 +263,12 @@ impl Leader {
 
     /// Handles a request for a read index (§6.4).
     ///
-    /// The read index is the commit index at the time of the request. Before the leader returns it, it must make sure
-    /// that it has not been deposed, because a later leader could have committed more. The read therefore waits for the
-    /// next round of heartbeats, unless `completes_quorum` shows that this is unnecessary.
+    /// The read index is the leader's commit index at the time of the request. Before responding, the leader must make
+    /// sure that it has not been deposed, because a later leader could have committed more entries. The read therefore
+    /// waits for the next round of heartbeats, unless `completes_quorum` shows that no round is needed.
     fn handle_read_index(&mut self, node: &mut Node, from: MemberId, id: ReadId) {
-        // A new leader has all committed entries, but does not know which ones they are until it has committed an entry
-        // of its own term.
+        // A new leader's commit index may be too low to serve as a read index. Its log contains all committed entries,
+        // but it learns how far they reach only by committing an entry of its own term.
         let index = node.has_committed_in_term().then_some(node.commit());
         match index {
             Some(index) if self.completes_quorum(node, from) => {
@@ -268,8 +277,8 @@ impl Leader {
             _ if self.reads.len() >= node.config.max_pending_reads => return,
             _ => self.reads.push_back(PendingRead { from, id, index, round: self.round.next() }),
         }
-        // The follower can serve the read only once it has committed up to the read index, so stop holding back its
-        // entries and the commit index.
+        // The follower can serve the read only once it has committed up to the read index. So send it any entries and
+        // any new commit index at the end of this turn, instead of holding them back for batching.
         if let Some(progress) = self.followers.get_mut(&from) {
             progress.flush();
         }
@@ -279,21 +288,25 @@ impl Leader {
     /// because the two of them form a quorum, as in a cluster of three.
     ///
     /// The thesis always requires a round, to prove that no later leader was elected before the read began. Here the
-    /// request itself proves that. The follower sent it after its reads began, and was in this term at that time. The
-    /// leader is in this term now. Any later leader needs the vote of one of these two, so it can only have been
-    /// elected after the reads began. That also holds during a membership change: the first later leader uses this
-    /// membership or the one before it, and their quorums overlap.
+    /// request itself is the proof. The follower was still in this term when it sent the request, which was after its
+    /// reads began, and the leader is still in this term now. A later leader needs the vote of one of these two
+    /// members, so it cannot have been elected before the reads began.
     ///
-    /// The proof covers only the reads of this request. The request may be old or duplicated, and the follower may have
-    /// voted since, so it must not count as a response to any round of heartbeats. A follower whose disk has lost
-    /// entries does not count at all, because it may also have forgotten a vote.
+    /// The argument also holds during a membership change. The next leader is elected under either the current
+    /// membership or the previous one, and the quorums of those two memberships overlap.
+    ///
+    /// The proof covers only the reads of this request. The leader must not count the request as a response to a round
+    /// of heartbeats, because the request may be delayed or duplicated, and the follower may have voted for another
+    /// candidate since. If the follower's disk has lost entries, the proof does not hold at all, because the follower
+    /// may also have forgotten a vote.
     fn completes_quorum(&self, node: &Node, from: MemberId) -> bool {
         let Some(progress) = self.followers.get(&from) else { return false };
         let is_quorum = node.log().membership().has_quorum(|id| id == node.id || id == from);
         is_quorum && !progress.has_lost_entries()
     }
 
-    /// Answers the reads whose round was confirmed by a quorum (§6.4).
+    /// Answers each pending read for which a quorum has responded to a round of heartbeats that began after the read
+    /// (§6.4).
     fn confirm_reads(&mut self, node: &mut Node) {
         // The commit index of a new leader may be too low until it has committed an entry of its own term.
         if self.reads.is_empty() || !node.has_committed_in_term() {
@@ -336,7 +349,8 @@ impl Leader {
     }
 }
 
-/// Returns the followers whose value is at least `number`.
+/// Returns the followers that have reached `number`, which is a log index or a round of heartbeats. `value` extracts
+/// the index or round that a follower has reached.
 fn reached<N: Copy + Ord>(
     followers: &BTreeMap<MemberId, Progress>,
     value: fn(&Progress) -> N,

@@ -2,14 +2,16 @@
 //!
 //! - Each entry begins where the one before it ends, and terms never decrease along the log, so a
 //!   binary search can find an index or a term.
-//! - The entries up to `start` are committed, since only a snapshot replaces entries there (§5.1).
+//! - The entries up to `start` are committed, because an entry leaves the front of the log only if a snapshot covers it
+//!   (§5.1).
 //! - `compacted` remembers the ids of the most recently compacted entries. The disk may still store these entries, so
 //!   the leader can send them to a follower that is behind.
-//! - The membership in force is the last one in the log, committed or not (§4.1). A truncation brings back the one
-//!   before it.
+//! - The membership in force is the last one in the log, whether or not it is committed (§4.1). If a truncation removes
+//!   that entry, the previous membership takes effect again.
 //!
-//! Unlike in the thesis, an entry takes one index for each of its commands. This is safe because an entry is never
-//! split, and Raft only needs indexes that grow along a log.
+//! Unlike in the thesis, an entry can span several indexes, one for each of its commands. For example, an entry with
+//! three commands that follows index 10 spans 11 to 13, and its id has index 13. This is safe because an entry is never
+//! split, and Raft only requires that indexes increase along the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +23,7 @@ use crate::timestamp::Timestamp;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Log {
-    /// The entry before the first one in memory.
+    /// The id of the entry just before the first one in `entries`.
     start: LogId,
     start_time: Timestamp,
     /// The ids of the compacted entries up to `start`. These entries are no longer in memory, but the disk may still
@@ -30,7 +32,7 @@ pub(crate) struct Log {
     entries: VecDeque<LogEntry>,
     /// The sum of the sizes of the entries, in bytes.
     size: usize,
-    /// The membership at `start`, followed by those in the entries. Never empty.
+    /// The membership that is in force at `start`, followed by each membership in `entries`. This list is never empty.
     memberships: Vec<IndexedMembership>,
 }
 
@@ -61,9 +63,11 @@ impl Log {
         }
     }
 
-    /// Sets the ids of the compacted entries that lead up to the start of this log, so that a leader can send those
-    /// entries from its disk. Ignores `compacted` if it does not end exactly at the start. The ids are useful only if
-    /// this member's own disk stored the entries.
+    /// Tells the log the ids of the compacted entries that precede it. The engine calls this at startup, with the ids
+    /// that are stored in the snapshot. If this member becomes the leader, it needs these ids to send the compacted
+    /// entries from its disk to a follower that is behind.
+    ///
+    /// The argument is ignored unless its last id is `start`, the entry just before the first one in memory.
     pub(crate) fn with_compacted(mut self, compacted: Terms) -> Self {
         if compacted.last() == self.start.index && compacted.contains(self.start) {
             self.compacted = compacted;
@@ -75,8 +79,9 @@ impl Log {
         &self.compacted
     }
 
-    /// Notes that the disk lacks the entry after `index`. Earlier entries are then useless too, since a follower could
-    /// not get past the gap, so their ids are forgotten.
+    /// Forgets the ids of the compacted entries up to `index`. Called when the entry after `index` turns out to be
+    /// missing from the disk. Sending the entries before that gap would be pointless, because a follower would still
+    /// need a snapshot to get past the gap.
     pub(super) fn forget_history_up_to(&mut self, index: Index) {
         self.compacted.forget_before(index.next());
     }
@@ -111,20 +116,21 @@ impl Log {
         self.term(index).map(|term| LogId { term, index })
     }
 
-    /// Returns the id of the entry at `index`, if the entry is in memory or in `compacted`. A follower that has such an
-    /// entry can catch up without a snapshot.
+    /// Returns the id of the entry at `index`, if the entry is in memory or is listed in `compacted`. The leader uses
+    /// this to continue a follower's log after `index`. If the id is no longer known, the follower needs a snapshot.
     pub(super) fn known_id(&self, index: Index) -> Option<LogId> {
         if index < self.start.index { self.compacted.id(index) } else { self.id(index) }
     }
 
-    /// Returns whether the log contains the entry with this id, which a leader has sent. Any id before `start` counts
-    /// as a match: compacted entries are committed, and every leader has all committed entries (§3.6).
+    /// Returns whether the log contains the entry `id`, which the caller has typically received from a leader. Any id
+    /// before `start` counts as a match without a comparison. That is safe because compacted entries are committed, and
+    /// every leader has all committed entries (§3.6).
     pub(super) fn matches(&self, id: LogId) -> bool {
         id.index < self.start.index || self.id(id.index) == Some(id)
     }
 
-    /// Returns the entry whose last index is `index`. An entry takes one index per command, so an index in the middle
-    /// of an entry yields `None`.
+    /// Returns the entry that ends at `index`. An entry spans one index per command, and this returns `None` for any
+    /// index of an entry other than its last.
     pub(crate) fn get(&self, index: Index) -> Option<&LogEntry> {
         self.entries_from(index).next().filter(|entry| entry.id.index == index)
     }
@@ -135,12 +141,12 @@ impl Log {
         self.entries.range(first..)
     }
 
-    /// Searches backwards for the point where this log may still agree with another log that contains the entry
-    /// `other`.
+    /// Returns the last entry of this log that another member's log could share, up to that member's entry `other`.
+    /// After a failed consistency check, the leader and the follower use this to find where their logs agree.
     ///
-    /// Terms never decrease along a log, so an entry with a greater index or a greater term than `other` cannot come
-    /// before `other` in that log. This returns the last entry that has neither, or `None` if that entry is not in
-    /// memory.
+    /// Terms never decrease along a log, so the other log cannot have an entry with a greater index or a greater term
+    /// before `other`. The result is therefore the last entry whose index and term are both at most those of `other`,
+    /// or `None` if that entry is no longer in memory.
     pub(super) fn find_conflict(&self, other: LogId) -> Option<LogId> {
         let can_agree = |id: LogId| id.index <= other.index && id.term <= other.term;
         let count = self.entries.partition_point(|entry| can_agree(entry.id));
@@ -163,7 +169,8 @@ impl Log {
         &self.memberships[self.memberships.len() - 1]
     }
 
-    /// Returns the membership with the most members since the start of the log.
+    /// Returns the membership that has the most members, among those that the log in memory covers. The limit for the
+    /// size of the log is based on it.
     pub(crate) fn largest_membership(&self) -> &Arc<Membership> {
         let memberships = self.memberships.iter().map(|change| &change.membership);
         memberships.max_by_key(|membership| membership.members.len()).unwrap_or(self.membership())
@@ -175,8 +182,8 @@ impl Log {
         &self.memberships[position.unwrap_or(0)].membership
     }
 
-    /// Returns whether this cluster was restored from a backup, and the log in memory still starts before the point of
-    /// the restore, among the entries of the original cluster.
+    /// Returns whether the log in memory still reaches back into the entries of a backup. This can be true only in a
+    /// cluster that was restored from a backup, until those entries are compacted.
     pub(crate) fn begins_before_origin(&self) -> bool {
         self.start.index < self.membership().origin.index
     }
@@ -202,7 +209,8 @@ impl Log {
         self.memberships.truncate(kept.max(1));
     }
 
-    /// Drops entries up to `to` from the front, and stops early once the log is no larger than `keep_bytes`.
+    /// Drops the oldest entries until the log is no larger than `keep_bytes`, but never drops an entry after the index
+    /// `to`.
     pub(super) fn compact(&mut self, to: Index, keep_bytes: usize) {
         while let Some(first) = self.entries.front() {
             if first.id.index > to || self.size <= keep_bytes {

@@ -1,8 +1,8 @@
 //! The messages between the members of a cluster.
 //!
-//! Each response identifies its request by a term and a nonce, an index, an attempt or a round. The
-//! receiver therefore needs no record of its requests, and cannot mistake a late or duplicate
-//! response for a newer one.
+//! Each response carries its term, and identifies its request by echoing a nonce, a log index, or a counter (`Attempt`
+//! or `Round`). A member therefore needs no record of the requests that it has sent, and cannot mistake a late or
+//! duplicate response for a newer one.
 //!
 //! The entries of a [valid](Message::is_valid) message are consecutive, and none has a later term
 //! than the message, so a follower can append them without breaking the order of its log.
@@ -12,16 +12,18 @@ use serde::{Deserialize, Serialize};
 use crate::entry::{LogEntry, Payload};
 use crate::id::{Index, LogId, MemberId, Term};
 
-/// No real term or index is greater. The limits keep all arithmetic far from an overflow.
+/// `MAX_TERM` and `MAX_INDEX` are the greatest term and index that a member accepts from a peer. A real cluster never
+/// reaches them, and they are low enough that arithmetic on terms and indexes cannot overflow.
 const MAX_TERM: Term = Term(1 << 62);
 pub(super) const MAX_INDEX: Index = Index(1 << 62);
 
-/// One message raises the term of a member by at most this much.
+/// The most by which one message can raise a member's term. The limit keeps a forged message from exhausting the term
+/// counter.
 pub(super) const MAX_TERM_STEP: u64 = 1 << 32;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Message {
-    /// The sender's current term, also in a `PreVote`.
+    /// The sender's current term. A `PreVote` also carries the current term, even though it asks about the next one.
     pub term: Term,
     pub body: Body,
 }
@@ -50,19 +52,21 @@ pub(crate) enum Body {
         commit: Index,
     },
     AppendEntriesResponse {
-        /// The index at which the request ended.
+        /// The index of the last entry in the request, or the index of `previous` if the request had no entries.
         received: Index,
         /// The follower acknowledges that its log is durable up to this entry.
         durable: LogId,
     },
-    /// The follower lacks the previous entry of an `AppendEntries`.
+    /// Rejects an `AppendEntries` because the follower's log does not contain the request's `previous` entry.
     AppendEntriesRejected {
         attempt: Attempt,
-        /// The follower's last entry that could also be in the leader's log. The leader resumes its search there.
+        /// The follower's last entry that could also be in the leader's log. Starting from this entry, the leader
+        /// searches backwards for the point where the two logs agree.
         hint: LogId,
     },
     Heartbeat {
-        /// The follower echoes the round, to confirm that it still followed the sender after the round began.
+        /// The number of this round of heartbeats. The follower echoes it, which proves that the follower still
+        /// recognized this leader after the round began.
         round: Round,
         /// The last entry that the follower acknowledged to this leader.
         matched: LogId,
@@ -74,13 +78,14 @@ pub(crate) enum Body {
         /// acknowledgement.
         durable: LogId,
     },
-    /// The follower lacks the matched entry of a `Heartbeat`.
+    /// Rejects a `Heartbeat` because the follower's log does not contain the heartbeat's `matched` entry, although the
+    /// follower has acknowledged that entry before.
     HeartbeatRejected {
-        /// The index of that entry.
+        /// The index of the entry that the follower lacks.
         missing: Index,
-        /// The follower's last compacted entry. If that entry contradicts the leader's log, the follower has installed
-        /// a snapshot from a later leader, which explains the missing entry. Otherwise the follower's disk has lost
-        /// data.
+        /// The follower's last compacted entry, which tells the leader why the acknowledged entry is missing. If
+        /// `start` conflicts with the leader's log, the follower has replaced its log with a snapshot from a later
+        /// leader. If `start` matches the leader's log, the follower's disk has lost data.
         start: LogId,
     },
     /// Tells a former leader that its term is over.
@@ -117,8 +122,9 @@ pub(crate) struct ReadId {
     pub number: ReadNumber,
 }
 
-/// Counts how often the leader has gone back in its log for one follower. A rejection echoes the attempt of its
-/// request, so the leader can ignore rejections that it has already reacted to.
+/// Counts how many times the leader has moved back in its log to retransmit entries to one follower. Each
+/// `AppendEntries` carries the count, and a rejection echoes it. The leader ignores a rejection with an old count,
+/// because it has already moved back since it sent that request.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -160,7 +166,8 @@ impl ReadNumber {
 pub(crate) struct Nonce(#[serde(with = "postcard::fixint::le")] pub u64);
 
 impl Message {
-    /// Checks everything that does not depend on the state of the receiver.
+    /// Returns whether the message is well formed. This covers only the checks that need no knowledge of the receiver's
+    /// state.
     pub(super) fn is_valid(&self) -> bool {
         if self.term > MAX_TERM {
             return false;
@@ -184,7 +191,7 @@ impl Message {
 }
 
 impl Body {
-    /// Returns whether the sender claims to lead the term of the message.
+    /// Returns whether this is a kind of message by which the sender claims to be the leader of the message's term.
     pub(super) fn is_from_leader(&self) -> bool {
         matches!(self, Self::AppendEntries { .. } | Self::Heartbeat { .. } | Self::TimeoutNow)
     }

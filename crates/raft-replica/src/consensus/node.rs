@@ -33,11 +33,11 @@ pub(super) struct Node {
     /// All entries up to this index are committed. The commit index need not be persisted (§3.8): after a restart it
     /// begins at the start of the log, and the leader raises it again.
     commit: Index,
-    /// The last index of the latest snapshot that this process started from or installed. As long as `commit` equals
-    /// this index, it comes from that snapshot and not from a leader, so `leader_must_have` cannot hold the current
-    /// leader to the committed entries.
+    /// The last index of the latest snapshot that this process loaded at startup or installed later. `leader_must_have`
+    /// compares this with `commit`, to tell whether the commit index was raised by a leader or merely taken from a
+    /// snapshot.
     snapshot_commit: Index,
-    /// Messages for the next output.
+    /// The outgoing messages that the next call of `Raft::poll_output` will return.
     messages: Vec<(MemberId, Message)>,
 }
 
@@ -106,7 +106,7 @@ impl Node {
     /// Appends a new entry of this leader, and returns its index (§3.5).
     pub(super) fn append(&mut self, payload: Payload, now: Timestamp) -> Index {
         assert_eq!(self.vote(), Some(self.id), "a leader has voted for itself");
-        // An entry takes one index for each of its commands, and its id holds the last of them.
+        // An entry spans one index for each of its commands, and the entry's id contains the last of those indexes.
         let index = self.log.last().index + payload.width();
         let id = LogId { term: self.term(), index };
         // Timestamps never decrease along the log, even if this leader's clock is behind that of the previous one.
@@ -120,7 +120,8 @@ impl Node {
         self.log.push(entry);
     }
 
-    /// Removes the entries from an index on, since they conflict with those of the leader (§3.5).
+    /// Removes the entries at and after `from`. A follower calls this when those entries conflict with the leader's log
+    /// (§3.5).
     pub(super) fn truncate(&mut self, from: Index) {
         assert!(from > self.commit, "the committed entry {from} must stay");
         self.log.truncate(from);
@@ -143,15 +144,16 @@ impl Node {
     /// Returns whether the current leader is certain to have this member's entry at `index`, so that a mismatch there
     /// proves a safety violation (§3.6).
     ///
-    /// By Leader Completeness, the leader has every entry that was committed in its term or before. A snapshot,
-    /// however, does not record in which term its entries were committed. It may come from a newer leader whose term
-    /// this member has not seen yet. The leader that this member knows is then deposed, and may legitimately lack those
-    /// entries. The result is therefore `false` while the commit index comes only from a snapshot.
+    /// By Leader Completeness, the leader has every entry that was committed in its term or before. However, if this
+    /// member's commit index comes only from a snapshot, the entries may have been committed by a newer leader whose
+    /// term this member has not seen yet. The leader that this member still follows may legitimately lack those
+    /// entries, so the result is `false` in that case.
     pub(super) fn leader_must_have(&self, index: Index) -> bool {
         index <= self.commit && self.commit > self.snapshot_commit
     }
 
-    /// Commits the entries of a snapshot, and continues with the empty log after it (§5.1).
+    /// Installs a snapshot, and raises the commit index to the snapshot's last entry (§5.1). `log` is an empty log that
+    /// starts after that entry, and normally replaces the existing log.
     ///
     /// If the existing log already contains the snapshot's last entry, the existing log is kept instead, because this
     /// member may have acknowledged later entries, and the leader relies on them.
@@ -166,15 +168,15 @@ impl Node {
         self.snapshot_commit = self.snapshot_commit.max(last.index);
     }
 
-    /// Drops entries up to the index `to` from memory (§5.1). Entries that are uncommitted, or have not been handed to
-    /// the disk yet, are always kept.
+    /// Drops entries up to the index `to` from memory (§5.1). An entry is always kept if it is uncommitted, or if it
+    /// has not been submitted for writing yet.
     pub(super) fn compact(&mut self, to: Index, keep_bytes: usize) {
         let to = to.min(self.commit).min(self.writes.submitted());
         self.log.compact(to, keep_bytes);
     }
 
-    /// Notes that the entry after `index` is no longer on the disk, so a follower that is that far behind needs a
-    /// snapshot.
+    /// Records that the entry after `index` is no longer on the disk. From now on, a follower that lacks this entry
+    /// needs a snapshot.
     pub(super) fn forget_history_up_to(&mut self, index: Index) {
         self.log.forget_history_up_to(index);
     }
@@ -186,8 +188,9 @@ impl Node {
         self.log.membership().is_voter(self.id)
     }
 
-    /// Returns whether this member is a voter, or was one and its removal is not committed yet. In the second case it
-    /// must still campaign, because it may be the only member that can win (§4.2.2).
+    /// Returns whether this member is a voter in either the latest membership or the last committed one. A voter whose
+    /// removal is not committed yet must still campaign, because it may be the only member whose log is complete enough
+    /// to win (§4.2.2).
     pub(super) fn may_be_voter(&self) -> bool {
         self.is_voter() || self.committed_membership().is_voter(self.id)
     }
@@ -197,16 +200,17 @@ impl Node {
         // A leader appends a membership only after the previous one is committed (§4.1). So every membership but the
         // last is committed, even if this member's commit index has not reached it.
         let before_last = self.log.membership_index().saturating_sub(1);
-        // If the cluster was restored from a backup, the membership that the restore created counts as committed from
-        // the start. The restore wrote it directly to the disk of the only voter, which is a quorum.
+        // If the cluster was restored from a backup, the membership that the restore created always counts as
+        // committed. That membership has only one voter, and the restore wrote it directly to that voter's disk, so a
+        // quorum already stores it.
         let restored = self.log.membership().origin.index;
         let committed = self.commit.max(before_last).max(restored);
         self.log.membership_at(committed)
     }
 
-    /// Returns whether no membership change can be in progress: the last membership in this log is committed, and so is
-    /// an entry of the current term. The latter ensures that an uncommitted change in another member's log can never
-    /// take effect.
+    /// Returns whether it is certain that no membership change is in progress. This requires that the last membership
+    /// in this log is committed. It also requires that an entry of the current term is committed, because until then,
+    /// an uncommitted change in another member's log could still take effect.
     pub(super) fn is_membership_settled(&self) -> bool {
         self.has_committed_in_term() && self.commit >= self.log.membership_index()
     }
@@ -225,7 +229,8 @@ impl Node {
         !self.is_state_durable() || self.writes.stalled_for() >= self.config.election_timeout
     }
 
-    /// Returns whether the disk is stalled on a write whose entries a snapshot has already replaced.
+    /// Returns whether the disk has been stalled for so long that a snapshot now covers all entries of the oldest
+    /// unfinished write. A follower in this state ignores new entries, because they would pile up in memory.
     pub(super) fn is_disk_overtaken(&self) -> bool {
         self.writes.is_behind(self.log.start().index)
             && self.writes.stalled_for() >= self.config.leader_timeout()
@@ -240,7 +245,8 @@ impl Node {
         self.messages.push((to, message));
     }
 
-    /// Sends a message once the change that was just made is durable (§3.8).
+    /// Queues a message that is sent only after the next write is durable (§3.8). The caller must just have changed the
+    /// vote or the log, so that there is a next write.
     pub(super) fn send_after_write(&mut self, to: MemberId, body: Body) {
         let message = Message { term: self.term(), body };
         self.writes.defer(to, message);

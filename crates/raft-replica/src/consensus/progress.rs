@@ -1,19 +1,21 @@
 //! The leader's side of log replication to one follower (§3.5 and §10.2.2).
 //!
-//! The leader retransmits entries only after a rejection. If an acknowledgement is overdue, it sends a probe: an empty
-//! `AppendEntries` that travels behind the entries. The follower rejects the probe exactly if entries were lost.
+//! The leader retransmits entries only after the follower has rejected a message. If an acknowledgement is overdue, the
+//! leader sends a *probe*: an empty `AppendEntries` that follows the entries already sent. The follower accepts the
+//! probe if all those entries have arrived, and rejects it if any were lost.
 //!
 //! The leader pipelines entries: it sends more without waiting for acknowledgements, until the unacknowledged bytes
 //! fill the follower's *window* (`max_inflight_bytes`).
 //!
-//! A follower that needs entries from before the log in memory gets them from the *history*: the old log segments on
-//! the leader's disk. They are replicated in the same way as entries from memory. The history also contains entries
-//! that were later overwritten, so the leader checks each id before it sends the entry. The follower needs a snapshot
-//! only if the history lacks an entry.
+//! If a follower needs entries that are no longer in memory, the leader reads them from the *history*, which consists
+//! of the old log segments on its disk. These entries are replicated in the same way as entries from memory. The
+//! segments can also contain stale entries that were never committed, so the leader checks the id of each entry before
+//! sending it. The follower needs a snapshot only if an entry is missing from the history.
 //!
-//! Of the fields, only `matched` and `round` affect safety, since the leader counts them for commits and reads.
-//! `matched` rises only to an entry of the leader's log that the follower reported as durable in this term. Neither
-//! falls, unless the follower provably lost entries. Everything else is a guess, and a wrong guess only costs messages.
+//! Only two fields of `Progress` affect safety: the leader uses `matched` to commit entries, and `round` to confirm
+//! reads. `matched` rises only to an entry of the leader's log that the follower has reported as durable in this term.
+//! Neither field ever decreases, unless the follower has provably lost entries. All other fields are estimates, and a
+//! wrong estimate only costs extra messages.
 
 use std::time::Duration;
 
@@ -30,15 +32,16 @@ pub(crate) struct Progress {
     /// The last entry that the follower acknowledged as durable (`matchIndex` in the thesis). It includes the term, so
     /// that heartbeats can still name the entry after the leader has compacted it.
     matched: LogId,
-    /// The next message continues after this index. It is `nextIndex - 1` in the thesis.
+    /// The index after which the next `AppendEntries` begins. This is `nextIndex - 1` in the thesis.
     sent: Index,
     /// The greatest value of `sent` so far.
     max_sent: Index,
-    /// Counts how often `rewind` has moved `sent` back. Each `AppendEntries` carries this number, and a rejection
-    /// echoes it.
+    /// Counts how many times the leader has moved `sent` back in order to retransmit. Each `AppendEntries` carries the
+    /// current count, and the follower echoes it in a rejection.
     ///
-    /// When one message is lost, the follower rejects all those behind it in the pipeline. The first rejection
-    /// increments the number, so the leader recognizes the others as stale and retransmits only once.
+    /// When one message is lost, the follower rejects all the later messages in the pipeline. The leader increments the
+    /// count on the first of these rejections. The remaining rejections still carry the old count, so the leader
+    /// ignores them and retransmits only once.
     attempt: Attempt,
     inflights: Inflights,
     until_probe: Duration,
@@ -49,7 +52,7 @@ pub(crate) struct Progress {
     sent_round: Round,
     /// The commit index in the last message that was sent to this follower.
     sent_commit: Index,
-    /// The last round of heartbeats that the follower confirmed.
+    /// The latest round of heartbeats to which the follower has responded.
     round: Round,
     since_last_contact: Duration,
 }
@@ -65,12 +68,14 @@ enum State {
     Replicate,
     /// The follower needs entries that the leader has neither in memory nor on its disk.
     Snapshot,
-    /// The follower lost entries that it had acknowledged. It gets only heartbeats, and counts for no quorum.
+    /// The follower has lost entries that it had acknowledged, so its disk cannot be trusted. The leader sends it only
+    /// heartbeats, and does not count it towards any quorum.
     RolledBack,
 }
 
 impl Progress {
-    /// Returns the progress of a follower whose log probably matches up to this index.
+    /// Creates the state for a new follower. `sent` is the leader's guess of how far the follower's log matches its
+    /// own, and the first probe checks that guess.
     pub(super) fn new(sent: Index) -> Self {
         Self { sent, max_sent: sent, ..Self::default() }
     }
@@ -112,15 +117,16 @@ impl Progress {
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
-        // Ignore a flush timer that has already expired. It means that the held-back entries could not be sent, for
-        // example because too many bytes are unacknowledged. Only a response can change that, so returning a timeout of
-        // zero would make the caller spin.
+        // Ignore the flush timer if it has already expired. The timer stays expired when the leader was unable to send
+        // the entries that it had held back, for example because too many bytes are unacknowledged. The leader must
+        // then wait for a response from the follower, and a timeout of zero would only make the caller spin.
         let flush = self.until_flush.filter(|time| !time.is_zero());
         [self.next_probe(), flush].into_iter().flatten().min()
     }
 
-    /// Returns the time until the next probe, an empty `AppendEntries` that checks whether earlier ones were lost.
-    /// Returns `None` if the follower has acknowledged everything that was sent, or has lost entries.
+    /// Returns the time until the next probe, an empty `AppendEntries` that checks whether earlier messages were lost.
+    /// Returns `None` if no probe is needed, either because the follower has acknowledged everything, or because the
+    /// leader has stopped replicating to a follower whose disk lost data.
     fn next_probe(&self) -> Option<Duration> {
         let is_idle = self.state == State::Replicate && self.matched.index == self.sent;
         (!is_idle && !self.has_lost_entries()).then_some(self.until_probe)
@@ -158,17 +164,18 @@ impl Progress {
             }
             Body::HeartbeatResponse { round, durable } => {
                 self.round = self.round.max(round);
-                // The follower's last entry may be left over from another leader, so it counts only if this log has it.
+                // Treat the follower's last durable entry as an acknowledgement, but only if the leader's log has the
+                // same entry. The follower may have received that entry from an earlier leader.
                 if node.log().known_id(durable.index) == Some(durable) {
                     self.acknowledge(node, durable.index, durable);
                 }
             }
-            // The follower lacks an entry that it has acknowledged, so its disk has lost data.
+            // The follower lacks an entry that it has acknowledged. The leader concludes that the follower's disk has
+            // lost data, because both innocent explanations are ruled out.
             //
-            // Reordering cannot explain this, because the leader names an entry in a heartbeat only after the
-            // acknowledgement has arrived. The one legitimate explanation would be that the follower has installed a
-            // snapshot from a later leader. The check of `start` rules that out, because such a snapshot would
-            // contradict this log.
+            // The heartbeat cannot have overtaken the entry, because a heartbeat names only entries that were already
+            // acknowledged. Nor can a snapshot from a later leader have replaced the entry: `start`, the last entry of
+            // the follower's snapshot, would then not match this leader's log.
             Body::HeartbeatRejected { missing, start }
                 if (Index(1)..=self.matched.index).contains(&missing)
                     && node.log().matches(start) =>
@@ -186,28 +193,32 @@ impl Progress {
         }
     }
 
-    /// If the follower needs entries that are no longer in memory, returns the index after which to read them from the
-    /// disk. Returns `None` while more than half of `max_inflight_bytes` is unacknowledged, because the caller reads
-    /// about half of that limit at a time.
+    /// Returns the index after which the caller should read entries from the disk for this follower, or `None` if the
+    /// follower needs no entries from the disk.
+    ///
+    /// Also returns `None` while more than half of `max_inflight_bytes` is unacknowledged. Each read yields about half
+    /// of that limit, so the new entries would not fit.
     pub(super) fn wants_entries_after(&self, node: &Node) -> Option<Index> {
         let is_compacted = self.sent < node.log().start().index;
         let has_capacity = self.inflights.bytes() <= node.config.max_inflight_bytes / 2;
         (self.state == State::Replicate && is_compacted && has_capacity).then_some(self.sent)
     }
 
-    /// Sends entries that were read from old log segments on the disk, as far as they are committed and follow `sent`
-    /// without a gap.
+    /// Sends the follower entries that were read from old log segments on the disk. Stops at the first entry that is
+    /// not known to be committed, or that does not directly follow the last entry sent.
     ///
-    /// The caller reads about as many bytes as `max_inflight_bytes` allows. All of them are sent, even if the last
-    /// entry exceeds that limit, because an entry that was held back would have to be read from the disk a second time.
+    /// This function does not enforce `max_inflight_bytes`, because the caller has already sized its read to fit. The
+    /// last entry may still exceed the limit, but is sent anyway, because it would otherwise have to be read from the
+    /// disk a second time.
     pub(super) fn send_history(&mut self, node: &mut Node, to: MemberId, entries: &[LogEntry]) {
         let mut rest = entries;
         while self.state == State::Replicate {
             let compacted = node.log().compacted();
             let Some(previous) = compacted.id(self.sent) else { return };
-            // Send only entries whose ids are known to be committed. The disk also holds entries that were later
-            // overwritten, and the follower would commit such an entry on arrival, because the leader's commit index is
-            // beyond it.
+            // Send an entry only if its id is in `compacted`, which lists the committed entries. The log files can also
+            // contain stale entries that were never committed, because a later leader replaced them. The follower must
+            // not receive a stale entry: the leader's commit index is already past that index, so the follower would
+            // commit the entry at once.
             let unsent = continuation(previous, rest, compacted);
             let entries = self.take_entries(node, unsent, usize::MAX);
             if entries.is_empty() {
@@ -223,7 +234,8 @@ impl Progress {
     fn poll_append(&mut self, node: &Node) -> Option<Body> {
         let log = node.log();
         let previous = log.known_id(self.sent);
-        // The entry before the next one to send is neither in memory nor on the disk, so only a snapshot helps.
+        // An `AppendEntries` must name the entry that precedes its new entries. If the leader has compacted that entry
+        // and no longer knows its id, the follower can catch up only from a snapshot.
         if previous.is_none() && self.sent < log.start().index && !self.has_lost_entries() {
             self.state = State::Snapshot;
         }
@@ -236,14 +248,14 @@ impl Progress {
         if entries.is_empty() && !self.is_probe_due() {
             return None;
         }
-        // Keep probing while a snapshot is needed. The follower may have more entries than the leader knows of, and if
-        // it accepts the probe, replication resumes without the snapshot.
+        // Send probes even if the follower seems to need a snapshot. The follower may have more entries than the leader
+        // thinks, and if it accepts a probe, replication resumes without the snapshot.
         Some(self.append_entries(node, previous.unwrap_or(log.start()), entries))
     }
 
     fn append_entries(&mut self, node: &Node, previous: LogId, entries: Vec<LogEntry>) -> Body {
-        // Postpone the next probe for lost messages, because this message does the same job: the follower rejects it if
-        // an earlier one was lost.
+        // Postpone the next probe. A probe exists to detect lost messages, and this `AppendEntries` does that just as
+        // well, because the follower rejects it if an earlier message was lost.
         self.until_probe = node.config.heartbeat_interval();
         self.sent_commit = node.commit();
         if self.sent == node.log().last().index {
@@ -252,23 +264,26 @@ impl Progress {
         Body::AppendEntries { attempt: self.attempt, previous, entries, commit: node.commit() }
     }
 
-    /// Sends a heartbeat. Unlike in the thesis, a heartbeat is not an empty `AppendEntries`. It does not depend on the
-    /// entries in flight, so it may overtake them on a busy link.
+    /// Sends a heartbeat. Unlike in the thesis, a heartbeat is a separate message, not an empty `AppendEntries`. The
+    /// follower can handle it without having received the entries in flight, so the heartbeat may overtake those
+    /// entries on a busy link.
     ///
-    /// The heartbeat names the last acknowledged entry, so the follower can commit up to there
-    /// regardless of the entries in flight.
+    /// The heartbeat names the last entry that the follower has acknowledged. This tells the follower that its log
+    /// matches the leader's up to that entry, and so how far it may safely commit.
     pub(super) fn send_heartbeat(&mut self, node: &mut Node, to: MemberId, round: Round) {
         self.sent_round = round;
         self.sent_commit = node.commit();
         node.send(to, Body::Heartbeat { round, matched: self.matched, commit: node.commit() });
     }
 
-    /// Stops holding back entries and the commit index, so that they are sent at the end of this turn.
+    /// Makes the leader send this follower any unsent entries and the latest commit index at the end of this turn,
+    /// instead of holding them back for batching.
     pub(super) fn flush(&mut self) {
         self.until_flush = Some(Duration::ZERO);
     }
 
-    /// Starts the flush timer if entries or a commit index remain unsent at the end of a turn, and stops it otherwise.
+    /// Updates the flush timer, which limits how long the leader holds back messages for batching. Called at the end of
+    /// each turn. The timer starts if entries or a new commit index remain unsent, and stops if nothing remains.
     pub(super) fn schedule_flush(&mut self, node: &Node) {
         let is_behind = self.sent < node.log().last().index || self.lacks_commit(node);
         if !is_behind {
@@ -288,7 +303,9 @@ impl Progress {
             || node.log().entries_from(self.sent.next()).any(|entry| entry.is_awaited_by(id))
     }
 
-    /// Returns whether the follower needs the commit index now. Otherwise that can wait for the next message.
+    /// Returns whether the leader should send the follower the new commit index right away, instead of including it in
+    /// a later message. That is the case if the flush timer has expired, or if the follower is waiting for one of the
+    /// newly committed entries, such as a command that it proposed itself.
     pub(super) fn awaits_commit(&self, node: &Node, id: MemberId) -> bool {
         let untold = node.log().entries_from(self.sent_commit + 1);
         let mut committed = untold.take_while(|entry| entry.id.index <= node.commit());
@@ -309,10 +326,12 @@ impl Progress {
         self.state == State::Replicate && self.sent_commit < node.commit().min(self.sent)
     }
 
-    /// Notes that the follower's log reaches `received` in memory, and `durable` on its disk (§3.5).
+    /// Handles an acknowledgement from the follower (§3.5). The follower has received the entries up to `received`, and
+    /// has synced those up to `durable` to its disk.
     fn acknowledge(&mut self, node: &Node, received: Index, durable: LogId) {
-        // Ignore an acknowledgement of entries that the follower cannot have from this leader. The limit is the last
-        // entry sent, or the commit index, because the follower may have received committed entries in a snapshot.
+        // Ignore an implausible acknowledgement. The follower can have received entries in two ways: from this leader's
+        // messages, which reach up to `max_sent`, or in a snapshot, which reaches at most up to the commit index. In
+        // addition, the acknowledged entry must match the leader's log.
         let possible = durable.index..=self.max_sent.max(node.commit());
         let is_own_entry = node.log().matches(durable) && durable.term <= node.term();
         if !possible.contains(&received) || !is_own_entry {
@@ -333,10 +352,12 @@ impl Progress {
         }
     }
 
-    /// Goes back to the last entry at which the two logs can agree, after the follower failed the consistency check.
+    /// Handles a rejected `AppendEntries` by moving `sent` back to the last entry that the follower's log could share
+    /// with the leader's.
     ///
-    /// Going back one entry per rejection would take a round trip for each. Instead, the follower's `hint` and the
-    /// leader's search both skip all entries that cannot match, which can be whole terms (§3.5).
+    /// Moving back by one entry per rejection would cost a round trip for each entry. Instead, both sides skip entries
+    /// that cannot match, often whole terms at a time (§3.5). The follower does so when it chooses `hint`, and the
+    /// leader then searches its own log backwards from `hint`.
     fn handle_rejection(&mut self, node: &Node, hint: LogId) {
         let before = self.sent;
         let log = node.log();
@@ -350,8 +371,8 @@ impl Progress {
         }
     }
 
-    /// Goes back to probing at `index`, and treats all later entries as lost. It never goes back beyond `matched`,
-    /// since the follower has acknowledged those entries.
+    /// Moves `sent` back to `index`, treats all later entries as lost, and switches to probing. `sent` never falls
+    /// below `matched`, because the follower has already acknowledged the entries up to there.
     fn rewind(&mut self, index: Index) {
         self.state = State::Probe;
         self.sent = index.max(self.matched.index);
@@ -367,8 +388,9 @@ impl Progress {
         unsent: impl Iterator<Item = &'a LogEntry>,
         available_bytes: usize,
     ) -> Vec<LogEntry> {
-        // An entry is never split, so the first entry may exceed the size limit for a message. If nothing is in flight,
-        // it may exceed `available_bytes` too. Otherwise a very large entry could never be sent.
+        // The first entry of a message may exceed `max_append_bytes`. If nothing is in flight, the first entry may also
+        // exceed `available_bytes`. Entries cannot be split, so without these two exceptions, a very large entry could
+        // never be sent.
         let mut limit = if self.inflights.is_empty() { usize::MAX } else { available_bytes };
         let mut entries = Vec::new();
         let mut bytes = 0;
@@ -389,7 +411,8 @@ impl Progress {
     }
 }
 
-/// Returns the longest prefix of `entries` that is committed and follows `previous` without a gap.
+/// Returns the leading entries of `entries` that continue the log after `previous`. Stops at the first gap, or at the
+/// first entry whose id is not listed in `committed`.
 fn continuation<'a>(
     mut previous: LogId,
     entries: &'a [LogEntry],

@@ -3,25 +3,27 @@
 //! A read must see every entry that was committed before the read began. So the member asks the leader for its commit
 //! index, the *read index*, and runs the read once it has applied the log up to there.
 //!
-//! Reads are numbered, and a request carries the number of the latest one. The request is sent after that read and all
-//! earlier ones began, so the response is valid for all of them, however late it arrives. The request also carries the
-//! process's nonce, because the numbers start again after a restart, and an old response must not confirm a new read
-//! that has the same number.
+//! Reads are numbered, and a request to the leader carries the number of the latest read. That read and all earlier
+//! ones began before the request was sent, so the response is valid for all of them, however late it arrives. The
+//! request also carries the process's nonce. This is because the numbering starts again after a restart, and a response
+//! from before the restart must not confirm a new read that has the same number.
 
 use std::time::Duration;
 
 use super::message::{Nonce, ReadId, ReadNumber};
 use crate::id::Index;
 
-/// The reads up to `number` may run once the log is applied up to `index`.
+/// The leader's confirmation of linearizable reads. All reads up to `number` may run once the state machine has applied
+/// the log up to `index`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct ConfirmedRead {
     pub number: ReadNumber,
     pub index: Index,
 }
 
-/// Tracks the number of the last read that has begun, the last that was requested from the leader, and the last that
-/// the leader confirmed.
+/// Tracks the linearizable reads of this process. Reads are numbered consecutively, so three numbers suffice: the last
+/// read that has begun, the last read for which a request was sent to the leader, and the last read that the leader has
+/// confirmed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reads {
     nonce: Nonce,
@@ -54,7 +56,8 @@ impl Reads {
         Some(ReadId { nonce: self.nonce, number: self.begun })
     }
 
-    /// Records the leader's response. Ignores it if it is meant for another process, or confirms no new read.
+    /// Records the read index from the leader's response. The response is ignored if it answers a request of another
+    /// process, or if it confirms no new read.
     pub(super) fn confirm(&mut self, id: ReadId, index: Index) {
         let is_open = self.confirmed.number < id.number && id.number <= self.begun;
         if id.nonce == self.nonce && is_open {

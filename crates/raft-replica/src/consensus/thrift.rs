@@ -13,27 +13,29 @@ use crate::id::MemberId;
 /// The longest that the leader delays any message to a follower.
 pub(super) const MAX_DELAY: Duration = Duration::from_millis(4);
 
-/// A request is late after this many times the usual latency.
+/// A request counts as late once it has taken this many times the average latency.
 const LATE: u32 = 3;
 
-/// Limits how often the leader gambles on contacting only a quorum.
+/// The penalty that is added to `Thrift::debt` each time the followers that the leader contacted first respond late,
+/// which forces the leader to contact the remaining followers as well.
 ///
-/// Each time the chosen followers are late and the leader has to *hedge* by contacting the others too, `Thrift::debt`
-/// grows by this much. Each completed request reduces the debt by 1. In the long run, about one request in this many
-/// may therefore be late, which is too few to affect the 99th percentile of the latency.
+/// Each completed request reduces the debt by 1, and while the debt is too high, the leader contacts all followers from
+/// the start. With a penalty of 200, at most about one request in 200 is therefore late in the long run, which is too
+/// few to affect the 99th percentile of the latency.
 const HEDGE_COST: u32 = 200;
 /// While `Thrift::debt` is at least this high, the chosen followers have been late too often, and the leader sends
 /// every request to all followers.
 const MAX_DEBT: u32 = 4 * HEDGE_COST;
 
-/// Picks the followers to serve first, by timing one request at a time. `N` is the increasing number that identifies a
-/// request: a log index for writes, or a round of heartbeats for reads.
+/// Chooses the followers to which the leader sends a new request at once: those that responded fastest to an earlier
+/// request. To find them, it times one request at a time. `N` is the increasing number that identifies a request, which
+/// is a log index for writes, and a round of heartbeats for reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Thrift<N> {
-    /// The followers to serve first, or `None` for all.
+    /// The followers that get new requests at once. `None` means that all followers do.
     quorum: Option<Vec<MemberId>>,
     request: Option<TimedRequest<N>>,
-    /// The moving average of the latency.
+    /// The moving average of the time that a quorum takes to respond to a request.
     latency: Duration,
     /// Grows each time the chosen followers are late, and shrinks with each completed request. See `HEDGE_COST`.
     debt: u32,
@@ -56,7 +58,9 @@ impl<N: Copy + Ord> Thrift<N> {
         self.request.get_or_insert(TimedRequest { number, age: Duration::ZERO });
     }
 
-    /// Notes that these followers completed a quorum for all requests up to a number.
+    /// Records that the followers in `quorum` have responded to all requests up to `number`, and that their responses
+    /// completed a quorum. If that includes the request that is being timed, and they responded in time, the leader
+    /// normally contacts these followers first from now on.
     pub(super) fn handle_quorum(&mut self, number: N, quorum: impl Iterator<Item = MemberId>) {
         let Some(TimedRequest { number: timed, age }) = self.request else { return };
         if number < timed {
@@ -79,7 +83,8 @@ impl<N: Copy + Ord> Thrift<N> {
         }
     }
 
-    /// Returns the time until the timed request is late, and must be sent to the other followers too.
+    /// Returns the time until the request that is being timed counts as late. At that point, the leader must send the
+    /// request to the remaining followers as well.
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
         match self.request {
             Some(request) if self.quorum.is_some() => {

@@ -1,20 +1,21 @@
 //! The randomized election timeout (§3.4).
 //!
 //! Members time out at different moments, so one of them usually wins before the next one campaigns. Unlike in the
-//! thesis, the random part grows after failed elections, until it suits slow links and disks. Any timeout is safe: the
-//! timer decides when a member campaigns, but never who may win (§3.9).
+//! thesis, the random part of the timeout grows after each failed election, so that elections can succeed even with
+//! slow links and disks. Any timeout is safe: the timer decides when a member campaigns, but never which member may win
+//! (§3.9).
 
 use std::time::Duration;
 
-/// Failed elections double the random part of the timeout at most this often.
+/// The maximum number of times that failed elections double the random part of the timeout.
 const MAX_DOUBLINGS: u32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct ElectionTimer {
     timeout: Duration,
     remaining: Duration,
-    /// How many terms this member has entered since it last had a leader. A failed `PreVote` begins no term, so a
-    /// member that is merely partitioned does not back off.
+    /// How many terms this member has entered since it last had a leader. The random part of the timeout grows with
+    /// this count. A partitioned member does not back off, because its `PreVote` fails and so begins no new term.
     elections: u32,
     seed: u64,
 }
@@ -40,8 +41,8 @@ impl ElectionTimer {
         self.remaining = self.timeout + self.jitter();
     }
 
-    /// Makes the timer expire within a quarter of the random part of the timeout. The delay is still random, so that
-    /// members that react to the same event do not all campaign at once.
+    /// Makes the timer expire soon, after at most a quarter of the timeout's random part. The delay is still random, so
+    /// that members that react to the same event do not all campaign at once.
     pub(super) fn shorten(&mut self) {
         let soon = self.jitter() / 4;
         self.remaining = self.remaining.min(soon);
@@ -51,7 +52,7 @@ impl ElectionTimer {
         self.elections = self.elections.saturating_add(1);
     }
 
-    /// Restarts the timer, and ends the back-off.
+    /// Restarts the timer because there is a leader, and resets the back-off from failed elections.
     pub(super) fn handle_leader(&mut self) {
         self.elections = 0;
         self.reset();

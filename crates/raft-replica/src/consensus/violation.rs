@@ -1,18 +1,19 @@
 //! Evidence that Raft's safety is already broken.
 //!
-//! Crashes and lost, delayed or duplicated messages never cause a violation. The cause is always a
-//! disk that loses synced data, a cloned member, a forged message, or a bug. Because the receiver
-//! cannot tell which side is right, it keeps its own state and continues. If it stopped instead,
-//! one bad member could stop all others.
+//! Crashes and lost, delayed or duplicated messages never cause a violation. The cause is always a disk that loses
+//! synced data, a cloned member, a forged message, or a bug. A member that detects a violation cannot tell whether it
+//! or the sender is right, so it keeps its own state and continues. If members stopped on a violation, one bad member
+//! could stop all the others.
 //!
 //! These cases look similar, but are not violations:
 //!
 //! - A follower lacks an entry that it acknowledged. A quorum may still store the entry, so the leader only stops
 //!   counting that follower (`progress.rs`).
-//! - A leader contradicts a snapshot, or a follower acknowledges an entry that its leader lacks. The snapshot may have
-//!   come from a later leader, whose term neither the follower nor the old leader has seen yet.
-//! - A message contains an impossible value, such as an index that was never sent. That shows that the message is bad,
-//!   but not that any member has made an unsafe decision, so the receiver only drops the message.
+//! - The leader's log conflicts with a follower's snapshot, or a follower acknowledges an entry that the leader lacks.
+//!   Both can happen if the follower has installed a snapshot from a later leader, whose term neither the follower nor
+//!   the old leader has seen yet.
+//! - A message contains an impossible value, such as an index that was never sent. Such a message is bad, but does not
+//!   prove that any member has made an unsafe decision, so the receiver simply drops it.
 
 use crate::id::{Index, MemberId, Term};
 

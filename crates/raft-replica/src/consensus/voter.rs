@@ -4,7 +4,8 @@
 //! A granted vote is sent only once it is durable, so a member cannot forget it in a crash and vote again in the same
 //! term. Refusing a vote is always safe.
 //!
-//! No answer depends on the membership, since this log may lack the entry that made this member a voter (§4.1).
+//! A member answers a candidate even if it does not consider itself a voter, because its log may lack the entry that
+//! made it one (§4.1).
 
 use super::message::{Body, Nonce, VoteKind};
 use super::node::Node;
@@ -41,8 +42,9 @@ impl VoteRequest {
                 node.send_after_write(self.candidate, self.grant());
                 VoteDecision::NewVote
             }
-            // The candidate asks again, perhaps because the first response was lost. Repeat the grant, but only if the
-            // vote is durable. Until then, the first response is itself still waiting for the write.
+            // This member has already voted for this candidate, and the response may have been lost. Grant the vote
+            // again, but only if the vote is durable. If it is not durable yet, the original response has not been
+            // sent, and will go out when the write completes.
             Some(vote) if vote == self.candidate && node.is_state_durable() => {
                 node.send(self.candidate, self.grant());
                 VoteDecision::RepeatedVote
@@ -56,8 +58,9 @@ impl VoteRequest {
 
     /// Returns whether the candidate passes the election restriction (§3.6.1).
     ///
-    /// The log with the later last term is more up to date. With equal terms, the longer log is. A committed entry is
-    /// stored on a quorum, so a candidate that lacks it cannot collect a quorum of votes.
+    /// The candidate passes if its log is at least as up to date as this member's. The log whose last entry has the
+    /// later term is more up to date, and if the terms are equal, the longer log is more up to date. A committed entry
+    /// is stored on a quorum, so a candidate that lacks that entry cannot collect a quorum of votes.
     pub(super) fn is_up_to_date(&self, node: &Node) -> bool {
         self.last >= node.log().last()
     }
@@ -70,7 +73,8 @@ impl VoteRequest {
         by_log.then(by_id).is_gt()
     }
 
-    /// Grants a `PreVote`. It binds this member to nothing, so it needs no write (§9.6).
+    /// Grants a `PreVote`. Unlike a real vote, a `PreVote` is not a promise, so nothing has to be written to the disk
+    /// first (§9.6).
     pub(super) fn grant_pre_vote(&self, node: &mut Node) {
         assert_eq!(self.kind, VoteKind::PreVote, "a real vote must be durable");
         node.send(self.candidate, self.grant());

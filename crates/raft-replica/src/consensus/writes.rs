@@ -18,21 +18,24 @@ use super::message::Message;
 use crate::entry::{HardState, LogEntry};
 use crate::id::{Index, MemberId};
 
-/// The leader's disk counts as lagging if a write takes this many times as long as it took on a quorum. Even equal
-/// disks can differ by a factor of two, because a write may have to wait for the one before it.
+/// The leader's disk counts as lagging if a write takes this many times as long as a quorum of followers needed for the
+/// same entries. The factor is well above two, because even on identical disks, a write takes twice as long when it has
+/// to wait for the previous write.
 const LAG_FACTOR: u32 = 4;
 
 /// Counts the writes of one process. The first one is 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct WriteNumber(u64);
 
-/// Changes to make durable. Writes must complete in order, and `entries` must not become durable before `state`,
-/// because the log on the disk must not be ahead of the term.
+/// A set of changes that the caller must make durable. The caller must complete writes in order. Within a write,
+/// `entries` must not become durable before `state`, because a crash could otherwise leave entries on the disk whose
+/// term is later than the stored current term.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Write {
     pub number: WriteNumber,
     pub state: HardState,
-    /// New entries. They replace everything from the index of the first one on.
+    /// The entries to append. If the log on the disk already has entries at or after the first index of these entries,
+    /// the old entries are discarded.
     pub entries: Vec<LogEntry>,
     /// Messages to send when the write is durable.
     pub then: Vec<(MemberId, Message)>,
@@ -57,10 +60,10 @@ pub(super) struct Writes {
 struct InFlight {
     number: WriteNumber,
     state: HardState,
-    /// After this write, the current log is durable up to this index.
+    /// The index up to which the log will be durable once this write completes. A truncation of the log lowers it.
     last: Index,
     began_at: Duration,
-    /// How long a quorum of followers took to write the same entries.
+    /// How long a quorum of followers took to write the same entries. `None` until a quorum has acknowledged them.
     quorum_latency: Option<Duration>,
 }
 
@@ -88,17 +91,20 @@ impl Writes {
         self.clock - self.last_completed_at
     }
 
-    /// Returns whether the oldest write in flight ends at or before `index`.
+    /// Returns whether the oldest write in flight contains no entries after `index`. Returns `false` if no write is in
+    /// flight.
     pub(super) fn is_behind(&self, index: Index) -> bool {
         self.in_flight.front().is_some_and(|write| write.last <= index)
     }
 
-    /// Returns how long the last write took, or the current one if that is longer.
+    /// Estimates the latency of the disk. This is the duration of the last completed write, or the time for which the
+    /// disk has currently been stalled, whichever is longer.
     pub(super) fn latency(&self) -> Duration {
         self.latency.max(self.stalled_for())
     }
 
-    /// Returns whether the disk has been stalled for `limit`, on entries that a quorum wrote much faster.
+    /// Returns whether the local disk has been stalled for at least `limit`, although a quorum has written the same
+    /// entries much faster. A leader whose disk lags in this way steps down.
     pub(super) fn lags_behind_quorum(&self, limit: Duration) -> bool {
         let Some(write) = self.in_flight.front() else { return false };
         let Some(quorum_latency) = write.quorum_latency else { return false };
@@ -115,7 +121,7 @@ impl Writes {
         self.deferred.push((to, message));
     }
 
-    /// Returns a write with all changes since the last one.
+    /// Returns a write that contains all changes since the previous write, or `None` if nothing has changed.
     pub(super) fn poll(&mut self, state: HardState, log: &Log) -> Option<Write> {
         let entries: Vec<_> = log.entries_from(self.submitted().next()).cloned().collect();
         let submitted_state = self.in_flight.back().map_or(self.durable_state, |write| write.state);
@@ -132,14 +138,15 @@ impl Writes {
             began_at: self.clock,
             quorum_latency: None,
         });
-        // Drop deferred messages of an earlier term. The vote or the entries that they report may have been replaced
-        // since, in which case this write does not make them durable.
+        // Drop the deferred messages of earlier terms. Each deferred message tells its recipient that a vote or some
+        // entries are durable. After a change of term, that vote or those entries may have been replaced before they
+        // were ever written, so the message could be false.
         self.deferred.retain(|(_, message)| message.term == state.term);
         let then = self.deferred.drain(..).collect();
         Some(Write { number, state, entries, then })
     }
 
-    /// Notes that all writes up to a number are durable.
+    /// Records that all writes up to and including `number` are durable.
     pub(super) fn complete(&mut self, number: WriteNumber) {
         let count = self.in_flight.partition_point(|write| write.number <= number);
         for write in self.in_flight.drain(..count) {
@@ -150,8 +157,9 @@ impl Writes {
         }
     }
 
-    /// Notes that a quorum has written the entries up to `index`, and records how long that took for each local write
-    /// that is still in flight. `lags_behind_quorum` compares the local disk with that time.
+    /// Records that a quorum has written the entries up to `index`. If the local writes of those entries are still in
+    /// flight, each of them remembers how long the quorum took, so that `lags_behind_quorum` can compare the local disk
+    /// with the quorum.
     pub(super) fn handle_commit(&mut self, index: Index) {
         let known = self.in_flight.partition_point(|write| write.quorum_latency.is_some());
         for write in self.in_flight.range_mut(known..).take_while(|write| write.last <= index) {
@@ -159,8 +167,9 @@ impl Writes {
         }
     }
 
-    /// Records that the log was truncated at `from`. Writes in flight may still contain the removed entries, so their
-    /// last index is lowered too. Otherwise their completion would mark the replacement entries as durable.
+    /// Records that the entries at and after `from` were removed from the log. A write in flight may still contain
+    /// removed entries, so this also lowers the last index of each such write. Otherwise, when that write completed,
+    /// new entries at the same indexes would wrongly count as durable.
     pub(super) fn truncate(&mut self, from: Index) {
         self.durable = self.durable.min(from - 1);
         for write in self.in_flight.iter_mut().rev().take_while(|write| write.last >= from) {
@@ -168,7 +177,7 @@ impl Writes {
         }
     }
 
-    /// Notes that a durable snapshot up to an index replaced the log.
+    /// Records that the log was replaced by a durable snapshot that ends at `index`.
     pub(super) fn install_snapshot(&mut self, index: Index) {
         self.durable = index;
         for write in &mut self.in_flight {

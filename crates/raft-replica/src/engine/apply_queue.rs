@@ -1,7 +1,9 @@
 //! Tracks the committed entries on their way to the state machine, and the reads that wait for them.
 //!
-//! - `applied <= dispatched <= commit`, and none of the three ever decreases. This holds because the state machine runs
-//!   its jobs in order, and because the engine installs a snapshot only if it is ahead of the commit index.
+//! - `dispatched` is the last entry that was passed to the state machine, and `applied` is the last entry that the
+//!   state machine has finished. `applied <= dispatched <= commit` always holds, and none of the three ever decreases.
+//!   This is because the state machine runs its jobs in order, and because the engine installs a snapshot only if the
+//!   snapshot is ahead of the commit index.
 //! - The log contains all entries after `dispatched`. Compaction drops only entries that a snapshot includes, and this
 //!   server's snapshots include only entries that were dispatched.
 
@@ -16,7 +18,7 @@ use crate::machine::{Sessions, StoredSnapshot};
 pub(super) struct ApplyQueue {
     /// The last entry that was passed to the state machine.
     dispatched: Index,
-    /// The session table as of the entry `dispatched`.
+    /// The table of sessions, as it stands after all entries up to `dispatched`.
     sessions: Sessions,
     applied: Index,
     /// The index of the last command that the state machine completed. It advances during a job of many commands,
@@ -27,8 +29,9 @@ pub(super) struct ApplyQueue {
     /// The linearizable reads that Raft has confirmed, and that wait until the state machine has applied their read
     /// index.
     reads: VecDeque<ConfirmedRead>,
-    /// The most reads that wait in `reads` for their own read index. When the queue is full, each new read replaces the
-    /// one at the back, which then has to wait for the later index of the new read.
+    /// Limits the length of `reads`, which holds at most this many reads plus one. When the queue is full, a new read
+    /// replaces the last one in the queue. The replaced read is not lost, because running a read also releases all
+    /// reads with lower numbers. It merely has to wait until the new read's index is applied.
     max_reads: usize,
     ready_reads: ReadNumber,
 }
@@ -71,7 +74,8 @@ impl ApplyQueue {
         self.progress = index;
     }
 
-    /// Skips ahead to the end of a snapshot. The caller must pass the snapshot to the state machine.
+    /// Advances `dispatched` to the last entry of a snapshot, and adopts the snapshot's sessions. The caller must also
+    /// pass the snapshot to the state machine.
     pub(super) fn handle_snapshot(&mut self, snapshot: &StoredSnapshot) {
         self.snapshot = snapshot.id.last.index;
         assert!(self.snapshot >= self.dispatched, "a snapshot would roll the state back");

@@ -21,20 +21,22 @@ use crate::membership::{Membership, Servers};
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Reconfigure(Servers),
-    /// Sets the target (the list of servers that the cluster should have) to `servers` by compare-and-swap. The call
-    /// fails unless the current target is `base`, or already equals `servers`.
+    /// Sets the target (the list of servers that the cluster should have) to `servers`, like a compare-and-swap. The
+    /// call fails if the current target is neither `base` nor `servers`.
     ReconfigureFrom {
         base: Servers,
         servers: Servers,
         until: ReconfigureUntil,
     },
     TransferLeadership(Pid),
-    /// Waits until this server's commit index covers every command that was answered before the call. Unlike a
-    /// linearizable read, it does not wait for the state machine to apply those commands.
+    /// Waits until this server's commit index includes every command that had completed anywhere in the cluster when
+    /// the call began. Unlike a linearizable read, a barrier does not wait for the state machine to apply those
+    /// commands.
     Barrier,
 }
 
-/// Determines when the call for a membership change returns. The cluster completes the change either way.
+/// Determines how long a request for a membership change waits before it returns. This affects only the waiting: with
+/// either value, the cluster carries out the whole change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReconfigureUntil {
     /// Return as soon as the new server list is committed. Servers may still have to join or leave.
@@ -56,9 +58,9 @@ pub(super) enum Decision {
     /// The call completed.
     Reply(CallId, Result<(), CallError>),
     TransferLeadership(MemberId),
-    /// This server leads, so it handles the request itself.
+    /// Handle this request for a new server list locally, because this server is the leader.
     SetTarget(SetTarget),
-    /// Send the request to this leader.
+    /// Send this request for a new server list to the given member, which is the leader.
     AskLeader(MemberId, SetTarget),
 }
 
@@ -76,7 +78,8 @@ enum Stage {
     /// The call waits until the linearizable read with this number is confirmed. Each call begins with such a read, so
     /// that it sees all changes that were committed before it.
     Reading(ReadNumber),
-    /// The call waits until this server's commit index reaches this read index.
+    /// The leader has confirmed the call's initial read, and has returned the index stored here. The call waits until
+    /// this server's commit index reaches that index.
     CatchingUp(Index),
     /// This server has caught up with all changes that were committed before the call. The call has not sent its
     /// request yet.
@@ -113,7 +116,8 @@ impl Calls {
         }
     }
 
-    /// Returns the requests that the calls make now, and the replies to those that completed.
+    /// Advances all open calls, and returns the actions that the engine must take for them: requests to make, and
+    /// replies to deliver for the calls that have completed or timed out.
     pub(super) fn poll(
         &mut self,
         raft: &Raft,
@@ -155,8 +159,9 @@ impl OpenCall {
         }
     }
 
-    /// Returns the member to transfer the leadership to, if this call is a transfer and is ready. Each call tries only
-    /// once, because repeated attempts would keep the leader from accepting commands.
+    /// Returns the member that should become the leader, if this call is a leadership transfer and has reached the
+    /// stage `Ready`. Each call attempts the transfer only once. The leader accepts no commands during a transfer, so
+    /// repeated attempts would block the cluster's writes.
     fn poll_transfer(&mut self, raft: &Raft) -> Option<MemberId> {
         let Call::TransferLeadership(to) = self.call else { return None };
         let Stage::Ready = self.stage else { return None };
@@ -182,8 +187,9 @@ impl OpenCall {
                 if target == servers && *until == ReconfigureUntil::Listed {
                     return Some(Ok(()));
                 }
-                // Compare the target with `base` only before the first request. If the target changes later,
-                // `reconfigure` notices that, and fails the call.
+                // Compare the current target (the server list) with `base` only until this call has made its first
+                // request. If another call changes the target after that, `reconfigure` detects the change and fails
+                // this call.
                 let is_first = matches!(self.stage, Stage::Ready);
                 if is_first && target != base && target != servers {
                     return Some(Err(CallError::ListChanged));
@@ -193,9 +199,10 @@ impl OpenCall {
         }
     }
 
-    /// Advances a call that sets the target, the list of servers that the cluster should have. The request is a
-    /// compare-and-swap on the version of the membership. Returns the result once the members match the target or the
-    /// call has failed, and `None` until then.
+    /// Advances a call that sets the target, which is the list of servers that the cluster should have. The call's
+    /// request names the current version of the membership, and the leader accepts the request only if that version is
+    /// still current. Returns the call's result once the members match the target or the call has failed, and `None`
+    /// until then.
     fn reconfigure(
         &mut self,
         servers: &Servers,
@@ -213,8 +220,9 @@ impl OpenCall {
                 Some(Err(CallError::Superseded))
             }
             Stage::Accepted => Some(Err(CallError::Superseded)),
-            // Make the first request, or renew an outdated one. A request becomes outdated when a step of an earlier
-            // change increases the version of the membership but leaves the target as it is.
+            // Make the first request, or replace an outdated request. A request names the version of the membership
+            // that it is based on. It becomes outdated if the version increases while the target stays the same, for
+            // example because the leader has just promoted a learner as part of an earlier change.
             _ => {
                 if let Err(refusal) = target::check(current, sessions, servers) {
                     return Some(Err(refusal));
@@ -226,8 +234,8 @@ impl OpenCall {
         }
     }
 
-    /// Returns the request for the new target, if one is due. The call repeats its request until a new membership is
-    /// committed.
+    /// Returns the request for a new target (server list), if it is time to send that request. Requests can be lost, so
+    /// the call repeats its request until a new membership is committed.
     fn poll_request(&mut self, raft: &Raft, retry_interval: Duration) -> Option<Decision> {
         let Stage::Requested(base) = &self.stage else { return None };
         let (Call::Reconfigure(servers) | Call::ReconfigureFrom { servers, .. }) = &self.call
@@ -248,7 +256,8 @@ impl OpenCall {
 /// Returns whether a membership change is complete from the point of view of this server, whose member id is `own`.
 fn is_complete(current: &Membership, own: MemberId) -> bool {
     let is_tidy = current.leaving.is_empty() && current.former_keys.is_empty();
-    // A leader that removed itself never sees the final cleanup entry, so it must not wait for that entry.
+    // A change normally ends with a cleanup entry that clears `leaving` and `former_keys`. A leader that has removed
+    // itself from the cluster never receives that entry, so it must not wait for the cleanup.
     let is_removed = current.removed.contains(&own);
     current.has_reached_target() && (is_tidy || is_removed)
 }

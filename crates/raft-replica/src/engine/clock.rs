@@ -9,7 +9,8 @@
 //! [`ClockReading`]. The leader stamps a new entry with its own count, which is more precise than readings that are a
 //! heartbeat old, but clamps the timestamp between two bounds that each need a quorum:
 //!
-//! - The lower bound is the latest time that a quorum of the voters has reached, each by its wall clock or its count.
+//! - The lower bound is the latest time that a quorum of the voters has reached. A voter has reached a time if either
+//!   its wall clock or its count has.
 //! - The upper bound is computed in the same way, except that a *tolerance* of two election timeouts is added to each
 //!   wall clock, to allow for the age of the readings.
 //!
@@ -32,17 +33,19 @@ use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind};
 use crate::timestamp::Timestamp;
 
-/// While a server's estimate of the log time is ahead of its wall clock, the estimate runs slower by `1 / SLOWDOWN`, so
-/// that the wall clock eventually catches up.
+/// Determines how much a server slows down its estimate of the log time while that estimate is ahead of its wall clock.
+/// With a value of 10, the estimate runs one tenth slower, so that the wall clock eventually catches up.
 const SLOWDOWN: u32 = 10;
 
-/// The status shows a warning if the log time is ahead of the wall clocks by more than this. The limit is low because
-/// request ids contain the client's time, and a busy cluster may reject ids as expired after a few seconds. Even a
-/// small lead can therefore make it reject the ids of clients whose clocks are correct.
+/// The status shows a warning if the log time (the timestamps of new entries) is ahead of the wall clocks by more than
+/// this. The limit is low because a request id contains the client's wall-clock time, and a busy cluster may reject an
+/// id as expired once it is a few seconds older than the log time. If the log time is even slightly ahead, new ids from
+/// clients with correct clocks can therefore be rejected.
 const TOLERATED_LEAD: Duration = Duration::from_secs(5);
 
-/// The lead of the log time over the wall clocks must change by more than this before the warning is updated. Clock
-/// readings can arrive out of order, so near a threshold the warning would otherwise flap.
+/// The warning that the log time is ahead of the wall clocks is updated only when the difference has changed by more
+/// than this. The measured difference fluctuates, because clock readings can arrive out of order, so the warning would
+/// otherwise flap near a threshold.
 const LEAD_HYSTERESIS: Duration = Duration::from_millis(500);
 
 /// Keeps this server's estimate of the log time, and the latest clock reading of each member.
@@ -52,11 +55,13 @@ pub(super) struct Clock {
     /// This server's estimate of the log time, as a duration since 1970. It starts from the timestamp of a recent
     /// entry, and advances with the monotonic clock.
     count: Duration,
-    /// The timestamp of the last log entry as of the previous tick. If it changes, the log has a new last entry.
+    /// The timestamp that the last log entry had at the previous tick. `follow_entry` compares it with the current one
+    /// to detect that the log has a new last entry.
     last: Timestamp,
     samples: BTreeMap<MemberId, Sample>,
-    /// The age up to which a member's clock reading counts as fresh. To allow for readings of this age, the timestamp
-    /// of a new entry may be ahead of the reported wall clocks by the same amount.
+    /// The maximum age at which a member's clock reading still counts as fresh. A member's clock may have advanced by
+    /// this much since its reading, so the timestamp of a new entry may also be this far ahead of the reported wall
+    /// clocks.
     tolerance: Duration,
     /// How far the log time was ahead of the wall clocks at the last call of [`settle_lead`](Self::settle_lead).
     settled_lead: Duration,
@@ -81,8 +86,9 @@ impl Clock {
         }
     }
 
-    /// Advances the clock by `elapsed`, and returns the reading that this server puts into its packets. `log` must be
-    /// unchanged since the end of the previous turn, because `elapsed` is counted from then.
+    /// Advances the clock by `elapsed`, and returns the reading that this server puts into its packets. The caller must
+    /// call this at the start of a turn, before any input changes `log`. Otherwise `elapsed` would be added to the
+    /// timestamp of an entry that has only just arrived.
     pub(super) fn tick(&mut self, elapsed: Duration, wall: Timestamp, log: &Log) -> ClockReading {
         self.follow_entry(log.last_time());
         let at_full_speed = self.count.saturating_add(elapsed);
@@ -98,18 +104,20 @@ impl Clock {
         reading
     }
 
-    /// Corrects this server's estimate of the log time (`count`) if the log has a new last entry, whose timestamp is
-    /// `last`.
+    /// Corrects this server's estimate of the log time (`count`) when the log has a new last entry. `last` is the
+    /// timestamp of that entry.
     fn follow_entry(&mut self, last: Timestamp) {
         if last == self.last {
             return;
         }
-        // An entry is always slightly old when it arrives, so `count` is normally ahead of it, and is left alone.
-        // Resetting `count` to every entry would stop the time of a busy log that is ahead of the wall clocks.
+        // An entry is always slightly old when it arrives, so `count` is normally a little ahead of the entry's
+        // timestamp. Leave `count` alone in that case. Resetting it for every entry would discard the time that has
+        // passed since the entry was stamped. In a busy cluster whose log time is ahead of the wall clocks, the log
+        // time would then stand still.
         //
-        // However, reset `count` if it is far ahead of the entry, which happens when the monotonic clock has jumped.
-        // Otherwise the error would stay, and jumps on several servers on different days could add up to a quorum with
-        // the wrong time.
+        // However, reset `count` if it is far ahead of the entry, which means that the monotonic clock has jumped. If
+        // such errors were never corrected, separate jumps on different servers could accumulate over days, until a
+        // quorum agreed on a wrong time.
         let has_run_away = self.now().ahead_of(last) > self.tolerance;
         let was_log_replaced = last < self.last;
         if has_run_away || was_log_replaced || self.now() < last {
@@ -127,14 +135,15 @@ impl Clock {
     /// Only a leader calls this. Followers rarely exchange packets with each other, so they lack fresh readings from a
     /// quorum, and their membership may be outdated.
     pub(super) fn entry_time(&self, membership: &Membership) -> Timestamp {
-        // The lower bound uses only fresh readings. Otherwise old readings of clocks that were wrong on different days
-        // could add up to a quorum, and force the time forward.
+        // Compute the lower bound for the timestamp from fresh readings only. Suppose that one server's clock was far
+        // ahead yesterday, and another's is far ahead today. If the old reading still counted, the two readings could
+        // form a quorum and force the log time forward.
         let earliest = membership.quorum_value(|id| match self.samples.get(&id) {
             Some(Sample { reading, freshness }) if !freshness.has_expired() => reading.latest(),
             _ => Timestamp(0),
         });
-        // The upper bound must use old readings too. If this server's monotonic clock jumps, all readings suddenly look
-        // old, and that is exactly when the bound is needed.
+        // Compute the upper bound from all readings, including expired ones. The upper bound protects against a jump of
+        // this server's monotonic clock, and such a jump makes all readings expire at once.
         let latest = membership.quorum_value(|id| match self.samples.get(&id) {
             Some(Sample { reading, .. }) => reading.wall.after(self.tolerance).max(reading.log),
             None => Timestamp(0),
@@ -149,10 +158,11 @@ impl Clock {
 
     /// Returns a lower bound for the timestamp of the next entry. Unlike `entry_time`, this works on any server.
     ///
-    /// The timestamp of the last entry is always such a bound. A later time is returned only if both of this server's
-    /// clocks have reached it, because the monotonic clock can drift during weeks without entries. Both local clocks
-    /// could also be ahead, so if there are fresh readings of other servers, one of them must have reached that time
-    /// too.
+    /// Timestamps never decrease, so the timestamp of the last entry is always a valid bound, but in an idle cluster it
+    /// can be weeks old. This function returns a later time if both this server's wall clock and its estimate of the
+    /// log time have reached that time. The estimate alone is not enough, because it drifts with the monotonic clock.
+    /// Both local values could be ahead, so if other servers have sent fresh clock readings, at least one of those
+    /// servers must have reached that time as well.
     pub(super) fn lower_bound(&self, raft: &Raft) -> Timestamp {
         let wall = self.samples.get(&self.own).map_or(Timestamp(0), |own| own.reading.wall);
         let others = self.samples.iter().filter(|(id, _)| **id != self.own);
@@ -173,8 +183,9 @@ impl Clock {
 
     /// Returns how far the log time is ahead of the wall clocks of a quorum.
     ///
-    /// A follower considers only its own reading and that of its leader. It hears from the other followers so rarely
-    /// that their readings would keep expiring, which would make the warning flap.
+    /// A follower considers only its own clock reading and that of its leader. Followers rarely hear from each other,
+    /// so the other followers' readings would alternate between fresh and expired, and the warning that is based on
+    /// this value would flap.
     fn lead(&self, raft: &Raft) -> Duration {
         let counts = |id| raft.is_leader() || id == self.own || Some(id) == raft.leader();
         let lead_over = |id| match self.samples.get(&id) {
@@ -203,8 +214,9 @@ impl Clock {
     }
 }
 
-/// Rounds the number of seconds in the warning to a multiple of five, or to two significant digits if that is coarser.
-/// The exact number shrinks continuously, and each change of the warning's text would be logged.
+/// Rounds `lead` for display in the warning, to a multiple of five seconds or to two significant digits, whichever is
+/// coarser. Each change of the warning's text is logged, and the exact value changes all the time, so an unrounded
+/// value would flood the application's log.
 fn round_seconds(lead: Duration) -> u64 {
     let seconds = lead.as_secs();
     let step = 10_u64.pow((seconds / 10).max(1).ilog10()).max(5);

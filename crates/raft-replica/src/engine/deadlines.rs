@@ -15,7 +15,7 @@ const ENTRIES_PER_INTERVAL: u32 = 5;
 #[derive(Debug)]
 pub(super) struct Deadlines {
     heartbeat_interval: Duration,
-    /// The deadline of this server's state machine.
+    /// The next time at which this server's state machine wants `on_deadline` to be called, if any.
     own: Option<Deadline>,
     /// Limits how often a leader appends an entry for a deadline, and how often a follower sends a reminder.
     pause: Timer,
@@ -28,7 +28,7 @@ pub(super) enum Decision {
     /// Append an empty entry. Its timestamp is at or after the deadline, so each server calls `on_deadline` when it
     /// applies the entry.
     Append,
-    /// Tell the leader of an overdue deadline.
+    /// Send the leader a reminder that this deadline is overdue, so that the leader appends an entry for it.
     Remind(MemberId, Deadline),
 }
 
@@ -71,8 +71,9 @@ impl Deadlines {
         if raft.is_leader() {
             return self.handle_reminder(deadline, raft, clock);
         }
-        // Remind the leader of an overdue deadline. If the leader's state machine hangs, the leader does not know about
-        // the deadline, and would never append an entry for it.
+        // Send the leader a reminder if the deadline is overdue. The leader normally learns of a deadline from its own
+        // state machine. If that state machine hangs, only a follower's reminder can make the leader append an entry
+        // for the deadline.
         let overdue_for = clock.now().ahead_of(deadline.time);
         if overdue_for > self.heartbeat_interval && self.pause.fire(self.heartbeat_interval) {
             return Decision::Remind(leader, deadline);
@@ -92,8 +93,9 @@ impl Deadlines {
     }
 }
 
-/// Returns whether this server is a leader that accepts proposals, and its log has no entry yet that will trigger
-/// `on_deadline` for this deadline.
+/// Returns whether this server has to append an entry once `deadline` is due. That is the case if this server is a
+/// leader that accepts proposals, and its log does not yet contain an entry that will trigger `on_deadline` for this
+/// deadline.
 fn needs_entry(deadline: Deadline, raft: &Raft) -> bool {
     let log = raft.log();
     let lacks_entry = log.last_time() < deadline.time || log.last().index == deadline.after;

@@ -1,9 +1,9 @@
 //! Finds state machines that respond differently to the same commands.
 //!
 //! Each process sends the checksums of its responses to all members. Two checksums are compared only if they cover
-//! exactly the same entries, so restarts and snapshots cause no false alarm. A difference between two servers does not
-//! show which of them is wrong. The leader therefore marks a session as diverged only if a quorum of the voters agrees
-//! on a different checksum.
+//! exactly the same entries, so restarts and snapshots cause no false alarm. If two servers have different checksums,
+//! either server could be the wrong one. The leader therefore marks a process's session as diverged only if a quorum of
+//! the voters agrees on a checksum that differs from the checksum of that process.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,14 +14,16 @@ use crate::machine::{Checksum, Checksums, Sessions};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind};
 
-/// How often a server sends its latest checksums. This is shorter than the window of log time that one checksum covers.
+/// How often a server sends its latest checksums to the other members. One checksum covers the entries of a fixed
+/// period of time, and this interval is shorter than that period.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Divergence {
     session: SessionId,
-    /// The recent checksums of each process, by its session. The map always contains this process, and it keeps another
-    /// process only while that process has the current session of its member.
+    /// The recent checksums of each process, keyed by the process's session id. The history of the local process is
+    /// always present. The history of another process is removed after that process's session has ended, for example
+    /// because its server has restarted.
     histories: BTreeMap<SessionId, ChecksumHistory>,
     /// How many checksums each history keeps.
     kept: usize,
@@ -30,9 +32,11 @@ pub(super) struct Divergence {
 
 #[derive(Debug, Default)]
 struct ChecksumHistory {
-    /// The checksums, by the first entry of their range.
+    /// The checksums. Each one covers a range of log entries, and is keyed by the index of the first entry in that
+    /// range.
     checksums: BTreeMap<Index, Checksum>,
-    /// The first checksum received from this history's process that contradicts the local checksum of the same entries.
+    /// The first checksum that the other process sent which differed from this server's own checksum of the same
+    /// entries. It is kept so that the status can name the entries for which the responses differed.
     difference: Option<Checksum>,
 }
 
@@ -73,7 +77,7 @@ impl Divergence {
         history.difference = history.difference.or(different);
     }
 
-    /// Returns the checksums for the other members, if they are due.
+    /// Returns this process's two latest checksums if it is time to send them to the other members.
     pub(super) fn poll_checksums(&mut self) -> Option<Vec<Checksum>> {
         if !self.next_report.fire(INTERVAL) {
             return None;
@@ -109,8 +113,9 @@ impl Divergence {
         outvoted
     }
 
-    /// Returns a problem if the cluster has marked this server as diverged. Otherwise returns a warning for each other
-    /// member that is marked, or whose checksums differ from this server's.
+    /// Returns the status conditions that report divergence. If the cluster has marked this server as diverged, the
+    /// result is a single problem. Otherwise the result has one warning for each other member that is marked as
+    /// diverged, or whose checksums differ from this server's.
     pub(super) fn conditions(
         &self,
         sessions: &Sessions,
@@ -150,8 +155,8 @@ impl Divergence {
     }
 }
 
-/// Returns the part of a message that names the entries of a mismatching checksum, or an empty string if the checksum
-/// is unknown.
+/// Returns a phrase such as " within the entries 10 to 20", which tells the operator where the responses differed.
+/// Returns an empty string if `checksum` is `None`.
 fn location(checksum: Option<Checksum>, membership: &Membership) -> String {
     let Some(checksum) = checksum else { return String::new() };
     let first = membership.origin.entry_index(checksum.first);

@@ -11,8 +11,9 @@
 //! | [`conditions`] | What has *changed* in the status? | A disk works again, so the subscribers get an event. |
 //!
 //! A [`Condition`](crate::Condition) is one line in a server's status, with a severity. Problems and faults are two
-//! sources of conditions, and [`status`](super::status) collects them from all parts of the engine. An inquiry gathers the
-//! statuses of all members, and passes them to `availability` if it has to decide whether a server may stop.
+//! sources of conditions, and [`status`](super::status) collects the conditions from all parts of the engine. An
+//! inquiry gathers the statuses of all members. To decide whether a server may stop, the inquiry passes those statuses
+//! to `availability`.
 //!
 //! Nothing here affects safety. A wrong verdict can cause a needless leader change or refuse a safe restart, but it cannot
 //! change what is committed. `docs/internals/health.md` explains the rules.

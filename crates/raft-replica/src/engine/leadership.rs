@@ -1,24 +1,25 @@
 //! Decides when a leader hands over, and chooses its successor (Ongaro's thesis, §3.10).
 //!
-//! Each packet carries the [`Fitness`] of its sender, and a leader hands over whenever a voter is fitter than itself.
-//! To add a reason for a handover, return a lower level from `Engine::fitness`. The reason must still apply after the
-//! server has become a follower. Otherwise two servers that are unfit only while they lead would hand over to each
-//! other forever.
+//! Each packet carries the [`Fitness`] of its sender, and a leader hands over whenever a voter is fitter than the
+//! leader. To add a new reason for a handover, make `Engine::fitness` return a lower level while that reason applies.
+//! The level must stay low after the server has become a follower. If two servers were each unfit only while leading,
+//! they would hand the leadership back and forth forever.
 //!
-//! A handover can fail, for example because the successor lost its connection to the other voters. The leader then
-//! tries all other candidates before it asks the first one again. It pauses between the attempts, because it accepts no
-//! commands while an attempt is in progress.
+//! A handover can fail, for example because the successor has lost its connection to the other voters. The leader then
+//! tries all other candidates before it asks the same voter again. The leader pauses between attempts, because it
+//! cannot accept commands during an attempt.
 //!
-//! A *preferred leader* is a fit server with a higher priority than the current leader. A handover to it is never
-//! urgent, so two rules keep a preferred leader in a crash loop from disturbing the cluster. A server announces its
-//! priority only after it has been fit for a while, and a leader doubles its pause after each attempt.
+//! A *preferred leader* is a fit server with a higher priority than the current leader. If such a server kept crashing
+//! and restarting, it could cause a leader change after every restart. Two rules prevent that: a server announces its
+//! priority only after it has been fit for a while, and a leader doubles its pause after each attempt to hand over.
 //!
-//! An unhealthy leader also doubles its pause. Such a leader can usually still commit the commands of the other
-//! servers, and its problem may move with the leadership. For example, clients may send slow queries to whichever
-//! server leads, and block its state machine. The handovers then end once the pause is longer than such a query.
+//! An unhealthy leader also doubles its pause after each attempt. It can afford to wait, because it can usually still
+//! commit the commands of the other servers. Handing over may not even help, because some problems affect whichever
+//! server leads. For example, clients may send slow queries to the leader, which block its state machine. In that case
+//! the pause grows until a query finishes within it, and the handovers stop.
 //!
-//! Slow snapshots likewise fill the log of each leader in turn. A lack of space therefore makes a handover urgent only
-//! if the disk is almost full or snapshots fail.
+//! A log that is full because snapshots are slow is another problem that affects each new leader in turn. A lack of
+//! space therefore makes a handover urgent only if the disk is almost full or snapshots fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,11 +38,11 @@ const RETRY_PAUSE: u32 = 10;
 /// a server in a crash loop from attracting the leadership after each restart.
 const PROBATION: u32 = 20;
 
-/// The pause before a non-urgent handover doubles with each attempt, but at most this many times.
+/// The maximum number of times that the pause before a non-urgent handover is doubled. Each attempt doubles it once.
 const MAX_DOUBLINGS: u32 = 7;
 
-/// How long the leadership must be stable before a server resets its backoff (`patient_attempts`), in election
-/// timeouts.
+/// How long the leadership must be stable before the pause between handover attempts returns to its initial length, in
+/// election timeouts.
 const STABLE: u32 = 1_200;
 
 #[derive(Debug)]
@@ -50,9 +51,11 @@ pub(super) struct Leadership {
     priority: u8,
     /// How well each member could lead, according to its last packet.
     members: BTreeMap<MemberId, Fitness>,
-    /// The voters that this leader asked to take over, in the current round of attempts.
+    /// The voters that this leader has already asked to take over. The leader tries the other candidates first, and
+    /// clears the set once it has asked all of them.
     asked: BTreeSet<MemberId>,
-    /// How long a reason to hand over has existed, counted from the end of this leader's last attempt.
+    /// How long this leader has been waiting to hand over. The time counts from when the reason for a handover arose,
+    /// and starts again from zero after each failed attempt.
     waited: Duration,
     /// For how long all of the following have been true: this server has no fault, it knows a leader (possibly itself),
     /// and it has no reason to hand over.
@@ -60,8 +63,9 @@ pub(super) struct Leadership {
     /// How many non-urgent handovers this server has attempted since the leadership was last stable. Each of them
     /// doubles the pause before the next.
     patient_attempts: u32,
-    /// Two samples of the commit index, taken half an election timeout apart, the older one first. A voter that has not
-    /// reached the older sample counts as lagging.
+    /// The two latest samples of the commit index, the older one first. A sample is taken every half election timeout.
+    /// When the leader chooses a successor, it ignores the priority of a voter whose log has not reached the older
+    /// sample.
     commits: [Index; 2],
     next_sample: Timer,
 }
@@ -107,7 +111,8 @@ impl Leadership {
         self.members.iter().filter(|(_, fitness)| fitness.is_unhealthy()).map(|(id, _)| *id)
     }
 
-    /// Returns the voter that should take over the leadership from this server now.
+    /// Returns the voter to which this server should transfer the leadership now, or `None` if no transfer is due.
+    /// `own` and `space` are this server's fitness and its level of free space.
     pub(super) fn poll(&mut self, own: Fitness, space: FreeSpace, raft: &Raft) -> Option<MemberId> {
         if self.next_sample.fire(self.settings.election_timeouts(1) / 2) {
             self.commits = [self.commits[1], raft.commit()];
@@ -124,7 +129,7 @@ impl Leadership {
             self.waited = Duration::ZERO;
             return None;
         }
-        // A transfer is under way, or the leader is about to step down.
+        // Do not begin a handover while another one is under way, or while this leader is about to step down.
         if !raft.accepts_proposals() {
             self.waited = Duration::ZERO;
             return None;
@@ -154,7 +159,8 @@ impl Leadership {
     fn patient_pause(&self, own: Fitness) -> Duration {
         let first = match own {
             Fitness::Fit { .. } if self.patient_attempts == 0 => return self.urgent_pause(own),
-            // Use a shorter pause, because this leader already delays commands for lack of space, or soon will.
+            // Use a shorter pause when this leader is low on space, because commands are already being delayed, or soon
+            // will be.
             Fitness::LogFull | Fitness::LowOnSpace => self.settings.peer_timeout(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
         };
@@ -165,23 +171,24 @@ impl Leadership {
     fn urgent_pause(&self, own: Fitness) -> Duration {
         match own {
             Fitness::Stopping => Duration::ZERO,
-            // Give the next snapshot time to free the log. Retrying this often costs nothing, because commands are
-            // blocked anyway while the log is full.
+            // Wait long enough that a snapshot has a chance to free space in the log. No longer pause is needed: a
+            // handover attempt blocks commands, but the full log blocks them anyway.
             Fitness::LogFull => self.settings.peer_timeout(),
-            // Wait briefly before the first attempt. The same cause, such as a growing state, often affects the other
-            // voters a moment later, and a handover would then be pointless.
+            // Wait briefly before the first attempt. Whatever made this leader unfit, such as a state that outgrows the
+            // disk, often hits the other voters a moment later, and a handover would then be pointless.
             _ if self.asked.is_empty() => 2 * self.settings.heartbeat_interval(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
         }
     }
 
-    /// Returns the best successor among the voters that are fitter than this leader. It prefers voters that were not
-    /// asked yet in this round, then the fittest, and then the one with the most entries.
+    /// Returns the best successor among the voters that are fitter than this leader. A voter that has not been asked
+    /// yet is preferred over one that has. Ties are broken by fitness, and then by the length of the voter's log.
     fn best_candidate(&self, own: Fitness, raft: &Raft) -> Option<MemberId> {
         let candidates = raft.progress().filter_map(|(id, progress)| {
             let mut fitness = *self.members.get(&id)?;
-            // Ignore the priority of a voter that lacks entries which were committed at least half an election timeout
-            // ago. That voter would have to catch up during the handover, while commands wait.
+            // Ignore the priority of a voter that is lagging, meaning that it still lacks entries which were committed
+            // half an election timeout ago or earlier. A handover to that voter would block commands until the voter
+            // has caught up.
             if progress.matched() < self.commits[0] {
                 fitness = fitness.min(Fitness::Fit { priority: 0 });
             }
@@ -195,7 +202,8 @@ impl Leadership {
     /// Returns whether a follower is a voter that responds, and that can catch up from the log in memory.
     fn is_in_reach(&self, id: MemberId, progress: &Progress, raft: &Raft) -> bool {
         let responds = progress.since_last_contact() < self.settings.election_timeouts(1);
-        // Require at least index 1, because `matched` stays 0 until the follower has responded in this term.
+        // The follower can catch up from memory if its log reaches the start of the leader's in-memory log. A `matched`
+        // of 0 never qualifies, because that is also the value for a follower that has not responded in this term.
         let is_close = progress.matched() >= raft.log().start().index.max(Index(1));
         raft.log().membership().is_voter(id) && responds && is_close && !progress.has_lost_entries()
     }

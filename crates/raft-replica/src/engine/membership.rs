@@ -42,7 +42,8 @@ use crate::status::{Condition, ConditionKind, list};
 /// echo, to prove that its request is not a delayed packet.
 const CHALLENGE_LIFETIME: u32 = 8;
 
-/// Coordinates the parts in this module, and turns their decisions into packets, entries and jobs.
+/// Coordinates bootstrapping, joining, membership changes and peer addresses. The submodules make the decisions, and
+/// this type turns them into packets, log entries and jobs for the worker threads.
 #[derive(Debug)]
 pub(super) struct Members {
     settings: Settings,
@@ -58,8 +59,8 @@ pub(super) struct Members {
     /// The committed membership as of the last call of `handle_committed`, which compares it with the current one to
     /// detect changes.
     committed: Arc<Membership>,
-    /// Runs after a removal is committed. Until it expires, the transport stays connected to the removed servers, so
-    /// that they can learn of their removal.
+    /// Starts when the removal of a member is committed. The transport stays connected to the removed server until this
+    /// timer expires, which gives that server time to learn of its removal.
     departure: Timer,
     /// Limits how often the leader sends `Evict` to members that have lost entries.
     eviction: Timer,
@@ -135,19 +136,20 @@ impl Members {
         notices
     }
 
-    /// Returns whether this leader may soon take a step of a membership change, which makes it unsafe to stop a server.
+    /// Returns whether this leader may soon take a step of a membership change. `can_stop` refuses to let a server stop
+    /// during that time, because the step could make the quorum depend on the stopped server.
     ///
-    /// A change that is stuck, for example because a new server never starts, is normally ignored so that it does not
-    /// block rolling restarts, even though it can resume at any moment. The exception is a cluster that has a single
-    /// voter, or whose new server list has fewer than three voters. Such a change passes through a membership whose
-    /// quorum needs every voter, so a rolling restart could not complete there anyway.
+    /// A change can be stuck, for example because a new server never starts. The result is normally `false` for a stuck
+    /// change, so that the change does not block rolling restarts forever. However, the result stays `true` if the
+    /// cluster has a single voter, or if its new server list has fewer than three voters. Such a change passes through
+    /// a membership that needs every voter for its quorum, so no voter could be restarted safely anyway.
     pub(super) fn are_changing(&self, raft: &Raft) -> bool {
         let current = raft.log().membership();
         let needs_all = current.voters().count() == 1 || listed_voters(&current.target).count() < 3;
         !current.has_reached_target() && (needs_all || !self.reconfigurer.is_stuck(raft))
     }
 
-    /// Returns why the next step of a change must wait.
+    /// Returns what the membership change is waiting for, or `None` if it is not waiting for anything.
     fn waiting(
         &self,
         availability: &Availability,
@@ -224,8 +226,9 @@ impl Members {
         }
     }
 
-    /// Handles the response to a join request. If the response is a challenge, returns the request that answers it.
-    /// `cluster` is the cluster that the sender belongs to, if any.
+    /// Handles the response to this server's join request. If the response is a challenge (a random number that this
+    /// server must echo), returns a new request that echoes it. `cluster` is the cluster that the responding server
+    /// belongs to, if any.
     pub(super) fn handle_join_response(
         &mut self,
         from: PeerIdentity,
@@ -234,8 +237,8 @@ impl Members {
         raft: &Raft,
     ) -> Option<JoinRequest> {
         self.roll_call.handle_answer(from.pid, cluster, raft.log().membership());
-        // Ignore `ForeignCluster` while this server has a leader. A single stray server from another cluster sends this
-        // rejection too, and must not make the members of a working cluster report a problem.
+        // Ignore a `ForeignCluster` rejection while this server has a leader, because its own cluster evidently works.
+        // Otherwise one stray server from another cluster could make every member report a problem.
         if response == JoinResponse::ForeignCluster && raft.leader().is_some() {
             return None;
         }
@@ -279,9 +282,10 @@ impl Members {
         if !self.roll_call.poll_question(membership) {
             return;
         }
-        // Ask each listed server which cluster it belongs to, by sending it a join request. The packet names this
-        // server's cluster, so it also answers the receiver's own roll call. Include the servers that are leaving,
-        // because the leader may be one of them.
+        // A cluster that was restored from a backup must find out whether any listed server still belongs to another
+        // cluster. A join request serves as the question. Its header names this server's cluster, so a receiver that is
+        // asking the same question also gets its answer. Send the request to the servers that are leaving as well,
+        // because one of them may be the leader.
         for (pid, _) in membership.addresses() {
             if pid != router.pid() {
                 router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
@@ -307,8 +311,9 @@ impl Members {
         }
     }
 
-    /// Tells followers that have lost acknowledged entries to stop at once, without waiting until their removal is
-    /// committed. Otherwise their votes could elect a leader that lacks those entries.
+    /// Tells each follower that has lost entries which it had acknowledged to stop at once. The leader does not wait
+    /// until the follower's removal is committed, because in the meantime the follower's vote could elect a leader that
+    /// lacks those entries.
     fn evict_rolled_back(&mut self, raft: &Raft, router: &mut Router) {
         let lost = raft.progress().filter(|(_, peer)| peer.has_lost_entries());
         let lost: Vec<MemberId> = lost.map(|(id, _)| id).collect();
@@ -320,8 +325,8 @@ impl Members {
         }
     }
 
-    /// Returns the next entry of a membership change. This server must be
-    /// [able to change the membership](Raft::can_change_membership), and must append the entry at once.
+    /// Returns the next entry of a membership change, if one is due. Call this only while Raft is
+    /// [able to change the membership](Raft::can_change_membership). The caller must append the returned entry at once.
     pub(super) fn poll_entry(
         &mut self,
         availability: &Availability,
@@ -329,8 +334,9 @@ impl Members {
         router: &Router,
         sessions: &Sessions,
     ) -> Option<Payload> {
-        // In a restored cluster, change nothing until a snapshot has replaced the entries of the backup. A new member
-        // would otherwise replay the old cluster's memberships, and adopt their addresses and keys.
+        // In a cluster that was restored from a backup, do not change the membership until a snapshot has replaced the
+        // log entries that came from the backup. Those entries include the old cluster's memberships. A new member that
+        // received them would adopt the old cluster's addresses and keys.
         if raft.log().begins_before_origin() {
             return None;
         }
@@ -356,9 +362,10 @@ impl Members {
         }
     }
 
-    /// Returns the next membership if only addresses or keys must change: to revoke dropped keys, to forget departed
-    /// servers, or to adopt the first keys. Such a step leaves the members as they are, so the leader does not have to
-    /// test their health first.
+    /// Returns the next membership if an update to the addresses or keys is due. There are three such updates: revoking
+    /// the keys that the last change dropped, forgetting the addresses of removed servers, and giving keys to servers
+    /// that have none yet. None of them changes the members, so the leader does not have to test the members' health
+    /// first.
     fn next_addresses(&self, current: &Membership, router: &Router) -> Option<Membership> {
         if let Some(next) = target::with_revocations(current) {
             return Some(next);
@@ -382,9 +389,10 @@ impl Members {
     }
 }
 
-/// Returns the entry that sets a new target, the list of servers that the cluster should have. Returns `None` if this
-/// server cannot change the membership now, if the request is outdated, or if it lists no voter. No response is needed,
-/// because the sender repeats its request until the membership changes.
+/// Handles a request to change the target, which is the list of servers that the cluster should have, and returns the
+/// entry to append. Returns `None` if this server cannot change the membership now, if the request is outdated, or if
+/// the new list has no voter. The sender is not told of a refusal, because it repeats its request until it sees the
+/// membership change.
 pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
     let current = raft.log().membership();
     let has_voter = listed_voters(&request.servers).next().is_some();
@@ -394,8 +402,8 @@ pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
     Some(entry_of(target::with_target(current, request.servers)))
 }
 
-/// Returns the entry for a membership. In a restored cluster, this also clears `awaits_voters` once a majority of the
-/// listed voters has been promoted.
+/// Wraps a membership in a log entry. A cluster that was restored from a backup accepts no commands while
+/// `awaits_voters` is set, and this function clears that flag once a majority of the listed voters has been promoted.
 fn entry_of(mut next: Membership) -> Payload {
     if !next.lacks_listed_majority() {
         next.awaits_voters = false;

@@ -20,7 +20,7 @@ use crate::storage::{DiskUsage, Retention, Verified};
 /// Everything that one turn of the engine has produced. The caller must process the items of each list in order.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
-    /// The new peers of the transport, without this server.
+    /// The new list of peers that the transport must connect to, if the list has changed. It excludes this server.
     pub peers: Option<Servers>,
     /// The packets to send, each with its next hop, which is either the destination or a relay.
     pub packets: Vec<(Pid, Packet)>,
@@ -34,13 +34,15 @@ pub(crate) struct Output {
     /// The inquiries that completed, by their ids.
     pub answers: Vec<(InquiryId, InquiryResult)>,
     pub events: Vec<Event>,
-    /// One-off failures, such as a failed file read. Before the turn ends, the engine takes them out of this list and
-    /// shows them as conditions in its status.
+    /// One-off failures, such as a failed file read. This list is internal to the engine, and the caller can ignore it.
+    /// The engine's components add failures here during a turn, and the engine moves them into its status before it
+    /// returns the output.
     pub incidents: Vec<Condition>,
-    /// Why a snapshot of this server just failed, for the callers that wait for one.
+    /// The error message, if an attempt to take a snapshot failed in this turn. It is passed on to the application's
+    /// calls that are waiting for a snapshot.
     pub snapshot_failure: Option<String>,
-    /// Tells the command queue to begin or stop refusing commands. The caller must pass this to the queue before it
-    /// gives the engine another batch.
+    /// If set, the queue through which the application submits commands must start or stop rejecting them. The caller
+    /// must pass this change to the queue before it gives the engine another batch of commands.
     pub gate: Option<GateChange>,
 }
 
@@ -48,14 +50,15 @@ pub(crate) struct Output {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallId(pub u64);
 
-/// The error of a call. Only a reconfiguration can fail for another reason than a timeout.
+/// The error of an operator's call. This is an alias of `ReconfigureError` because all other calls can only time out,
+/// and that type covers timeouts as well.
 pub(crate) type CallError = ReconfigureError;
 
 /// The result of an inquiry.
 #[derive(Clone, Debug)]
 pub(crate) struct InquiryResult {
-    /// The status of the cluster. It is complete only for `Question::Status`, because the other inquiries end as soon
-    /// as their answer is yes, without waiting for the remaining members.
+    /// The status of the cluster. Only a `Question::Status` inquiry waits for all members. The other inquiries end as
+    /// soon as their answer is yes, so their status may lack the reports of some members.
     pub status: ClusterStatus,
     pub verdict: Result<(), CheckError>,
 }
@@ -63,13 +66,15 @@ pub(crate) struct InquiryResult {
 #[derive(Debug)]
 pub(crate) enum LogJob {
     Write(LogWrite),
-    /// Tells the log that a durable snapshot includes all entries up to this one, so that their segments may be
-    /// deleted.
+    /// Tells the log that a durable snapshot includes all entries up to the given one. The log may delete the segment
+    /// files that contain only such entries.
     Compact(LogId),
-    /// Sets how many bytes of the segments that a snapshot has replaced stay on disk for followers that are behind.
+    /// Sets how many bytes of old log segments are kept on disk after a snapshot has made them redundant. The leader
+    /// uses these segments to catch up followers that are behind.
     Retain(Retention),
-    /// Deletes the files that this server left in its data directory before it rejoined with a new member id. They are
-    /// no longer needed once the new member has the role (voter or learner) that the server list gives it.
+    /// Deletes the old files that this server kept from before it rejoined the cluster with a new member id. The engine
+    /// requests this once the rejoin is complete, that is, once this server has the role (voter or learner) that the
+    /// server list gives it.
     DeleteFormerFiles(ClusterId),
     /// Marks the data directory as retired, so that the next process starts as a new member.
     Retire,
@@ -83,8 +88,8 @@ pub(crate) struct LogWrite {
     pub entries: Vec<LogEntry>,
     /// Packets to send when the write is durable.
     pub then: Vec<(Pid, Packet)>,
-    /// Whether the engine needs a turn as soon as the write is durable. A leader or a candidate does, whereas a
-    /// follower only has to send the packets in `then`.
+    /// Whether the engine must be woken as soon as the write is durable. This is true on a leader or a candidate. A
+    /// follower only needs to send the packets in `then`, which happens without the engine.
     pub is_awaited: bool,
 }
 
@@ -101,7 +106,8 @@ pub(crate) enum SnapshotJob {
     Verify {
         snapshot: SnapshotId,
         offset: u64,
-        /// Whether a reader of the snapshot has failed. If so, the storage verifies the file as thoroughly as it can.
+        /// Whether the verification was triggered by a failed read of the snapshot. In that case the storage verifies
+        /// the file as thoroughly as it can.
         is_suspect: bool,
     },
     /// Gives the space of deleted data in the database back to the file system.
@@ -113,18 +119,18 @@ pub(crate) enum SnapshotJob {
     },
 }
 
-/// A job for the read worker, which reads files for lagging followers, and does other file operations that must not
-/// wait for long.
+/// A job for the read worker. This worker reads files for lagging followers. It also does other file operations that
+/// are too urgent to queue behind the long jobs of the snapshot worker.
 #[derive(Debug)]
 pub(crate) enum ReadJob {
-    /// Reads compacted entries from the segments.
+    /// Reads entries that are no longer in memory from the log's segment files, for a follower that is behind.
     Entries { wanted: WantedEntries, committed: Terms },
     /// Reads a part of a snapshot for the follower `to`. The file stays open until a `Close` job.
     Chunk { to: MemberId, chunk: Chunk, length: u64 },
     /// Closes a snapshot that no follower receives any more.
     Close(SnapshotId),
-    /// Prepares a snapshot in advance, so that capturing it is quick. This is a read job because the snapshot worker
-    /// may be busy for minutes.
+    /// Does the preparatory work for the next snapshot, so that capturing the state later is quick. The read worker
+    /// runs this job because the snapshot worker may be busy for minutes.
     PrepareSnapshot,
 }
 
@@ -143,8 +149,8 @@ pub(crate) enum JobResult {
     Measured(DiskUsage),
     Applied(Applied),
     Snapshot(SnapshotReport),
-    /// The current conditions of one kind that the engine cannot observe itself. They replace all earlier conditions of
-    /// that kind.
+    /// Reports conditions that the engine cannot observe itself. The list replaces all conditions of the same kind that
+    /// were reported earlier.
     Conditions(ConditionKind, Vec<Condition>),
 }
 
@@ -182,10 +188,12 @@ pub(crate) enum SnapshotReport {
 pub(crate) struct WrittenSnapshot {
     pub id: SnapshotId,
     pub changed: Option<ChangedValue>,
-    /// Whether the writer has read back and verified the whole file, so that the background verification of the
-    /// snapshot (the scrub) can start over.
+    /// Whether the writer has read the whole file back and found it intact. If it has, the periodic background check
+    /// for corruption (the scrub) treats the snapshot as just verified, and waits a full interval before checking it
+    /// again.
     pub is_read_back: bool,
-    /// Whether the check that the snapshot can be decoded was abandoned for lack of free memory.
+    /// Whether the writer ran low on memory while testing that the snapshot can be decoded, and therefore gave up the
+    /// test.
     pub is_unchecked: bool,
     /// Whether a read transaction that began before the previous checkpoint is still open. Such a transaction keeps the
     /// database from reusing old pages, so the file grows.
@@ -194,22 +202,24 @@ pub(crate) struct WrittenSnapshot {
 
 #[derive(Debug)]
 pub(crate) enum Receipt {
-    /// The chunk did not complete a valid snapshot, so the engine only sends this result to the leader.
+    /// The snapshot is still incomplete, or cannot be used. The engine has nothing to install, and only sends this
+    /// result to the leader.
     Respond(ChunkResult),
     /// The whole snapshot is checked and durable.
     Complete(StoredSnapshot),
 }
 
 impl JobResult {
-    /// Returns whether the engine needs a turn at once to handle this result. The caller must also treat `Applied` as
-    /// urgent while reads are waiting.
+    /// Returns whether the engine must be woken at once to handle this result. Other results can wait for the engine's
+    /// next turn. One case is left to the caller: while reads are waiting, it must treat every `Applied` result as
+    /// urgent.
     pub(crate) fn is_urgent(&self, settings: &Settings) -> bool {
         match self {
             Self::Written { is_awaited, .. } => *is_awaited,
             Self::Measured(_) => false,
             Self::Applied(applied) if applied.needs_snapshot => true,
-            // Only a deadline in the near future is urgent. The engine takes a turn in every heartbeat interval, so it
-            // learns of a later deadline in time anyway.
+            // The state machine has reported its next deadline. Wake the engine only if that deadline is near. The
+            // engine runs at least once per heartbeat interval, so it will see a more distant deadline in time.
             Self::Applied(Applied { deadline, time, .. }) => deadline.is_some_and(|deadline| {
                 deadline.time.since_epoch() < time.since_epoch() + settings.election_timeouts(2)
             }),

@@ -36,8 +36,8 @@ pub(super) struct Versions {
 impl Versions {
     pub(super) const OWN: Self = Self { oldest: VERSION, newest: VERSION };
 
-    /// Returns the versions that a packet announces. A packet without the prefix, as sent before the first release,
-    /// counts as version 0.
+    /// Returns the protocol versions that the sender of a packet speaks, according to the packet's first bytes. Builds
+    /// from before the first release sent no such prefix, so a packet without it counts as version 0.
     pub(super) fn of_sender(packet: &[u8]) -> Self {
         match *packet {
             [MAGIC, oldest, newest, ..] => Self { oldest, newest },
@@ -57,8 +57,8 @@ pub(crate) struct Packet {
     pub cluster: Option<ClusterId>,
     pub from: PeerIdentity,
     pub to: Pid,
-    /// The member that the packet is for. It is `None` only in a join request, which is for whichever member runs at
-    /// the pid `to`.
+    /// The member that the packet is addressed to. This is `None` only in a join request, which is addressed to the
+    /// server `to` regardless of that server's member id.
     pub to_member: Option<MemberId>,
     pub clock: ClockReading,
     /// The last entry that the sender applied.
@@ -69,7 +69,8 @@ pub(crate) struct Packet {
     pub fitness: Fitness,
     /// The members that the sender is not directly connected to.
     pub unlinked: Vec<MemberId>,
-    /// The servers that have received the packet as relays. The packet is never forwarded to any of them again.
+    /// The servers that have already received this packet in order to relay it. The packet is never forwarded to any of
+    /// them again, which prevents loops.
     pub relays: Vec<Pid>,
     /// The keys that may have authenticated the earlier hops of a relayed packet: each relay adds the keys that it
     /// accepts from the server that handed it the packet. The receiver drops the packet if any of these keys is
@@ -88,8 +89,8 @@ pub(crate) struct PeerIdentity {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ClockReading {
     pub wall: Timestamp,
-    /// The server's estimate of the log time: the timestamp of a recent entry, plus the time that its monotonic clock
-    /// has measured since then.
+    /// The server's estimate of the log time, which is the clock that timestamps log entries. The estimate is the
+    /// timestamp of a recent entry, plus the time that has passed since then on the server's monotonic clock.
     pub log: Timestamp,
 }
 
@@ -107,21 +108,21 @@ pub(crate) enum Fitness {
     Stopping,
     /// The log is full, and accepts no commands until a snapshot succeeds.
     LogFull,
-    /// The state has diverged and is probably wrong. As a leader, the server would spread that state to followers
-    /// through its snapshots.
+    /// The server's state machine has responded differently than those of the majority, so its state is probably wrong.
+    /// As a leader, the server would spread that state to followers through its snapshots.
     Diverged,
     /// The server reports a problem of its own, for example with its disk or its state machine.
     Unhealthy { has_space: bool },
-    /// The server has only its reserved space left. As a leader, it would use up that reserve by appending the commands
-    /// of the other servers.
+    /// The server has used up its regular space, and has only its emergency reserve left. As a leader, it would use up
+    /// the reserve as well, by appending the commands of the other servers.
     LowOnSpace,
     /// None of these faults applies. Among such servers, a higher priority is better.
     Fit { priority: u8 },
 }
 
 impl Fitness {
-    /// Returns whether the server could append commands as a leader. A server that could not refuses a leadership
-    /// transfer.
+    /// Returns whether a server at this level could append commands if it were the leader. If it could not, it refuses
+    /// to take over the leadership.
     pub(super) fn can_lead(self) -> bool {
         self > Self::LogFull
     }
@@ -144,14 +145,16 @@ pub(crate) enum Content {
     Retransmit(Retransmit),
     InstallSnapshot(Chunk, Slice),
     InstallSnapshotResponse(Chunk, ChunkResult),
-    /// The latest checksums of the responses of the sender's process.
+    /// The latest checksums of the responses that the sender's state machine has produced. The receiver compares them
+    /// with its own checksums to detect divergence.
     Checksums(SessionId, Vec<Checksum>),
-    /// Reminds the leader of a deadline that is overdue.
+    /// Reminds the leader that a deadline which the state machine has set is overdue.
     Deadline(Deadline),
     SetTarget(SetTarget),
     JoinRequest(JoinRequest),
     JoinResponse(JoinResponse),
-    /// Tells the receiver that its member id is no longer valid, so it must retire its data directory and stop.
+    /// Tells the receiver that it is no longer a member of the cluster. The receiver must mark its data directory as
+    /// retired, and stop.
     Evict(Eviction),
     StatusRequest(StatusRequest),
     StatusResponse(Box<StatusResponse>),
@@ -161,8 +164,8 @@ pub(crate) enum Content {
     LinkProbe(Slice),
 }
 
-/// Whether a server has only its reserved space left, and why. The variants are ordered from the least to the most free
-/// space.
+/// How much space a server has for new entries. At every level except `Enough`, the server has only its emergency
+/// reserve left. The variants are ordered from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum FreeSpace {
     /// The disk is almost full, or the log is full and snapshots fail. That lasts until an operator or a command frees
@@ -182,13 +185,13 @@ pub(crate) enum Proposal {
     Acknowledge { session: SessionId, sequence: u64 },
 }
 
-/// Consecutive command batches of a session. An empty list is a probe, which makes the leader request a retransmission
-/// if earlier batches are missing.
+/// Consecutive command batches that one process sends to the leader. A process may also send an empty list, to find out
+/// whether earlier batches were lost: the leader responds with `Retransmit` if it lacks any of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProposedCommands {
     pub session: SessionId,
-    /// How many times the proposer has retransmitted. The leader echoes this number, so that the proposer reacts to
-    /// each gap only once.
+    /// How many times the proposer has retransmitted. The leader echoes this number in `Retransmit`. One lost packet
+    /// can cause several such requests, and the number lets the proposer ignore all but the first.
     pub attempt: u64,
     /// The sequence number of the batch that precedes the first batch in `commands`.
     pub previous: u64,
@@ -205,13 +208,13 @@ pub(crate) struct Retransmit {
     pub last: u64,
 }
 
-/// The position of a chunk in a snapshot. A chunk without data is a probe, which makes the follower report how many
-/// bytes it has stored.
+/// Identifies a chunk of a snapshot that the leader sends to a follower. The leader may also send a chunk without data,
+/// to make the follower report how many bytes it has stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Chunk {
     pub snapshot: SnapshotId,
-    /// How many times the sender has retransmitted. The follower echoes this number, so that the sender reacts to each
-    /// gap only once.
+    /// How many times the leader has retransmitted. The follower echoes this number in its responses. One lost chunk
+    /// can cause several responses that report the same gap, and the number lets the leader ignore all but the first.
     pub attempt: u64,
     pub offset: u64,
 }
@@ -234,7 +237,8 @@ pub(crate) struct SetTarget {
     pub servers: Servers,
 }
 
-/// Asks to become a member. A member that has no leader sends this too, to find out whether it was removed.
+/// Asks a cluster to add the sender as a member. An existing member also sends this request while it has no leader,
+/// because the response tells it whether it has been removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinRequest {
     /// The random number from a `JoinResponse::Challenge`, if this request answers one.
@@ -285,8 +289,8 @@ pub(crate) struct InquiryId(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StatusRequest {
     pub inquiry: InquiryId,
-    /// The age of the inquiry when this request was sent. The response echoes it, so that outdated responses can be
-    /// recognized.
+    /// The time from the start of the inquiry until this request was sent. The response echoes this value, so that the
+    /// asking server can recognize outdated responses.
     pub sent: Duration,
     /// If set, asks the leader to name the entry that a healthy member must have reached (the baseline).
     pub goal: Option<Goal>,
@@ -309,10 +313,10 @@ pub(crate) struct StatusResponse {
     pub baseline: Option<Baseline>,
     /// The `VERSION` of the program.
     pub version: u32,
-    /// Whether the state machine has applied the entry that opened the process's session, and the process is not
-    /// shutting down.
+    /// Whether the sender can serve clients. That is the case from when its state machine has applied the entry that
+    /// opens its session, until it begins to shut down.
     pub is_serving: bool,
-    /// The time since the last packet of each peer.
+    /// For each of the sender's peers, how long ago the sender last received a packet from that peer.
     pub contacts: BTreeMap<Pid, Duration>,
     /// The members whose [`Content::LinkProbe`] recently arrived without a relay.
     pub probed_by: Vec<MemberId>,
@@ -320,8 +324,8 @@ pub(crate) struct StatusResponse {
     pub report: ServerReport,
 }
 
-/// The leader's reference point for an inquiry: the entry that a healthy member must have reached, and the current
-/// voters.
+/// The leader's part of the answer to a status request. It names the log entry that a member must have applied to count
+/// as healthy, and lists the current voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     pub term: Term,
@@ -346,8 +350,9 @@ impl Packet {
         }
     }
 
-    /// Returns whether the packet is sent on the transport's bulk lane. Packets within one lane stay in order, so a gap
-    /// between two bulk packets reveals a loss. Packets on the other lane can overtake them.
+    /// Returns whether the packet is sent on the bulk lane, the transport's queue for large data. Bulk packets arrive
+    /// in the order in which they were sent, so a receiver that sees a gap between two of them knows that a packet was
+    /// lost. All other packets use a separate lane, and can overtake bulk packets.
     pub(crate) fn is_bulk(&self) -> bool {
         matches!(
             self.content,

@@ -10,13 +10,14 @@ pub(crate) enum Refusal {
     /// Too many voters have a full log, and are waiting for a slow snapshot to compact it.
     Busy,
     NoSpace,
-    /// The cluster marked this process as diverged. It refuses linearizable reads too.
+    /// The cluster has found that this process's state machine responds differently than those of the majority. The
+    /// process refuses linearizable reads as well as commands.
     Diverged,
 }
 
 impl Refusal {
-    /// Returns whether this refusal fails a command with the given effect on space. `Busy` and `NoSpace` let commands
-    /// through that free space.
+    /// Returns whether a command is rejected under this refusal. `space_use` says whether the command may make the
+    /// state grow. `Busy` and `NoSpace` reject only commands that may, so the application can still delete data.
     pub(crate) fn applies_to(self, space_use: SpaceUse) -> bool {
         match self {
             Self::Busy | Self::NoSpace => space_use == SpaceUse::MayGrow,
@@ -30,7 +31,7 @@ impl Refusal {
 #[derive(Debug)]
 pub(crate) struct GateChange {
     pub refusal: Option<Refusal>,
-    /// The most recently proposed batches, which the engine hands back. They were never sent to a leader, and the
-    /// engine no longer tracks them.
+    /// The batches that the engine had accepted but had not sent to a leader yet. The engine gives them back to the
+    /// queue, and no longer tracks them.
     pub withdrawn: Vec<CommandBatch>,
 }

@@ -15,17 +15,18 @@ use crate::consensus::{Body, Message, Raft};
 use crate::id::{ClusterId, Index, MemberId};
 use crate::membership::{Key, Membership};
 
-/// All incoming and outgoing packets pass through the router. It filters the incoming ones, so the rest of the engine
-/// never sees a packet that is addressed to another member. From servers outside the cluster, it lets only join
-/// requests and their responses through.
+/// Handles all incoming and outgoing packets. The router filters the incoming packets, so the rest of the engine never
+/// sees one that is addressed to another member. If a packet comes from a server outside the cluster, the router lets
+/// it through only if it is a join request or a response to one.
 #[derive(Debug)]
 pub(super) struct Router {
     me: PeerIdentity,
     /// The cluster that this server belongs to, according to its log. While the log is empty, this is the cluster of
     /// the leader or candidate that has contacted the server.
     cluster: Option<ClusterId>,
-    /// Whether this member stores entries of the cluster, or may be receiving its snapshot. Once this is set, `cluster`
-    /// never changes, so one data directory cannot mix two clusters.
+    /// Whether this server has log entries of the cluster, or has begun to receive a snapshot from the cluster. Once
+    /// this flag is set, `cluster` never changes, which keeps the data of two clusters from being mixed in one data
+    /// directory.
     has_data: bool,
     clock: ClockReading,
     applied: Index,
@@ -36,8 +37,8 @@ pub(super) struct Router {
     routes: Routes,
     /// The members that this server is not directly connected to.
     unlinked: Vec<MemberId>,
-    /// For each other member, the members that it last reported as not directly connected. Fully connected members have
-    /// no entry.
+    /// For each other member, the peers to which that member has no direct connection, according to its latest packet.
+    /// A member that is connected to all of its peers has no entry.
     unlinked_of_others: BTreeMap<MemberId, Vec<MemberId>>,
     outgoing: Vec<(Pid, Packet)>,
 }
@@ -108,7 +109,8 @@ impl Router {
         self.pid_of(member).is_some_and(|pid| self.reaches(pid))
     }
 
-    /// Returns each pair of members where the first is not directly connected to the second.
+    /// Returns the broken links between members. A pair `(a, b)` means that member `a` has no direct connection to
+    /// member `b`.
     pub(super) fn broken_links(&self) -> BTreeSet<(MemberId, MemberId)> {
         let mut links = BTreeSet::new();
         for (&member, unlinked) in
@@ -162,7 +164,7 @@ impl Router {
         self.unlinked_of_others.retain(|id, _| membership.members.contains_key(id));
     }
 
-    /// Records the members that another member is not directly connected to.
+    /// Records that the member `from` has reported having no direct connection to the members in `unlinked`.
     pub(super) fn handle_unlinked(&mut self, from: MemberId, unlinked: &[MemberId]) {
         let mut unlinked = unlinked.to_vec();
         unlinked.retain(|id| self.pids.contains_key(id));
@@ -207,8 +209,8 @@ impl Router {
         Some(packet)
     }
 
-    /// Returns whether to accept a packet from this sender. A removed member is told of its eviction, and a server of
-    /// another cluster is told that the clusters differ.
+    /// Returns whether the sender of a packet may talk to this server. Two kinds of rejected senders get a response: a
+    /// removed member is sent `Evict`, and a server of another cluster is sent `ForeignCluster`.
     fn admits_sender(&mut self, packet: &Packet, committed: &Membership) -> bool {
         let is_removed = committed.removed.contains(&packet.from.member);
         let is_same_cluster = self.cluster.zip(packet.cluster).map(|(own, other)| own == other);
@@ -219,8 +221,9 @@ impl Router {
             _ if is_removed => Content::Evict(Eviction::Removed),
             (_, Some(false)) => Content::JoinResponse(JoinResponse::ForeignCluster),
             (_, Some(true)) | (Content::JoinRequest(_), None) => return true,
-            // A server without a cluster still relays packets, because it may be the only path between two voters. The
-            // final receiver checks the sender.
+            // Either this server or the sender belongs to no cluster. If this server has none, it still relays packets
+            // that are addressed to others, because it may be the only path between two voters. The destination will
+            // check the sender itself.
             (_, None) => return self.cluster.is_none() && packet.to != self.me.pid,
         };
         self.respond(packet.from, rejection);
@@ -298,8 +301,8 @@ impl Router {
     fn route(&self, mut packet: Packet) -> Vec<(Pid, Packet)> {
         let hops = self.routes.next_hops(&packet);
         if hops.len() > 1 {
-            // The packet goes to several neighbors at once. List all of them as its relays in advance, so that they do
-            // not forward further copies to each other.
+            // The packet is sent to several neighbors at once. A packet is never forwarded to a server in its `relays`
+            // list, so adding all of these neighbors now keeps them from sending each other more copies.
             packet.relays.extend(&hops);
         }
         let copies = std::iter::repeat_n(packet, hops.len());
@@ -307,11 +310,12 @@ impl Router {
     }
 }
 
-/// Returns whether this content proves that the sender's log lists the receiver as a member. A server without a cluster
-/// adopts the cluster of such a packet.
+/// Returns whether a packet with this content proves that the sender's log lists the receiver as a member. When a
+/// server that belongs to no cluster receives such a packet, the server adopts the sender's cluster as its own.
 ///
-/// A vote request counts as proof too. Otherwise, if the first leader failed before all servers had the first entry,
-/// the empty servers would never vote, and the cluster could be left without a leader.
+/// A vote request counts as proof, so that a server with an empty log can vote. This matters if the first leader of a
+/// new cluster fails before the other servers have all received the first entry. Without the votes of those servers,
+/// the cluster might never elect another leader.
 fn proves_membership(content: &Content) -> bool {
     use Body::{AppendEntries, Heartbeat, RequestVote};
     matches!(

@@ -10,7 +10,7 @@ use crate::machine::RequestLimits;
 use crate::membership::{Key, Membership, Servers};
 use crate::secret::Secret;
 
-/// Everything that a process is started with, apart from its data directory.
+/// The parameters with which a server process is started, apart from its data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
     pub pid: Pid,
@@ -30,13 +30,14 @@ pub(crate) struct Setup {
     pub settings: Settings,
     /// A random seed, from which the process derives all of its random ids.
     pub seed: u64,
-    /// The secret of the cluster, if this process bootstraps it.
+    /// The value that becomes the cluster's secret if this process bootstraps a new cluster.
     pub new_secret: Secret,
 }
 
 impl Setup {
-    /// Gives this server a head start towards its first snapshot, according to its position in the server list. That
-    /// spreads the servers' snapshots over one interval, so that a majority does not take a snapshot at the same time.
+    /// Makes this server's first snapshot due early, by an amount that depends on the server's position in the server
+    /// list. For example, three servers take their first snapshots after 3/4, 2/4 and 1/4 of the usual interval. The
+    /// purpose is to keep a majority from writing snapshots at the same time.
     pub(crate) fn stagger_snapshots(&mut self) {
         let rank = self.listed.range(..=self.pid).count();
         let step = self.settings.snapshot_after_bytes / (self.listed.len() + 1);
@@ -48,39 +49,45 @@ impl Setup {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub raft: consensus::Config,
-    /// A server takes a snapshot after this many bytes of entries, or a quarter of its last snapshot if that is
-    /// more.
+    /// How many bytes of entries must be committed before a server takes its next snapshot. If a quarter of the last
+    /// snapshot's size is more than this value, the server uses that quarter instead.
     pub snapshot_after_bytes: usize,
-    /// How many bytes earlier than usual a server takes its first snapshot, and the first one after it has installed a
-    /// snapshot from the leader. This staggers the snapshots of the servers.
+    /// How many bytes earlier than usual a server's first snapshot is due. The value differs between servers, which
+    /// keeps them from all taking snapshots at the same time. The head start applies again after the server has
+    /// installed a snapshot from the leader.
     pub head_start_bytes: usize,
     /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly behind.
     pub trailing_bytes: usize,
-    /// How many bytes of old segments stay on the disk for followers that are further behind, or the size of the last
-    /// snapshot if that is more.
+    /// How many bytes of compacted log segments stay on disk, for followers that need entries that are no longer in
+    /// memory. If the last snapshot is larger than this value, the snapshot's size is the limit instead.
     pub history_bytes: u64,
     /// How many bytes of a snapshot travel in one packet.
     pub chunk_bytes: u64,
-    /// How many chunks are in flight to a follower.
+    /// How many chunks of a snapshot the leader may send to a follower before it must wait for an acknowledgement.
     pub chunks_in_flight: u64,
-    /// How many chunks may wait for the disk of a follower. This must be at least `chunks_in_flight`. Otherwise the
-    /// useless chunks that follow a gap could displace each retransmission, and the transfer would never end.
+    /// How many received chunks a follower may queue for writing to disk. The follower drops any further chunks.
+    ///
+    /// This must be at least `chunks_in_flight`. When a chunk is lost, the chunks behind it still arrive and are
+    /// queued, although they cannot be used. They could fill a smaller queue, so the follower would drop the
+    /// retransmitted chunk too. That could repeat forever.
     pub queued_chunks: usize,
-    /// How many commands may wait for their responses in one process, and how many bytes they may take. Further ones are
-    /// refused with `Busy`.
+    /// The limits for the number and the total size of the commands that are waiting for a response in one process.
+    /// When either limit is reached, new commands are refused with `Busy`.
     pub waiting_commands: u32,
     pub waiting_bytes: usize,
-    /// How many linearizable reads can wait for the state machine, each for its own read index. Further reads are
-    /// merged, and wait together for the latest of their indices.
+    /// How many linearizable reads can each wait for the state machine to reach their own read index. Reads beyond this
+    /// limit are merged into one group, which waits for the highest read index in the group.
     pub confirmed_reads: usize,
-    /// How many checksums of responses a server keeps for each process, so that it can still compare them with those of
-    /// a server that is behind.
+    /// How many checksums of responses a server keeps for each process. Servers compare these checksums to detect a
+    /// nondeterministic `apply`. Older ones are kept because a lagging server reports its checksum for the same entries
+    /// later.
     pub kept_checksums: usize,
     /// The approximate limit for the number of commands in one database transaction. If the changed pages of a
     /// transaction do not fit into the cache, redb must read and write each of them again at the commit.
     pub transaction_commands: u64,
-    /// How many election timeouts pass between two trims, which give a database's unused space back to the file system,
-    /// while the disk has plenty of free space. A database reuses its free pages, so there is no hurry.
+    /// The interval between two trims while the disk has plenty of free space, in election timeouts. A trim gives a
+    /// database's unused space back to the file system. The interval can be long, because the database reuses its free
+    /// pages in the meantime.
     pub trim_timeouts: u32,
     /// How many entries the engine copies for a backup in one turn. Copying the whole log at once could delay the
     /// engine's heartbeats.
@@ -88,8 +95,11 @@ pub(crate) struct Settings {
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
     pub requests: RequestLimits,
-    /// How much space is reserved per member, both on the disk and beyond the size limit of the log. It must hold the
-    /// commands that a member sends before it learns of a shortage: as many as a proposer may have in flight, or one
+    /// How much space a server reserves for each member of the cluster. The server keeps this space free on its disk,
+    /// and also lets its log exceed the size limit by this amount.
+    ///
+    /// A member keeps sending commands until it learns that space is short, and the reserve must be able to store those
+    /// commands. It must therefore cover the bytes that a proposer may have in flight, and also be enough for one
     /// command of the maximum size.
     pub reserve_bytes_per_member: usize,
     /// The additional disk space that is reserved for a database, or 0 for a state machine in memory. Until the next
@@ -113,9 +123,10 @@ impl Settings {
         self.election_timeouts(2)
     }
 
-    /// Returns how many bytes a server reserves: one share per member, for at least three members, plus one extra
-    /// share. The extra share is for commands that free space, and for the entries that the library itself appends for
-    /// sessions, elections, health checks and membership changes.
+    /// Returns how many bytes a server reserves in total: `reserve_bytes_per_member` for each member, plus one extra
+    /// share of the same size. A cluster of fewer than three members counts as three. The extra share is for commands
+    /// that free space, and for the entries that the library itself appends for sessions, elections, health checks and
+    /// membership changes.
     pub(crate) fn reserve_bytes(&self, membership: &Membership) -> usize {
         self.reserve_bytes_per_member * (membership.members.len().max(3) + 1)
     }

@@ -1,12 +1,13 @@
-//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Where possible, a follower that is behind gets old
-//! entries instead of a snapshot. They come from the *history*, the compacted log segments that are still on disk.
+//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Where possible, the leader sends a lagging follower old
+//! entries instead of a snapshot. It reads those entries from the *history*, the compacted log segments that are still
+//! on disk.
 //!
 //! - Entries are dropped from memory and from disk only after a worker has reported a durable snapshot that includes
 //!   them.
-//! - This server takes at most one snapshot at a time. Three workers prepare, capture and write it, and the engine
-//!   issues each of these jobs when the previous one has reported its result.
-//! - Each part counts its jobs in flight. The counts stay correct because a worker reports every job, even a failed
-//!   one.
+//! - This server takes at most one snapshot at a time. A snapshot takes three jobs (prepare, capture and write), each
+//!   on a different worker. The engine issues each job when the previous one has reported its result.
+//! - Each submodule counts the jobs that it has in flight. The counts stay correct because a worker reports the end of
+//!   every job, even a failed one.
 
 mod compaction;
 mod history;
@@ -40,7 +41,8 @@ use crate::machine::CapturedSnapshot;
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{Retention, Verified};
 
-/// Coordinates the parts in this module, and turns their decisions into jobs and packets.
+/// Coordinates the submodules (compaction, sending, receiving, verification and trimming), and turns their decisions
+/// into jobs for the workers and packets for other servers.
 #[derive(Debug)]
 pub(super) struct SnapshotCoordinator {
     settings: Settings,
@@ -89,7 +91,8 @@ impl SnapshotCoordinator {
         self.are_failing() || self.receiver.is_paused()
     }
 
-    /// Returns the cause if the latest snapshot is corrupt. A restarted process could not load that snapshot.
+    /// Returns a description of the corruption if the latest snapshot was found to be corrupt. If this server restarted
+    /// now, it could not load that snapshot.
     pub(super) fn corruption(&self) -> Option<&str> {
         self.scrub.corruption()
     }
@@ -120,15 +123,16 @@ impl SnapshotCoordinator {
         conditions
     }
 
-    /// Returns `None` if no file read for a follower is in progress, and otherwise the number of such reads that have
-    /// completed. If that number stops growing, the disk hangs.
+    /// Returns a progress counter for the disk reads that serve lagging followers, or `None` if no such read is in
+    /// progress. The counter is the number of reads completed so far. The health check watches it, and concludes that
+    /// the disk hangs if the counter stops growing.
     pub(super) fn awaited_read(&self) -> Option<u64> {
         let is_reading = self.sender.is_reading() || self.history.is_reading();
         is_reading.then(|| self.sender.chunks_read() + self.history.completed())
     }
 
-    /// Returns how many bytes of old segments to keep for followers. The limit grows with the state, because sending
-    /// old entries is cheaper than sending a snapshot as long as they are smaller than it.
+    /// Returns how many bytes of compacted log segments to keep on disk for lagging followers. The limit is at least
+    /// the size of the latest snapshot, because up to that size, the old entries are cheaper to send than the snapshot.
     pub(super) fn retention(&self, reserved_bytes: u64) -> Retention {
         let state_bytes = self.compaction.latest().map_or(0, |latest| latest.size);
         Retention { max_bytes: self.settings.history_bytes.max(state_bytes), reserved_bytes }
@@ -153,8 +157,8 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Requests an early snapshot to free disk space. Does nothing while a follower is receiving a snapshot, because
-    /// the transfer keeps the old file open, so replacing that file would not free its space.
+    /// Requests an early snapshot to free disk space. Does nothing while a follower is receiving a snapshot from this
+    /// server. The transfer keeps the old snapshot file open, so deleting that file would not free its space.
     pub(super) fn hurry(&mut self) {
         if !self.sender.is_advancing() {
             self.compaction.hurry();
@@ -202,8 +206,8 @@ impl SnapshotCoordinator {
                 let mut message = format!("cannot store the leader's snapshot: {error}");
                 if error.kind() == io::ErrorKind::StorageFull && self.compaction.latest().is_some()
                 {
-                    // Do not advise deleting data. This server cannot apply any command, including a deletion, until it
-                    // has the snapshot.
+                    // The message deliberately does not suggest deleting data. A deletion is a command, and this server
+                    // cannot apply any command until it has stored the snapshot.
                     message.push_str(
                         "; enlarge the disk, or stop this server and start it with an empty data directory, so that \
                          it needs space for only one copy",
@@ -230,8 +234,9 @@ impl SnapshotCoordinator {
         if self.sender.handle_response(from, chunk, result) == Some(Transferred::Intact) {
             raft.handle_snapshot_sent(from, chunk.snapshot.last.index);
         }
-        // The follower has found the snapshot corrupt, so verify the local file. Do so even if the transfer has already
-        // ended here, because the follower's check may have taken longer than the leader kept the transfer open.
+        // If the follower reports that the snapshot is corrupt, verify this server's copy of the file. Do so even if
+        // this server has already given up the transfer, because the follower may take so long to check the file that
+        // its report arrives late.
         if result == ChunkResult::Corrupt && self.compaction.uses_file_of(chunk.snapshot) {
             self.scrub.suspect();
         }
@@ -251,8 +256,8 @@ impl SnapshotCoordinator {
             Err(error) => error,
         };
         let ended = self.sender.handle_response(to, chunk, ChunkResult::Corrupt);
-        // Do not report an error for an outdated snapshot. A newer one may have replaced the file before it was opened,
-        // and the next transfer will send the newer one.
+        // Ignore the error if the snapshot is outdated. A newer snapshot may have replaced the file before the worker
+        // could open it. That is harmless, because the next transfer will send the newer snapshot.
         let is_replaced = error.kind() == io::ErrorKind::NotFound;
         if is_replaced || self.compaction.latest() != Some(chunk.snapshot) {
             return;
@@ -284,8 +289,9 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Handles the end of a snapshot's first step, the preparation, by asking the state machine to capture its state.
-    /// This happens even if the preparation failed. If the error persists, the snapshot itself will fail and report it.
+    /// Continues a snapshot after its first step, the preparation, by asking the state machine to capture its state. A
+    /// failed preparation causes only a warning, and the snapshot continues. If the cause persists, a later step will
+    /// fail and report the error.
     pub(super) fn handle_prepared(&self, result: io::Result<()>, output: &mut Output) {
         debug_assert!(self.compaction.is_writing(), "no snapshot is under way");
         if let Err(error) = result {
@@ -295,8 +301,8 @@ impl SnapshotCoordinator {
         output.apply.push(ApplyJob::Capture);
     }
 
-    /// Begins a trim, which returns the space of deleted data to the file system, if the schedule's interval has
-    /// passed.
+    /// Begins a trim if one is due according to `schedule`. A trim returns the space of data that was deleted from the
+    /// database to the file system.
     pub(super) fn trim(&mut self, schedule: TrimSchedule, output: &mut Output) {
         if !self.trim.is_due(schedule.interval) || self.compaction.is_writing() {
             return;
@@ -306,11 +312,13 @@ impl SnapshotCoordinator {
                 self.trim.handle_begun(latest);
                 output.snapshots.push(SnapshotJob::Trim);
             }
-            // A trim needs a new snapshot first. Take one early, because even a few deletions can free much space, long
-            // before the log has grown enough for a regular snapshot.
+            // A trim can free nothing until there is a new snapshot. Space is scarce, so take that snapshot early. A
+            // few small commands may have deleted a lot of data, long before the log is large enough for a regular
+            // snapshot.
             _ if schedule.needs_space => self.hurry(),
-            // The disk has enough space, so wait for the regular snapshot. An early snapshot would compact the latest
-            // commands away, and the next backup would then no longer contain them as individual entries.
+            // The disk has enough space, so wait for the regular snapshot. An early snapshot has a cost: it removes the
+            // latest commands from the log, so the next backup would no longer contain those commands as individual
+            // entries.
             _ => {}
         }
     }
@@ -391,20 +399,21 @@ impl SnapshotCoordinator {
             return;
         }
         if let Some(cause) = self.corruption() {
-            // Also record an incident. A new snapshot will soon replace the corrupt one and clear the problem, but the
-            // operator should still check the disk.
+            // Record the corruption as an incident, which stays in the status for a few minutes. A new snapshot
+            // will soon replace the corrupt one, but the operator should still learn that the disk needs checking.
             let message = format!("a snapshot was corrupt; check the disk: {cause}");
             output.incidents.push(Condition::warning(ConditionKind::Corruption, message));
         }
     }
 
-    /// Records that a backup could not read the latest snapshot.
+    /// Records that the latest snapshot could not be read while a backup was being made. This triggers a verification
+    /// of the snapshot file.
     pub(super) fn handle_unreadable(&mut self) {
         self.scrub.suspect();
     }
 
-    /// Restarts the background verification (the scrub) with a newly stored snapshot, unless a later snapshot has
-    /// already replaced that one.
+    /// Tells the scrub (the background verification) that the snapshot `stored` is intact, and that its next pass
+    /// begins at the start of that file. Does nothing if a later snapshot has already replaced `stored`.
     fn restart_scrub(&mut self, stored: SnapshotId) {
         if self.compaction.latest() == Some(stored) {
             self.scrub.handle_replaced();
@@ -422,8 +431,9 @@ impl SnapshotCoordinator {
         if let Some(job) = self.scrub.poll(self.compaction.latest()) {
             output.snapshots.push(job);
         }
-        // Replace a corrupt snapshot by a new one. Wait until the state machine has been given all entries of the
-        // corrupt snapshot, because a snapshot with a lower index would not replace it.
+        // If the latest snapshot is corrupt, take a new one to replace it. First wait until the state machine has been
+        // given all entries that the corrupt snapshot covers. Otherwise the new snapshot would have a lower index, and
+        // the storage would keep the corrupt one as the latest.
         let can_replace = dispatched >= self.compaction.latest_index();
         if self.corruption().is_some() && can_replace {
             self.request_unless_writing();
@@ -438,8 +448,9 @@ impl SnapshotCoordinator {
         self.send(raft, router, output);
     }
 
-    /// Replaces the entries of a restored backup by a snapshot of the new cluster, so that new members never replay the
-    /// old cluster's memberships.
+    /// Removes the old cluster's entries from the log after a restore from a backup, and first requests a snapshot that
+    /// covers them if there is none yet. New members then receive the snapshot instead of those entries, so they never
+    /// replay the old cluster's membership changes.
     fn compact_backup(&mut self, dispatched: Index, raft: &mut Raft) {
         let origin = raft.log().membership().origin.index;
         if self.compaction.latest_index() >= origin {
@@ -454,8 +465,8 @@ impl SnapshotCoordinator {
         let behind = raft.progress().filter(|(_, progress)| progress.needs_snapshot());
         let behind: Vec<MemberId> = behind.map(|(id, _)| id).collect();
         self.sender.retain(&behind, self.compaction.latest());
-        // Send the latest complete snapshot, even while a newer one is being written. Under load, one snapshot follows
-        // the other at once, so waiting might never end.
+        // Send the latest complete snapshot, even if a newer one is being written. Under load, the next snapshot begins
+        // as soon as the previous one ends, so a transfer that waited for the writing to stop might never begin.
         if let Some(snapshot) = self.compaction.latest().filter(|_| self.scrub.is_intact()) {
             self.sender.begin(&behind, snapshot);
         }

@@ -3,8 +3,9 @@
 //! All servers store the same data, so their disks tend to fill up together, and even a deletion must first be written
 //! to the log. Each server therefore stops proposing ordinary commands while some space is still left.
 //!
-//! A command must be refused before its proposer sends it. The leader cannot simply drop a command that was already
-//! sent, because a session's commands are applied in order, so all later ones would wait behind it.
+//! The server that proposes a command must refuse it before sending it to the leader. The leader cannot refuse the
+//! command by dropping it: a session's commands are applied in order, so all later commands of that session would wait
+//! for the dropped one.
 
 mod disk;
 mod pressure;
@@ -27,27 +28,28 @@ use crate::id::MemberId;
 use crate::status::{Condition, ConditionKind, list};
 use crate::storage::DiskUsage;
 
-/// How long a full log merely delays commands while a snapshot is being written, in election timeouts. After this time,
-/// the server reports itself as `Overloaded`.
+/// How many election timeouts commands may wait for a snapshot to free space in a full log. If the log is still full
+/// after this time, the server reports itself as `Overloaded`.
 const MAX_LOG_WAIT: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Space {
     settings: Settings,
     disk: Disk,
-    /// Counts down `MAX_LOG_WAIT` while the log is full and waits for a snapshot. It is `None` at all other times.
+    /// Counts down `MAX_LOG_WAIT` while the log is full and a snapshot is due. The field is `None` at all other times.
     log_wait: Option<Timer>,
     log_free_space: FreeSpace,
-    /// Runs during a snapshot, and for a short time after it, because the disk measurements do not show the deletion of
-    /// the old files at once.
+    /// Runs while a snapshot is being written, and for a short time afterwards. During this time, the measured free
+    /// space is misleadingly low. The extra time is needed because measurements do not show at once that the old files
+    /// were deleted.
     compacting: Timer,
-    /// The recent reports of the other members.
+    /// The level of free space that each other member has recently reported.
     reports: BTreeMap<MemberId, FreeSpaceReport>,
     /// The level of free space that this server last reported to the others.
     reported: FreeSpace,
     next_report: Timer,
-    /// Runs at the beginning of a shortage. Until it expires, a voter that has not reported yet is not considered
-    /// unreachable.
+    /// Starts to run when this server learns that some member is low on space. Until the timer expires, the other
+    /// voters are given time to report their free space, and a voter without a report does not count as unreachable.
     first_reports: Timer,
 }
 
@@ -96,11 +98,12 @@ impl Space {
         self.log_wait.is_some()
     }
 
-    /// Returns why this server refuses commands that do not free space, if it does.
+    /// Returns the error with which this server currently refuses ordinary commands, or `None` if it accepts them. The
+    /// result does not apply to commands that free space.
     ///
-    /// A client treats `NoSpace` as final and tries no other server. A server that cannot reach a
-    /// quorum therefore refuses nothing, even if its own disk is full: its commands wait, as they
-    /// do during any partition.
+    /// A server that cannot reach a quorum refuses nothing, even if its own disk is full. Its commands wait, as they do
+    /// during any partition. This is because a client treats `NoSpace` as final, and would not try the other servers,
+    /// which may have enough space.
     pub(super) fn refusal(&self, raft: &Raft, router: &Router) -> Option<Refusal> {
         match self.free_space_of_quorum(raft, router)? {
             FreeSpace::Enough => None,
@@ -109,8 +112,9 @@ impl Space {
         }
     }
 
-    /// Returns the members that are shorter of space than a quorum of the voters is. If all voters are equally short of
-    /// space, none of them is returned.
+    /// Returns the members whose level of free space is worse than the level that a quorum of the voters has. For
+    /// example, if two of three voters have `Enough` and the third is `Exhausted`, the result is the third voter. If
+    /// all three are `Exhausted`, the result is empty.
     pub(super) fn below_quorum(&self, raft: &Raft, router: &Router) -> BTreeSet<MemberId> {
         let Some(needed) = self.free_space_of_quorum(raft, router) else { return BTreeSet::new() };
         let members = raft.log().membership().members.keys().copied();
@@ -129,11 +133,12 @@ impl Space {
         }
         raft.log().membership().quorum_value(|id| match self.free_space_of(id, raft) {
             Some(free_space) => Some(free_space),
-            // Assume that a reachable voter without a report has enough space. Such a voter begins to report only after
-            // it has learned of the shortage.
+            // Assume that a reachable voter has enough space if it has sent no report. A voter with enough space stays
+            // silent until it learns that another member is low on space.
             None if router.reaches_member(id) => Some(FreeSpace::Enough),
-            // This voter may still report through a relay. Count it as `Overloaded` for now, so that clients get
-            // `Busy`, which they retry, instead of the final `NoSpace`.
+            // This voter seems unreachable, but the shortage has only just begun, and its report may still arrive
+            // through a relay. Count the voter as `Overloaded` for now. Clients then get `Busy` and retry, whereas they
+            // would give up after `NoSpace`.
             None if !self.first_reports.has_expired() => Some(FreeSpace::Overloaded),
             None => None,
         })
@@ -230,8 +235,8 @@ impl Space {
         }
     }
 
-    /// Makes the next report due at once, so that a process that has just connected learns of a shortage before its
-    /// session opens and it can send commands.
+    /// Makes the next report of free space due at once, because a process has just connected. If space is short, that
+    /// process should learn so before it opens its session and starts to send commands.
     pub(super) fn handle_link_up(&mut self) {
         self.next_report = Timer::default();
     }
@@ -276,11 +281,13 @@ impl Space {
         });
     }
 
-    /// Returns whether to take a snapshot early because space is getting scarce. An early snapshot frees the space of
-    /// the log while there is still enough space to write it, and reveals the current size of the state.
+    /// Returns whether to take a snapshot early because space is getting scarce. A snapshot lets the server delete log
+    /// segments, and taking it early ensures that it still fits on the disk. Its size also tells the server how large
+    /// the state has become.
     pub(super) fn wants_snapshot(&self, snapshots: &SnapshotCoordinator) -> bool {
         if self.is_low_on_space() {
-            // Pause between two attempts, so that the log can use the space that a failed snapshot has released.
+            // Pause between two snapshots. A failed snapshot releases the disk space that it had taken, and the pause
+            // gives the log a chance to use that space.
             return self.compacting.has_expired();
         }
         let compaction = snapshots.compaction();
@@ -288,8 +295,8 @@ impl Space {
         self.disk.level() == Level::Low && is_worthwhile && !snapshots.are_failing()
     }
 
-    /// Returns this server's level of free space if a report to all members is due. Reports are sent only during a
-    /// shortage.
+    /// Returns this server's level of free space if it is time to report that level to all members. A report is due
+    /// when the level changes, and once per heartbeat interval while any member is low on space.
     ///
     /// Learners report too, so that the leader does not replace a voter by a learner that is low on space.
     pub(super) fn poll_report(&mut self) -> Option<FreeSpace> {

@@ -1,4 +1,4 @@
-//! Describes the engine to its operator, and to the other members.
+//! Builds the status reports that this server gives to its operator and to the other members.
 
 use std::cmp::Reverse;
 
@@ -10,8 +10,8 @@ use crate::status::{
     Condition, MemberStatus, PeerStatus, Role, ServerReport, Status, first_problem,
 };
 
-/// The status, which combines information from all parts. These methods only read the parts, so asking for the status
-/// never changes the engine's behaviour.
+/// These methods assemble the status from all components of the engine. They only read, so asking for the status never
+/// changes the engine's behaviour.
 impl Engine {
     pub(crate) fn status(&self) -> Status {
         Status {
@@ -31,8 +31,8 @@ impl Engine {
         }
     }
 
-    /// Returns this server's response to a status request. If this server is the leader, the caller may add the
-    /// baseline, the entry that healthy members must have reached.
+    /// Returns this server's response to a status request, with `baseline` left empty. The baseline names the log entry
+    /// that a member must have reached to count as healthy. On the leader, the caller may fill it in.
     pub(super) fn response(&self, request: StatusRequest) -> StatusResponse {
         let status = self.status();
         StatusResponse {

@@ -1,10 +1,13 @@
 //! Applies committed entries to the state machine.
 //!
 //! With a state machine on disk, even small commands can change many pages of the database, and only a checkpoint frees
-//! the old versions of those pages. To bound that space, a transaction can end after any command, even in the middle of
-//! a batch. The snapshot header then still names the entry before the batch as the last applied one, and stores the
-//! outcomes of the commands applied so far. When the batch is applied again, by this process or by one that loads the
-//! checkpoint, the applier skips that many commands.
+//! the old versions of those pages. To limit the disk space that old pages take, the applier can end a transaction
+//! after any command, even in the middle of a batch, so that a checkpoint can be taken.
+//!
+//! In that case, the snapshot header names the entry before the batch as the last applied entry. The header also stores
+//! the outcomes of those commands of the batch that were already applied. When the batch is passed to the applier
+//! again, in this process or in one that has loaded the checkpoint, the applier skips the commands that have an
+//! outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,15 +31,15 @@ use crate::id::{Index, SessionId};
 use crate::secret::{Callback, RandomFields};
 use crate::timestamp::Timestamp;
 
-/// Applies entries in order, each command once.
+/// Applies committed entries to the state machine in log order, and ensures that no command is applied twice.
 pub(crate) struct Applier {
     machine: Arc<dyn DynMachine>,
     header: SnapshotHeader,
     checksums: Checksums,
     /// What the state machine's `deadline` method last returned.
     deadline: Option<Timestamp>,
-    /// The [`Entry::index`] of the last callback or snapshot that changed the state. If `deadline` fails, the error
-    /// names this index.
+    /// The [`Entry::index`] at which the state last changed, through `apply`, `on_deadline` or the loading of a
+    /// snapshot. If the application's `deadline` method fails, the error message names this index.
     last_change: u64,
     /// The session of this process.
     own: SessionId,
@@ -91,7 +94,8 @@ pub(crate) struct Deadline {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     pub index: Index,
-    /// The sequence number up to which this process's batches have received their outcomes.
+    /// The sequence number of the last batch from this process that has been applied. The outcomes of this batch and
+    /// all earlier ones have been reported.
     pub answered: u64,
     /// Whether the state machine has applied the entry that opened this process's session.
     pub has_session: bool,
@@ -104,7 +108,7 @@ pub(crate) struct Applied {
     pub needs_snapshot: bool,
 }
 
-/// The result of one transaction.
+/// The result of one call to `Applier::transact`.
 #[derive(Debug, Default)]
 pub(crate) struct Transaction {
     /// How many entries are completely applied.
@@ -114,7 +118,7 @@ pub(crate) struct Transaction {
 }
 
 impl Applier {
-    /// Creates an applier. `machine` must be in its initial state, before the first entry of the log.
+    /// Creates an applier. The caller must pass `machine` in its initial state, with no entry applied yet.
     pub(crate) fn new(
         machine: Arc<dyn DynMachine>,
         own: SessionId,
@@ -137,9 +141,9 @@ impl Applier {
         }
     }
 
-    /// Starts a rehearsal, which replays a backup to compare two releases of a program. The responses and the deadlines
-    /// of the entries before `backup_end` are recorded in `rehearsal`. From that index on, `on_deadline` is no longer
-    /// called, so that the passing of time does not change the replayed state.
+    /// Starts a rehearsal, which replays a backup to compare two releases of a program. The entries before `backup_end`
+    /// come from the backup, and their responses and deadlines are recorded in `rehearsal`. For all later entries,
+    /// `on_deadline` is not called, so that the passing of time does not change the replayed state.
     pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal, backup_end: Index) {
         self.rehearsal = Some(rehearsal);
         self.backup_end = backup_end;
@@ -202,8 +206,9 @@ impl Applier {
         Ok(transaction)
     }
 
-    /// Applies one entry, or only a part of a batch if too many bytes change. Returns the outcomes if this completes a
-    /// batch that this process proposed.
+    /// Applies one entry. If the entry is a batch of commands, this stops in the middle of the batch once more than
+    /// `max_changed_bytes` of the database have changed. Returns the outcomes of the batch if it is now completely
+    /// applied and this process proposed it.
     fn apply_entry(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -258,8 +263,9 @@ impl Applier {
         Ok((command.session == self.own).then_some(outcomes))
     }
 
-    /// Applies the commands of a batch that have no outcome yet, each as if it were an entry of its own. Stops early
-    /// once more than `max_changed_bytes` have changed.
+    /// Applies the commands of a batch, skipping those that already have an outcome from an earlier transaction. The
+    /// application sees each command as a separate entry with its own index. Stops early once more than
+    /// `max_changed_bytes` of the database have changed.
     fn apply_batch(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -286,8 +292,8 @@ impl Applier {
                 }
                 Item::Once(request, command) => match self.answer(writer, request)? {
                     // The command is a retry or its request id was refused, so the outcome comes from the request
-                    // table. Leave it out of the checksum, because some servers may still store the original response
-                    // while others have dropped it.
+                    // table. Do not add this outcome to the checksum that the servers compare. It can legitimately
+                    // differ, because some servers may still store the original response while others have dropped it.
                     Some(answer) => {
                         outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
                     }
@@ -309,8 +315,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Looks up a request in the request table. Returns `None` if the request is new, so that its command must be
-    /// applied.
+    /// Looks up a request in the request table. Returns `None` if the request is new, in which case the caller must
+    /// apply its command.
     fn answer(
         &mut self,
         writer: &dyn StateWriter,
@@ -324,8 +330,9 @@ impl Applier {
         })
     }
 
-    /// Runs `step` on the request table. With a machine on disk, the table is opened only for this step, because it
-    /// lives in the application's database, and the application's code may delete it.
+    /// Runs `step` on the request table. With a state machine on disk, the table is stored in the application's
+    /// database, where the application's code may delete it. The table is therefore opened for each step, instead of
+    /// being kept open.
     fn with_requests<R>(
         &mut self,
         writer: &dyn StateWriter,
@@ -338,8 +345,9 @@ impl Applier {
         }
     }
 
-    /// Applies a command, and adds its response to the checksum. If `older` is set, it lists the servers whose programs
-    /// are too old for the command, and the command fails with `NotUpgraded` instead.
+    /// Applies a command, and adds its response to the checksum. If some servers run a program that is too old for the
+    /// command, the caller lists those servers in `older`. The command is then not applied, and its outcome is
+    /// `NotUpgraded`.
     fn apply_command<'a>(
         &mut self,
         writer: &mut dyn StateWriter,
@@ -395,8 +403,8 @@ impl Applier {
         self.rehearsal.as_ref().filter(|_| index < self.backup_end)
     }
 
-    /// Returns the `Entry` that the application sees for the command at `index`, which lies within the current log
-    /// entry.
+    /// Returns the `Entry` that is passed to the application's callback at `index`. A log entry with a batch has one
+    /// index for each command, and `index` must belong to the log entry that is being applied.
     fn entry_for(&self, callback: Callback, index: Index) -> Entry {
         let SnapshotHeader { time, membership, sessions, .. } = &self.header;
         let RandomFields { seed, tag } = membership.secret.derive(callback, index, *time);
@@ -421,8 +429,8 @@ impl Applier {
         let on_panic = || MachineError::DeadlinePanicked { index: self.last_change };
         let deadline = MachineError::catch(|| writer.deadline(self.last_change), on_panic)?;
         self.deadline = deadline.map(|time| {
-            // A deadline before 1970 is due at once. Timestamps have whole microseconds, so round up, or `on_deadline`
-            // could run just before its deadline.
+            // Treat a deadline before 1970 as due at once. A `Timestamp` counts whole microseconds, so round the
+            // deadline up. Rounding down could make `on_deadline` run just before the deadline.
             let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
             Timestamp::after_epoch(since_epoch.saturating_add(Duration::from_nanos(999)))
         });
@@ -434,8 +442,9 @@ impl Applier {
         let Some(unfinished) = &self.header.unfinished else {
             return self.machine.capture(&self.header);
         };
-        // This process's own responses have no size limit in memory. Apply the usual limit before they are stored, so
-        // that they cannot fill the disk.
+        // The batch is only partly applied, so the snapshot must store its outcomes so far. If this process proposed
+        // the batch, its responses were collected without a size limit. Apply the usual limit now, so that they cannot
+        // fill the disk.
         let outcomes = unfinished.outcomes.limited_to(self.max_response_bytes);
         let unfinished =
             Some(Box::new(UnfinishedBatch { entry: unfinished.entry.clone(), outcomes }));
@@ -448,14 +457,16 @@ impl Applier {
         self.machine.end_reads()
     }
 
-    /// Replaces the state by that of a snapshot. The snapshot may include batches of this process that were never
-    /// applied here, so this returns their outcomes for the waiting callers.
+    /// Replaces the state with the state in a snapshot. The snapshot may cover batches that this process proposed but
+    /// has not applied itself. Callers are still waiting for those batches, so this method returns their outcomes,
+    /// which it takes from the snapshot.
     pub(crate) fn load_snapshot(
         &mut self,
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let StoredSnapshot { header, state, .. } = snapshot;
-        // Going back would undo state that callers have already seen, and would answer their batches a second time.
+        // Loading an older snapshot would undo changes that callers have already seen. It would also apply their
+        // batches again, and deliver the outcomes a second time.
         assert!(header.last.index >= self.header.last.index, "a snapshot rolls the state back");
         header.sessions.check_version(self.machine.version())?;
         self.machine.load(state)?;
@@ -464,8 +475,8 @@ impl Applier {
         self.header = header;
         self.last_change = self.header.entry_index(self.header.last_applied());
         Arc::clone(&self.machine).write(&mut |writer| self.update_deadline(writer))?;
-        // If the snapshot no longer has the outcomes of a batch, return empty outcomes, in which each response counts
-        // as lost.
+        // The snapshot may lack the outcomes of a batch, because stored responses have a size limit. Return an empty
+        // `Outcomes` for such a batch, which reports each of its responses as lost.
         let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
     }
@@ -481,8 +492,8 @@ impl Applier {
         Ok(self.transact(entries, u64::MAX)?.outcomes)
     }
 
-    /// Checks that the applier's own state is consistent between two jobs. These checks hold only for genuine input,
-    /// because forged entries and snapshots can make them fail.
+    /// Checks that the applier's own state is consistent between two jobs. Tests that feed the applier forged entries
+    /// or snapshots must not call this, because such input can make the checks fail.
     pub(crate) fn check_invariants(&self) {
         let SnapshotHeader { last, sessions, responses, requests, terms, .. } = &self.header;
         assert!(self.header.is_consistent(), "a restore would refuse this state");

@@ -10,7 +10,7 @@ use crate::timestamp::Timestamp;
 /// The length of a *window*, the span of log time that one checksum covers, in microseconds.
 const WINDOW: u64 = 10_000_000;
 
-/// The checksum of the responses to a range of entries. If two servers compute different ones for the same range,
+/// The checksum of the responses to a range of entries. If two servers compute different checksums for the same range,
 /// `apply` is not deterministic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Checksum {
@@ -19,7 +19,7 @@ pub(crate) struct Checksum {
     pub value: u64,
 }
 
-/// The checksums of the last two windows.
+/// The checksums of the responses in the last two windows. A window is a span of 10 seconds of log time.
 ///
 /// The timestamps of the entries decide where a window begins, so all servers get the same windows without
 /// coordination. After a server has loaded a snapshot, its first window may be incomplete. That window covers a
@@ -44,8 +44,8 @@ impl Checksums {
         Self { complete: Checksum::after(index), current: Checksum::after(index) }
     }
 
-    /// Extends the current window by an entry, or begins a new window with it. `before` is the time of the previous
-    /// entry.
+    /// Adds the entry at `index` to the current window. If the entry's `time` lies in a different window than `before`,
+    /// the time of the previous entry, the entry begins a new window instead.
     pub(crate) fn add_entry(&mut self, index: Index, before: Timestamp, time: Timestamp) {
         if before.0 / WINDOW != time.0 / WINDOW {
             self.complete = self.current;

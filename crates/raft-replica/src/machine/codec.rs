@@ -47,17 +47,17 @@ pub(crate) enum CodecError {
     PrivateKey,
 }
 
-/// Encodes a command at the end of a buffer. Then decodes it again, and returns the result, which is the value that
-/// `apply` will get.
+/// Appends the encoding of a command to a buffer. Then decodes those bytes again, and returns the decoded command,
+/// which is the value that `apply` will get.
 ///
-/// This round trip catches bad commands before they enter the log. A command that cannot be decoded would stop all
-/// servers, so it is refused here. So is a command that decodes as a different value. The comparison sees only what
-/// `Serialize` writes, so it misses the loss of a field with `skip_serializing`.
+/// This round trip catches bad commands before they enter the log. A command that cannot be decoded is refused, because
+/// it would stop all servers. A command that decodes as a different value is refused too. The two values are compared
+/// by what `Serialize` writes for them, so the loss of a field with `skip_serializing` goes unnoticed.
 ///
-/// A command is also refused if it contains a map key that [serde_json reserves for itself](PRIVATE_KEY_PREFIX). That
-/// holds even if the command decodes correctly, because `apply` could move the key into a `serde_json::Value` in the
-/// state, which might then not survive a snapshot. [`decode_command`] must still accept such keys, or a command that is
-/// already in a log would stop all servers.
+/// A command is also refused if it contains a map key that [serde_json reserves for itself](PRIVATE_KEY_PREFIX), even
+/// if the command decodes correctly. This is because `apply` could move the key into a `serde_json::Value` in the
+/// state, and that value might then be decoded wrongly from a snapshot. [`decode_command`] must still accept such keys.
+/// Otherwise a command that is already in a log would stop all servers.
 pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
     command: &T,
     to: &mut Vec<u8>,
@@ -81,9 +81,10 @@ pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
 
 /// Decodes a command.
 ///
-/// An unknown field is ignored if its value is nil, the encoding of `None`, so a newer program can add an `Option` to a
-/// command. An unknown field with any other value is an error, because the servers that know the field would apply a
-/// different command than this one. Even zero and `false` are errors, because `Some(0)` is encoded like `0`.
+/// An unknown field is ignored if its value is nil, the encoding of `None`. This lets a newer program add an `Option`
+/// field to a command. An unknown field with any other value is an error, because newer servers would act on the field
+/// while this server would not, and their states would diverge. Even `0` and `false` are errors, because `Some(0)` is
+/// encoded like `0`.
 pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut from = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
     from.set_max_depth(MAX_DEPTH);
@@ -114,8 +115,8 @@ pub(crate) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Co
     Ok(T::deserialize(&mut from)?)
 }
 
-/// Encodes a state into a file. If a value in the state would decode as a different one, such as `Some(None)`, returns
-/// where it is.
+/// Encodes a state into a file. If the state contains a value that would decode as a different value, such as
+/// `Some(None)`, the file is still written, and the result names the field that contains the value.
 pub(super) fn write_state(
     state: &impl Serialize,
     file: &mut dyn Write,
@@ -134,8 +135,9 @@ pub(super) fn write_state(
 /// Decodes a state from a file. The depth limit is high enough for everything that [`write_state`] can write.
 pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
     let mut from = rmp_serde::Deserializer::new(file).with_human_readable();
-    // Double the limit, because an enum variant with fields counts as one level when the state is written, but takes
-    // two nested levels in MessagePack. Add a margin, because the decoder already fails when it reaches its limit.
+    // The decoder needs twice the encoder's depth limit, because the encoder counts an enum variant with fields as one
+    // level, while MessagePack stores it as two. Add a small margin, because the decoder fails when it reaches its
+    // limit, not only when it exceeds it.
     from.set_max_depth(2 * MAX_STATE_DEPTH + 2);
     T::deserialize(&mut from).map_err(io::Error::other)
 }
@@ -146,9 +148,9 @@ pub(crate) fn append<'a>(
     to: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], CodecError> {
     let start = to.len();
-    // The guard reports values such as `Some(None)`, which usually decode as something else. Ignore that report here,
-    // because a serde attribute can make such a value survive the round trip. Only `compare` can tell whether the value
-    // really changes.
+    // `guard::serialize` reports values such as `Some(None)`, which usually decode as something else. Ignore that
+    // report here, because a serde attribute can make such a value decode correctly. Callers that need to know must
+    // decode the bytes, and pass the result to `compare`.
     let _suspect = guard::serialize(value, &mut serializer(&mut *to))?;
     Ok(&to[start..])
 }

@@ -1,4 +1,4 @@
-//! Why a state machine stopped.
+//! The errors that stop a state machine.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -71,7 +71,7 @@ impl MachineError {
         run: impl FnOnce() -> Result<R, Self>,
         on_panic: impl FnOnce() -> Self,
     ) -> Result<R, Self> {
-        // The panic hook already reported the message.
+        // Discard the panic's payload, because the panic hook has already reported the message.
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| Err(on_panic()))
     }
 }

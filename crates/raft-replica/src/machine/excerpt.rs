@@ -9,7 +9,8 @@ use super::codec;
 
 const MAX_CHARS: usize = 400;
 
-/// Each part of a command is limited separately, so that a long payload does not hide the fields after it.
+/// The limits for a single string, sequence and map in an excerpt. Each part of a command is shortened separately, so
+/// that one long value does not use up `MAX_CHARS` and hide the fields after it.
 const MAX_STRING_CHARS: usize = 40;
 const MAX_ELEMENTS: usize = 8;
 const MAX_FIELDS: usize = 32;

@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 pub use self::id::{EventId, InvalidEventId};
 use super::Entry;
 
-/// A sequence of events, as a field of the state: a feed of changes, an audit trail, or an outbox.
+/// A sequence of events that you keep in a field of your state. It can serve as a feed of changes, an audit trail, or
+/// an outbox.
 ///
 /// Because it is ordinary state, all servers see the same events, and snapshots and backups include them. A clone takes
 /// constant time. A machine on disk uses a `DiskFeed` instead.
@@ -35,25 +36,26 @@ use super::Entry;
 /// assert_eq!(changes.after(EventId::START, 500), Err(CursorGone)); // this reader would miss "booked"
 /// ```
 ///
-/// A feed never drops events automatically. A feed of changes keeps a fixed number of them, with
-/// [`keep_last`](Self::keep_last). An outbox drops them once they are acknowledged: a worker
-/// delivers the [oldest events](Self::iter), and then proposes a command that calls
-/// [`drop_through`](Self::drop_through). It may deliver an event twice, so give the receiver the feed's
-/// name and the id as an idempotency key. The id alone is unique only within its feed.
+/// A feed never drops events automatically. For a feed of changes, call [`keep_last`](Self::keep_last) to keep a fixed
+/// number of events. For an outbox, drop the events once they are acknowledged: a worker delivers the [oldest
+/// events](Self::iter), and then proposes a command that calls [`drop_through`](Self::drop_through). The worker may
+/// deliver an event twice, so give the receiver an idempotency key that consists of the feed's name and the event's id.
+/// The name is needed because an id is unique only within its feed.
 ///
 /// # Cursors
 ///
-/// **A cursor must be the id of an event in the feed, or of the most recently dropped event.** Any
-/// other cursor gets [`CursorGone`]. A reader therefore gets each event once and in order, or learns that
-/// it cannot:
+/// **A cursor must be the id of an event in the feed, or of the most recently dropped event.** Any other cursor gets
+/// [`CursorGone`]. A reader therefore either gets each event once and in order, or gets this error. The error has two
+/// causes:
 ///
 /// - The reader was too slow, and the feed dropped an unread event.
-/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the reader had seen. A
-///   counter would not reveal this, because the new cluster would give the same numbers to other events.
+/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the reader had seen. If
+///   ids were plain sequence numbers, the reader would not notice, because the new cluster would give the same numbers
+///   to other events.
 ///
-/// A new reader begins at [`EventId::START`], or at a cursor that it fetches once. Never fall back to the current
-/// [`floor`](Self::floor) in each read that has no cursor. The floor moves whenever events are dropped, so the reader
-/// would skip those events without noticing.
+/// A new reader begins at [`EventId::START`], or fetches a starting cursor once and continues from there. Do not let a
+/// reader start from the current [`floor`](Self::floor) again in each read. The floor moves whenever events are
+/// dropped, so the reader would skip the dropped events without noticing.
 ///
 /// After `CursorGone`, fetch the whole state together with [`last`](Self::last) in one read, and continue from there.
 /// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags behind may not have the
@@ -105,7 +107,8 @@ impl<T: Clone> Feed<T> {
         Ok(later.take(limit).map(|(id, event)| (*id, event.clone())).collect())
     }
 
-    /// Returns the cursor before the oldest event: the id of the last dropped one, or else [`EventId::START`].
+    /// Returns the cursor from which a reader gets all events that are still in the feed. This is the id of the most
+    /// recently dropped event, or [`EventId::START`] if no event was dropped yet.
     pub fn floor(&self) -> EventId {
         self.floor
     }

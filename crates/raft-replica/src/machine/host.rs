@@ -1,4 +1,4 @@
-//! The interface that both kinds of state machine share.
+//! The interface that state machines in memory and state machines on disk have in common.
 //!
 //! The applier sees a state machine only as a [`DynMachine`], whose commands and responses are bytes. The applier is
 //! therefore not generic, and is compiled once with the library. An application compiles little more than its own
@@ -35,7 +35,8 @@ pub trait Machine: Sized + 'static {
     /// The result of a command.
     type Response: Serialize + DeserializeOwned;
 
-    /// What a read gets: the state machine itself, or a `ReadTransaction` of its database.
+    /// The value that is passed to the closure of a read: the state machine itself if it is in memory, or a
+    /// `ReadTransaction` of its database if it is on disk.
     type View;
 
     #[doc(hidden)]
@@ -43,7 +44,7 @@ pub trait Machine: Sized + 'static {
     type Host: Host<Self>;
 }
 
-/// Holds the state of a running server. One thread changes it, and any thread reads it.
+/// Holds the state machine of a running server. Only one thread changes the state, but any thread may read it.
 pub(crate) trait Host<M: Machine>: DynMachine + Sized {
     const KIND: MachineKind;
     const VERSION: u32;
@@ -77,11 +78,11 @@ pub(crate) trait DynMachine: Send + Sync + 'static {
     fn changed_bytes(&self) -> u64;
 
     /// Captures the current state for a snapshot. `header` holds the library's own replicated data, such as the
-    /// sessions, as of the same entry.
+    /// sessions. The caller must pass a header that reflects the same last applied entry as the state.
     fn capture(&self, header: &SnapshotHeader) -> Result<Captured, MachineError>;
 
-    /// Makes the open reads of a database fail, so that they no longer keep its old pages from being freed. The
-    /// database must be unchanged since its last checkpoint.
+    /// Ends the open read transactions of a database, so that the old pages that they were using can be freed. The
+    /// affected reads fail. The caller must ensure that the database has not changed since its last checkpoint.
     #[cfg(feature = "redb")]
     fn end_reads(&self) -> Result<(), MachineError> {
         Ok(())
@@ -106,8 +107,8 @@ pub(crate) trait StateWriter {
         buffer: &'a mut Vec<u8>,
     ) -> Result<EncodedResponse<'a>, MachineError>;
 
-    /// Calls the application's `deadline` method. `last_change` is the `Entry::index` that last changed the state,
-    /// which the error names if the call fails.
+    /// Calls the application's `deadline` method. `last_change` is the `Entry::index` at which the state last changed.
+    /// It is used only in the error message if the call fails.
     fn deadline(&self, last_change: u64) -> Result<Option<SystemTime>, MachineError>;
 
     fn on_deadline(&mut self, entry: &Entry) -> Result<(), MachineError>;
@@ -144,7 +145,7 @@ pub(crate) enum Captured {
     /// The captured state of a machine in memory, which another thread then writes to a file. An error fails only this
     /// snapshot, and does not stop the server.
     State(io::Result<CapturedSnapshot>),
-    /// A checkpoint, which is already durable.
+    /// The checkpoint of a state machine on disk. It is already durable, so nothing remains to be written.
     #[cfg(feature = "redb")]
     Checkpoint { id: SnapshotId, has_old_reader: bool },
 }

@@ -25,8 +25,8 @@ pub(crate) enum Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    /// Parses an item. Malformed bytes are treated as a plain command, so the error surfaces when that command is
-    /// decoded.
+    /// Parses an item. This never fails: malformed bytes are returned as a plain command, and cause an error later,
+    /// when that command is decoded.
     #[inline]
     pub(crate) fn parse(bytes: &'a [u8]) -> Self {
         match bytes {

@@ -15,7 +15,7 @@ pub(crate) type Outcome<'a> = Result<&'a [u8], &'a NoResponse>;
 pub(crate) enum NoResponse {
     /// The command was applied, but its response cannot be encoded.
     Invalid(String),
-    /// The outcome was dropped to stay within a limit.
+    /// The outcome was dropped, because the stored responses would have exceeded their size limit.
     Lost,
     /// The command was not applied, since these servers run an older version.
     NotUpgraded(Vec<Pid>),
@@ -30,7 +30,8 @@ pub(crate) enum NoResponse {
     AlreadyApplied,
 }
 
-/// The outcomes of the commands of a batch, in order. Missing ones count as lost.
+/// The outcomes of the commands of a batch, in order. Asking for a position that has no outcome returns
+/// `NoResponse::Lost`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcomes {
     ranges: Vec<Result<Range<usize>, NoResponse>>,
@@ -69,7 +70,8 @@ impl Outcomes {
         self.responses.get(range.clone()).ok_or(&NoResponse::Lost)
     }
 
-    /// Returns the `Entry::index` of a command, unless the outcomes come from a snapshot.
+    /// Returns the `Entry::index` of the command at `position` in the batch. Returns `None` if the outcomes were loaded
+    /// from a snapshot, which does not store the index.
     pub(crate) fn index(&self, position: usize) -> Option<u64> {
         self.first_index?.checked_add(position as u64)
     }
@@ -78,7 +80,7 @@ impl Outcomes {
         self.ranges.len()
     }
 
-    /// Returns a copy that marks the responses beyond `max_bytes` as lost.
+    /// Returns a copy that is limited to about `max_bytes`. Responses that do not fit are marked as lost.
     pub(super) fn limited_to(&self, max_bytes: usize) -> Self {
         let mut copy = Self { ranges: Vec::with_capacity(self.count()), ..Self::default() };
         for position in 0..self.count() {

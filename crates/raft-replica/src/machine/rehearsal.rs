@@ -12,7 +12,8 @@ use xxhash_rust::xxh3::xxh3_64;
 /// and the [checksums of the states](crate::Replica::state_checksums). `raftctl rehearse` does that for programs on
 /// `raft-service`.
 ///
-/// Clones share the record, which is complete once a [read](crate::Replica::read) succeeds.
+/// All clones of a `Rehearsal` share the same record. The record is complete once a [read](crate::Replica::read) on the
+/// replaying server succeeds, because a read waits until the whole backup has been applied.
 ///
 /// ```no_run
 /// use raft_replica::backup::{self, Rehearsal};
@@ -42,7 +43,7 @@ struct Record {
 }
 
 impl Rehearsal {
-    /// Returns a rehearsal without any commands. Pass it to [`Builder::rehearsal`](crate::Builder::rehearsal).
+    /// Returns a rehearsal with an empty record. Pass it to [`Builder::rehearsal`](crate::Builder::rehearsal).
     pub fn new() -> Self {
         Self::default()
     }
@@ -56,8 +57,9 @@ impl Rehearsal {
     /// Returns each change in the result of [`deadline`](crate::StateMachine::deadline), with the `Entry::index` of the
     /// first entry for which the new deadline was in effect.
     ///
-    /// This reveals a wrong timer even if it leaves no trace in the final state, such as the lease of a job that has
-    /// been finished since.
+    /// Comparing these changes reveals a wrongly computed deadline even if the final state shows no trace of it. For
+    /// example, a release may give a job too short a lease, but the lease disappears from the state when the job
+    /// finishes.
     pub fn deadlines(&self) -> Vec<(u64, Option<SystemTime>)> {
         self.0.lock().deadlines.clone()
     }

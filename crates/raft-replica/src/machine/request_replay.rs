@@ -27,8 +27,9 @@ pub enum CommandOutcome {
     Refused,
 }
 
-/// Performs the same operations on the request table as the applier does. It records empty responses, because whether a
-/// command is applied never depends on a response.
+/// Replays log entries against the table of request ids, with the same operations as the applier. No state machine runs
+/// here, so each command is recorded with an empty response. That is safe because stored responses never affect whether
+/// a command is applied.
 #[derive(Debug)]
 pub(crate) struct RequestReplay {
     requests: Requests,
@@ -66,8 +67,9 @@ impl RequestReplay {
         self.now = entry.time;
     }
 
-    /// Returns what the servers do with the next command of the current entry. That is `if_new`, unless the request
-    /// table finds a retry or refuses the id.
+    /// Returns what the servers do with the next command of the current entry. If the request table finds that the
+    /// command is a retry, or refuses its id, the result is `Retry` or `Refused`. Otherwise the result is `if_new`, the
+    /// outcome that the caller has determined for a first attempt.
     pub(crate) fn decide(&mut self, item: Item<'_>, if_new: CommandOutcome) -> CommandOutcome {
         match item {
             Item::Command(_) => if_new,

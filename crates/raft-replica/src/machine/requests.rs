@@ -1,15 +1,19 @@
-//! The table of request ids. It makes retries of a command idempotent, on any server.
+//! The table of request ids. It ensures that a command is applied only once, even if a client retries it on another
+//! server.
 //!
 //! The table is bounded, so it must forget ids. Its *floor* is the greatest id that it has forgotten.
 //!
-//! **Each id that was ever recorded is either in the table, or at or below the floor.** Only other ids count as new, so
-//! no id is applied twice. Simply letting ids expire would not be safe, because a server that was partitioned proposes
-//! its copy of a command when it returns, however late that is. The only exception is [`RequestTable::reset_time`],
-//! which gives up this guarantee for the ids that it drops.
+//! **Each id that was ever recorded is either in the table, or at or below the floor.** An id counts as new only if it
+//! is above the floor and not in the table, so no command is applied twice. The only exception is
+//! [`RequestTable::reset_time`], which gives up this guarantee for the ids that it drops.
+//!
+//! Forgetting ids after a fixed time, without a floor, would not be safe. A partitioned server proposes its copy of a
+//! command when it reconnects, however late that is, and the command would then be applied again.
 //!
 //! The table evicts ids only when it contains too many, never because of their age. This matters if the log time is far
-//! ahead of the true time. Ids from clients with correct clocks then look old, but they keep working until clients that
-//! take their time from the log have filled the table with later ids.
+//! ahead of the true time. Each id contains a timestamp, so new ids from clients with correct clocks then look old, and
+//! an age limit would refuse them. As it is, such ids are accepted until other clients, which take their timestamps
+//! from the log, have filled the table with later ids.
 //!
 //! The ids and the floor depend only on the log, so all servers make the same decisions. The stored responses can
 //! differ between servers, because their sizes depend on the version of the program. Responses therefore have a
@@ -34,16 +38,16 @@ use crate::timestamp::Timestamp;
 const RESPONSE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
 /// How far the timestamp in an id may be ahead of the time of its entry. Without this limit, one busy client with a
-/// fast clock could fill the table with ids from the future, and the ids of all other clients would then be rejected as
-/// too old.
+/// fast clock could fill the table with ids from the future. Evicting those ids would raise the floor into the future,
+/// and the ids of all other clients would then be rejected as too old.
 const MAX_AHEAD: Duration = Duration::from_secs(2);
 
-/// The most expired responses that one command drops. Without this limit, the first command after an idle day would
-/// have to drop all of them at once.
+/// The maximum number of expired responses that are dropped while one command is applied. Without this limit, the first
+/// command after an idle day would have to drop all responses at once.
 const MAX_EXPIRED: usize = 8;
 
-/// The size limits of the table. The defaults are part of the format, because all servers must forget the same ids.
-/// Only simulations use other limits, and then the same ones on all their servers.
+/// The size limits of the request table. The default values must not change between releases, because all servers must
+/// forget the same ids. Only simulations use other limits, and a simulation uses the same limits on all its servers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestLimits {
     pub max_ids: usize,
@@ -57,7 +61,8 @@ impl Default for RequestLimits {
     }
 }
 
-/// Identifies an attempt to apply a command at most once: the request id, and the digest of the command.
+/// Identifies a command that must be applied at most once. A retry has the same request id and the same digest (a hash
+/// of the command).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub id: RequestId,
@@ -78,11 +83,14 @@ pub(crate) struct Requests {
     summary: Summary,
 }
 
-/// The counters of the request table, and its floor, at or below which unknown ids are rejected as too old. A forged
-/// backup may contain any numbers here, so no value may cause a panic.
+/// The counters and the floor of the request table. An id that is not in the table is rejected as too old if it is at
+/// or below the floor.
+///
+/// These values may come from a forged backup, so the code that uses them must not panic on any value.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Summary {
-    /// The greatest id that the table evicted, or that a restore dropped.
+    /// The greatest id that was forgotten, either because the table evicted it or because a restore from a backup left
+    /// its command out.
     floor: Option<RequestId>,
     /// The greatest id that the table recorded. If the application deletes the table from its database, this id becomes
     /// the floor.
@@ -93,7 +101,7 @@ struct Summary {
     response_bytes: usize,
 }
 
-/// The record of an id, which is the same on all servers.
+/// What the table stores for one request id. All servers store the same record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct RequestRecord {
     digest: Digest,
@@ -102,11 +110,11 @@ pub(crate) struct RequestRecord {
     response: ResponseKey,
 }
 
-/// The key of a stored response, which sorts the responses in log order. The timestamp in the request id would not do
-/// for that, because it comes from the client's clock.
+/// The key of a stored response. The keys sort in log order, so the oldest response comes first. The request id cannot
+/// serve as the key, because ids sort by a timestamp that comes from the client's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ResponseKey {
-    /// How many ids were recorded before.
+    /// How many ids the table had recorded before the id of this response.
     pub(crate) number: u64,
     /// The time of the entry.
     pub(crate) time: Timestamp,
@@ -136,7 +144,8 @@ pub(crate) struct StoredRequests<'a> {
     pub responses: Box<dyn SortedMap<ResponseKey, Response> + 'a>,
 }
 
-/// The recent ids, and their outcomes.
+/// A mutable view of the request table, which stores the recent request ids and the outcomes of their commands. The
+/// view works the same way whether the maps are in memory or in a database.
 pub(super) struct RequestTable<'a> {
     records: &'a mut dyn SortedMap<RequestId, RequestRecord>,
     /// The responses to the latest commands, oldest first.
@@ -154,7 +163,7 @@ impl Requests {
         RequestTable { records, responses, summary }
     }
 
-    /// Returns the table of a state machine on disk, whose maps `stored` are in its database.
+    /// Returns the request table of a state machine on disk. `stored` gives access to the two maps in its database.
     pub(super) fn table_with<'a>(
         &'a mut self,
         stored: &'a mut StoredRequests<'_>,
@@ -167,8 +176,8 @@ impl Requests {
         }
     }
 
-    /// Adds a record from the database of a machine on disk, so that [`table`](Self::table) makes the same decisions as
-    /// that machine.
+    /// Copies a record from the database of a state machine on disk into the map in memory. Tools that read a log use
+    /// this to make [`table`](Self::table) reach the same decisions as that state machine.
     pub(super) fn add_record(&mut self, id: RequestId, record: RequestRecord) {
         self.records.insert(id, record);
     }
@@ -218,9 +227,11 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Detects that the application has deleted the request table. That is possible with a state machine on disk, where
-    /// the table is part of the application's database. All ids up to the greatest recorded one are then refused as too
-    /// old, so that no forgotten id is applied again. All servers apply the same deletion, so they still agree.
+    /// Checks whether the application has deleted the request table, and if so, raises the floor to the greatest id
+    /// that was ever recorded. All deleted ids are then refused as too old, so none of their commands is applied again.
+    ///
+    /// Such a deletion is possible with a state machine on disk, where the table is part of the application's database.
+    /// All servers apply the same deletion, so they still agree.
     fn forget_deleted(&mut self) -> Result<(), MachineError> {
         if self.records.count()? == 0 {
             self.summary.floor = self.summary.floor.max(self.summary.greatest);
@@ -231,8 +242,8 @@ impl RequestTable<'_> {
         Ok(())
     }
 
-    /// Looks up a request. For a retry, returns the outcome of the first attempt, and for an id that must be refused,
-    /// returns the reason. Returns `None` if the request is new, so that its command must be applied.
+    /// Looks up a request. For a retry, this returns the outcome of the first attempt. For an id that must be refused,
+    /// it returns the reason. For a new request, it returns `None`, and the caller must apply the command.
     pub(super) fn answer(
         &self,
         request: Request,
@@ -260,8 +271,10 @@ impl RequestTable<'_> {
         Ok(answer)
     }
 
-    /// Records the outcome of a new request. `NotUpgraded` is recorded too: it promises the client that the command was
-    /// not applied, so a late copy of the request must not be applied after the upgrade.
+    /// Records the outcome of a new request.
+    ///
+    /// A request that failed with `NotUpgraded` is recorded too. That error promises the client that the command was
+    /// not applied, and the record keeps a delayed copy of the request from being applied after the upgrade.
     pub(super) fn record(
         &mut self,
         request: Request,
@@ -308,11 +321,11 @@ impl RequestTable<'_> {
     }
 
     /// Adjusts the table after an operator has reset the log's time to the earlier time `now`. Lowers the floor (the
-    /// greatest id that is refused as too old) to that time, and drops all later ids, so a retry with such an id could
-    /// be applied again.
+    /// greatest id that is refused as too old) to `now`, and drops all ids with a later timestamp. As a consequence, a
+    /// retry with one of the dropped ids could be applied a second time.
     ///
-    /// Without this, a floor in the future would refuse all new ids, and the ids from the future would occupy the table
-    /// until the time had caught up with them.
+    /// Without this adjustment, a floor in the future would cause all new ids to be refused. The ids with future
+    /// timestamps would also take up the table's capacity until the log's time had caught up with them.
     pub(super) fn reset_time(&mut self, now: Timestamp) -> Result<(), MachineError> {
         self.forget_deleted()?;
         let present = RequestId::first_at(now);
@@ -375,8 +388,9 @@ impl<K: Copy + Ord, V: Clone> SortedMap<K, V> for OrdMap<K, V> {
     }
 }
 
-/// Decodes an `OrdMap` by way of a `BTreeMap`. The decoder of `OrdMap` itself allocates whatever length the input
-/// claims, so a forged backup could abort the process.
+/// Decodes a `BTreeMap`, and converts it to an `OrdMap`. The `Deserialize` implementation of `OrdMap` is avoided
+/// because it allocates memory for whatever length the input claims. A forged backup could claim a huge length, and
+/// abort the process.
 fn decode_map<'de, D, K, V>(from: D) -> Result<OrdMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,
@@ -392,7 +406,8 @@ impl Requests {
     pub(super) fn check_invariants(&self, limits: RequestLimits) {
         let Self { records, responses, summary } = self;
         assert!(summary.response_bytes <= limits.max_response_bytes, "the responses are unbounded");
-        // A machine on disk keeps the maps elsewhere.
+        // The remaining checks need the maps. With a state machine on disk, the maps are in the database, and `records`
+        // is empty.
         let Some((greatest, _)) = records.get_max() else { return };
         assert!(Some(*greatest) <= self.greatest(), "a restore would not refuse {greatest:?}");
         // The table can exceed its limit by one, because it evicts old ids before it records a new one.

@@ -1,11 +1,12 @@
 //! Keeps each response until the process that proposed its command has acknowledged it.
 //!
-//! A proposer normally gets a response from its own copy of the state machine. A proposer that
-//! catches up from a snapshot never applies the command, which is why snapshots include these
-//! responses.
+//! A proposer normally gets a response when its own copy of the state machine applies the command. But a proposer that
+//! catches up from a snapshot never applies the commands that the snapshot covers. Snapshots therefore include the
+//! unacknowledged responses.
 //!
-//! The responses are stored per batch, without sequence numbers. The position in the queue implies the number, because
-//! each batch of a session adds exactly one element, and only the oldest elements are dropped.
+//! Each session has a queue with one element per batch. The elements do not store their sequence numbers. A batch's
+//! number follows from its position in the queue, because every batch adds exactly one element, and elements are
+//! dropped only from the front.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -37,7 +38,7 @@ impl Responses {
         kept.drop_while(|kept| kept.bytes > max_bytes);
     }
 
-    /// Drops the responses that are acknowledged, or whose session ended.
+    /// Drops the responses that their proposer has acknowledged, and all responses of sessions that have ended.
     pub(super) fn release(&mut self, sessions: &Sessions) {
         self.0.retain(|id, _| sessions.get(*id).is_some());
         for (id, kept) in &mut self.0 {

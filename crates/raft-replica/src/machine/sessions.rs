@@ -9,13 +9,13 @@ use crate::entry::{Command, OpenSession, Payload};
 use crate::id::{MemberId, SessionId};
 use crate::membership::{Key, Member, Membership, Suffrage};
 
-/// The latest session of each member, and the version of the cluster. Both depend only on the log, so all servers make
-/// the same decisions from them.
+/// The latest session of each member, and the application version that the cluster has reached. Both are computed only
+/// from the log, so all servers agree on which commands to skip as duplicates or to reject as too new.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     by_member: BTreeMap<MemberId, Seat>,
-    /// The servers in the cluster's server list that are not members yet, because they are joining or rejoining. The
-    /// versions of their programs are unknown.
+    /// The servers that the cluster lists, but that are not members yet because they are joining or rejoining. Their
+    /// program versions are unknown, so no command can raise `version` while this list is not empty.
     joining: Vec<Pid>,
     version: u32,
 }
@@ -42,17 +42,17 @@ pub(crate) struct Session {
     pub id: SessionId,
     /// The public key that the process uses.
     pub key: Option<Key>,
-    /// The `VERSION` of its program.
+    /// The `VERSION` of the state machine that the process runs.
     pub version: u32,
-    /// The newest version of the protocol that it speaks.
+    /// The newest protocol version that the process supports.
     pub protocol: u8,
     /// The sequence number of the session's last batch of commands in the log.
     pub last: u64,
-    /// The sequence number up to which the process has received its responses. It never exceeds `last`, even if an
-    /// entry claims more.
+    /// The process has received the responses to all batches up to this sequence number. The number never exceeds
+    /// `last`, because an acknowledgement of a later batch is ignored.
     pub acknowledged: u64,
-    /// Whether a quorum of the voters computed different responses than this process, whose state is then probably
-    /// wrong.
+    /// Whether the responses of this process differ from those that a quorum of the voters computed. If so, the state
+    /// of this process is probably wrong.
     pub has_diverged: bool,
 }
 
@@ -76,8 +76,8 @@ impl Sessions {
         }
     }
 
-    /// Rewinds a session by one batch, because that batch was applied only in part. Otherwise the rest of the batch
-    /// would be skipped as a duplicate.
+    /// Makes a session forget its last batch. Call this if only some of the batch's commands were applied. Otherwise
+    /// the batch would count as a duplicate when it is applied again, and its remaining commands would be skipped.
     pub(super) fn reopen_last_batch(&mut self, id: SessionId) {
         let Some(session) = self.get_mut(id) else {
             unreachable!("the batch has just taken effect")
@@ -85,18 +85,19 @@ impl Sessions {
         session.last -= 1;
     }
 
-    /// Returns the version of the cluster. A command that requires a later version raises it if all servers run that
-    /// version, and is rejected otherwise.
+    /// Returns the application version that the cluster has reached. When a command requires a later version, the
+    /// cluster moves to that version if all servers support it. Otherwise the command is rejected.
     pub(crate) fn version(&self) -> u32 {
         self.version
     }
 
-    /// Checks that a program may run in this cluster.
+    /// Fails if the version `program` is older than the version that the cluster has reached.
     pub(crate) fn check_version(&self, program: u32) -> Result<(), TooOld> {
         if program < self.version { Err(TooOld { cluster: self.version, program }) } else { Ok(()) }
     }
 
-    /// Returns the members and the joining servers that are not known to run at least this version, sorted by pid.
+    /// Returns the sorted pids of the servers that may not support `version`. These are the members that run an older
+    /// version, and the servers whose version is unknown because they are joining or have no session yet.
     pub(super) fn older_than(&self, version: u32) -> Vec<Pid> {
         let mut older = self.joining.clone();
         for Seat { member, session } in self.by_member.values() {
@@ -148,8 +149,9 @@ impl Sessions {
         self.version = self.version.max(membership.first_program_version);
     }
 
-    /// Marks a session as diverged, but only if a quorum of the voters stays unmarked. Otherwise a response that
-    /// differs from server to server, such as a `HashMap`, could stop one server after the other.
+    /// Marks a session as diverged, unless that would leave fewer than a quorum of the voters unmarked. Without this
+    /// limit, a nondeterministic response, such as a `HashMap` that each server encodes in a different order, could get
+    /// all servers marked and stopped one after the other.
     fn mark_diverged(&mut self, id: SessionId) -> bool {
         let mut voters = 0;
         let mut unmarked = 0;

@@ -39,7 +39,8 @@ impl<M> SharedMachine<M> {
         if guard.is_poisoned { Err(Unreadable::Poisoned) } else { Ok(read(&guard.machine)) }
     }
 
-    /// Changes the state machine. An error or a panic poisons it.
+    /// Runs `write` with exclusive access to the state machine. If `write` fails or panics, the state machine is
+    /// poisoned, and later reads fail.
     pub(super) fn write<E>(&self, write: impl FnOnce(&mut M) -> Result<(), E>) -> Result<(), E> {
         let _inside = Inside::enter();
         let mut guard = self.0.write();
@@ -50,8 +51,8 @@ impl<M> SharedMachine<M> {
     }
 }
 
-/// Panics if the current thread is running the state machine, or a closure that reads it. Such code must not call the
-/// replica, because the call would wait for that same code to return, and deadlock.
+/// Panics if it is called from inside the state machine, or from a closure that reads the state machine. Such code
+/// holds the state machine's lock. If the code called the replica, the call could wait for the same lock and deadlock.
 pub(crate) fn assert_outside() {
     assert!(
         !IS_INSIDE.get(),

@@ -1,4 +1,5 @@
-//! The content of a snapshot: the length of the header in 8 bytes, the header, and the user's state.
+//! Defines the content of a snapshot, which has three parts: the length of the header in 8 bytes, the header itself,
+//! and the application's state.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -40,12 +41,13 @@ impl Snapshot {
         Self::encoded(move |file| write(file).map(|()| None))
     }
 
-    /// Adds a check that the written file must pass before it replaces the log. The reader is buffered.
+    /// Adds a check that the server runs on the written snapshot file, before it deletes the log entries that the
+    /// snapshot covers. The closure gets a buffered reader.
     ///
     /// The check should reject each file that [`restore`](crate::State::restore) would reject. It runs after the
-    /// closure that writes the state has been dropped. The server assumes that the check builds a second copy of the
-    /// state while it reads, and watches the free memory. If memory runs low, the reader fails, and the server keeps
-    /// the snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
+    /// closure that writes the state has been dropped. A check typically builds a second copy of the state, so the
+    /// server watches the free memory while the check runs. If memory runs low, the server aborts the check by making
+    /// its reads fail, and keeps the snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
     ///
     /// ```
     /// use raft_replica::Snapshot;
@@ -63,15 +65,15 @@ impl Snapshot {
         self
     }
 
-    /// Like `new`, but the closure also returns the location of any value that would decode as a different one, such as
-    /// `Some(None)`.
+    /// Works like `new`, except that the closure can also report a value that does not survive encoding and decoding.
+    /// For example, `Some(None)` may be decoded as `None`.
     pub(super) fn encoded(
         write: impl FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>> + Send + 'static,
     ) -> Self {
         Self { write: Box::new(write), check: None }
     }
 
-    /// Writes the state, and drops it.
+    /// Writes the captured state to `file`, and frees the captured state.
     pub(crate) fn write_to(self, file: &mut dyn Write) -> io::Result<WrittenState> {
         let changed = (self.write)(file)?;
         Ok(WrittenState { changed, check: self.check.map(SnapshotCheck) })
@@ -98,8 +100,8 @@ impl Write for HashingWriter {
     }
 }
 
-/// What remains of a [`Snapshot`] after its state was written: any value that the encoding changed, and the check that
-/// has yet to run.
+/// The result of writing a [`Snapshot`]. `changed` describes a value that would be decoded as a different value, if the
+/// state contains one. `check` is the application's check of the file, which the caller must still run.
 pub(crate) struct WrittenState {
     pub changed: Option<ChangedValue>,
     pub check: Option<SnapshotCheck>,
@@ -116,8 +118,9 @@ impl SnapshotCheck {
     }
 }
 
-/// Runs the application's code, and turns a panic into an error. Taking a snapshot only reads the state, so the server
-/// can continue after such a panic. If it stopped instead, the same bug would stop all servers at about the same entry.
+/// Runs the application's snapshot code, and turns a panic into an error. The server can safely continue after such a
+/// panic, because taking a snapshot does not modify the state. Stopping would be worse: all servers run the same code,
+/// so one bug would stop all of them at about the same entry.
 pub(super) fn catch_panic<R>(run: impl FnOnce() -> R) -> io::Result<R> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
         let formatted = payload.downcast_ref::<String>().map(String::as_str);
@@ -143,23 +146,26 @@ pub(crate) struct SnapshotHeader {
     pub time: Timestamp,
     pub membership: Arc<Membership>,
     pub sessions: Sessions,
-    /// The term of each committed entry. Old log segments may still contain uncommitted entries that a later leader
-    /// overwrote, and comparing the terms tells those from the committed ones.
+    /// The term of each committed entry. Old log segments may still contain entries that were never committed, because
+    /// a later leader replaced them. When the server reads an entry from such a segment, it uses these terms to check
+    /// that the entry is the committed one.
     pub terms: Terms,
     pub(super) responses: Responses,
-    /// The request table. Only the applier updates this field and `responses`. Tools that advance a header without a
-    /// state machine leave both unchanged.
+    /// The request table, which remembers request ids in order to detect retried commands. Only the applier, which runs
+    /// the state machine, updates this field and `responses`. Tools that apply entries to a header without running a
+    /// state machine leave both fields unchanged.
     pub(super) requests: Requests,
-    /// The batch after `last`, if the state already includes some of its commands. This happens only with a machine on
-    /// disk, whose checkpoint can be taken in the middle of a batch.
+    /// Set if the snapshot was taken in the middle of a batch of commands. That batch is the entry after `last`, and
+    /// the state already includes its first commands. Only a state machine on disk takes snapshots in the middle of a
+    /// batch.
     pub(super) unfinished: Option<Box<UnfinishedBatch>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct UnfinishedBatch {
-    /// The batch's entry, cut down to the commands that were applied. A backup may need this copy, because a server can
-    /// apply a committed entry before its own log has stored it. The remaining commands are omitted, because a restore
-    /// may drop them.
+    /// The batch's log entry, with only the commands that were applied. A backup may need this copy, because a server
+    /// can apply a committed entry before it has written the entry to its own log. The commands that were not applied
+    /// yet are left out, because a restore is allowed to drop them.
     pub entry: LogEntry,
     /// The outcomes of the commands that were applied.
     pub outcomes: Outcomes,
@@ -178,19 +184,20 @@ impl SnapshotHeader {
         self.sessions.apply(&entry.payload)
     }
 
-    /// Converts an index in the log to the `Entry::index` that the application sees. The two differ in a restored
-    /// cluster.
+    /// Converts an index in the Raft log to the `Entry::index` that the application sees. The two numbers differ if the
+    /// cluster was restored from a backup.
     pub(crate) fn entry_index(&self, index: Index) -> u64 {
         self.membership.origin.entry_index(index)
     }
 
-    /// Returns the greatest request id that the request table has recorded, or that it refuses as too old, whichever is
-    /// greater.
+    /// Returns the greatest request id that the request table knows of. This takes into account both the ids that the
+    /// table has recorded, and the limit up to which it refuses ids as too old.
     pub(crate) fn greatest_request_id(&self) -> Option<RequestId> {
         self.requests.greatest()
     }
 
-    /// Rewinds to the entry before a partly applied batch.
+    /// Records that only the first commands of the last batch were applied. The header moves back to `previous`, the
+    /// entry before that batch, and keeps the applied commands in `unfinished`.
     ///
     /// The time and the cluster version are not rewound, because the commands that were applied have already seen the
     /// batch's values.
@@ -206,13 +213,14 @@ impl SnapshotHeader {
         self.unfinished = Some(Box::new(batch));
     }
 
-    /// If the snapshot was taken in the middle of a batch, returns that batch's entry, cut down to the commands that
-    /// were applied.
+    /// Returns the entry of the partly applied batch, with only the commands that were applied. Returns `None` unless
+    /// the snapshot was taken in the middle of a batch.
     pub(crate) fn unfinished_entry(&self) -> Option<&LogEntry> {
         self.unfinished.as_ref().map(|batch| &batch.entry)
     }
 
-    /// Returns the index of the last command that the state includes. It can lie within the entry after `last`.
+    /// Returns the index of the last command that the state includes. Each command of a batch has its own index, so the
+    /// result is greater than `last.index` if the snapshot was taken in the middle of a batch.
     pub(crate) fn last_applied(&self) -> Index {
         let commands = self.unfinished.as_ref().map_or(0, |batch| batch.outcomes.count());
         Index(self.last.index.0.saturating_add(commands as u64))
@@ -231,14 +239,14 @@ impl SnapshotHeader {
         decode(&header.into()).map_err(io::Error::other)
     }
 
-    /// Returns whether the beginning of a snapshot's content contains the whole header.
+    /// Returns whether `beginning`, a prefix of a snapshot's content, is long enough to contain the whole header.
     pub(crate) fn fits_in(beginning: &[u8]) -> bool {
         let Some((length, rest)) = beginning.split_first_chunk() else { return false };
         rest.len() as u64 >= u64::from_le_bytes(*length)
     }
 
-    /// Returns whether the header's counters are plausible, so that applying further entries cannot overflow them. A
-    /// header that was decoded from a file may contain any numbers.
+    /// Returns whether the header's sequence numbers are plausible. A header that was decoded from a file may contain
+    /// arbitrary numbers, and a huge one could overflow when further entries are applied.
     pub(crate) fn is_consistent(&self) -> bool {
         // Each batch takes at least one index, so no sequence number can exceed the last index.
         let max_sequence = self.last.index.0;
@@ -270,7 +278,7 @@ impl CapturedSnapshot {
     }
 }
 
-/// An open snapshot. It stays readable when a newer snapshot replaces it.
+/// A snapshot that is open for reading. It stays readable even after a newer snapshot has replaced it on the disk.
 pub(crate) struct StoredSnapshot {
     pub id: SnapshotId,
     pub header: SnapshotHeader,
@@ -282,8 +290,8 @@ impl StoredSnapshot {
     pub(crate) fn open(snapshots: &SharedStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut state = snapshots.open(id)?;
         let header = SnapshotHeader::read(&mut state.bytes)?;
-        // The engine uses `id` to decide whether to install a snapshot, but afterwards continues from the entry that
-        // the header names. The sender of the snapshot supplies both, so check that they agree.
+        // The engine decides whether to install a snapshot by looking at `id.last`, but after the installation it
+        // continues from `header.last`. A faulty sender could supply two different values, so check that they agree.
         if header.last != id.last {
             let message = "the header of the snapshot and its file disagree about the last entry";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
@@ -291,7 +299,7 @@ impl StoredSnapshot {
         Ok(Self { id, header, state })
     }
 
-    /// Returns a log that continues after the snapshot.
+    /// Returns an empty log whose next entry will directly follow the snapshot.
     pub(crate) fn empty_log(&self) -> Log {
         Log::after(self.header.last, self.header.time, Arc::clone(&self.header.membership))
     }

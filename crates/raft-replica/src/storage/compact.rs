@@ -10,7 +10,7 @@ use super::recovery::Found;
 use super::salvage::Salvage;
 use super::snapshots::{Compacted, NewStore};
 
-/// Compacts the state of the directory's current member, provided that its files are intact.
+/// Compacts the database of the directory's current member. Fails if any of the member's files is corrupt.
 pub(crate) fn compact<F: Files>(
     directory: &F,
     new_store: NewStore<F>,

@@ -53,7 +53,8 @@ impl Directory {
         Self::lock(&path, FlockOperation::NonBlockingLockExclusive, OFlags::RDWR)
     }
 
-    /// Opens the directory of a stopped server for a tool that changes it.
+    /// Opens the directory of a stopped server with write access, for use by an offline tool. Fails if the directory
+    /// does not exist.
     pub(crate) fn open_existing(path: &Path) -> Result<Self, OpenError> {
         Self::lock(path, FlockOperation::NonBlockingLockExclusive, OFlags::RDWR)
     }
@@ -63,10 +64,12 @@ impl Directory {
         Self::lock(path, FlockOperation::NonBlockingLockShared, OFlags::RDONLY)
     }
 
-    /// Fails if the directory belongs to an untrusted user, who could replace its files whatever their modes are.
+    /// Fails if the directory belongs to an untrusted user. The owner of a directory can replace any file in it,
+    /// regardless of the file's permissions.
     ///
-    /// The server trusts its own user and root. It does not check the directory's mode, because it is up to the owner
-    /// who else may write there. Kubernetes, for example, grants write access to the `fsGroup` of a volume.
+    /// The server trusts root and `user`, the user that it runs as. The directory's permissions are not checked,
+    /// because the owner may deliberately give others write access. Kubernetes, for example, grants write access to the
+    /// `fsGroup` of a volume.
     ///
     /// If root owns the directory, each file in it must belong to a trusted user too. That is because root also owns
     /// shared directories such as `/tmp`, where anyone could have planted a log file or a symbolic link.
@@ -115,7 +118,8 @@ impl Directory {
 /// Returns how many bytes of the disk a file takes.
 #[cfg(any(feature = "prometheus", feature = "redb"))]
 pub(crate) fn allocated_size(file: &fs::Metadata) -> u64 {
-    // `blocks` counts units of 512 bytes on every file system. Blocks beyond the end of the file are left out.
+    // `blocks` counts units of 512 bytes on every file system. Cap the result at the file's length, so that blocks
+    // which are allocated beyond the end of the file are not counted.
     file.blocks().saturating_mul(512).min(file.len())
 }
 
@@ -184,12 +188,15 @@ impl Files for Directory {
 }
 
 impl DirectoryFile {
-    /// Repeats a failed read without readahead. Linux reads ahead in large folios, and one unreadable block fails its whole
-    /// folio. On btrfs, a flipped bit in a free page would otherwise make dozens of used blocks unreadable.
+    /// Retries a failed read with readahead turned off. Linux reads ahead in large groups of pages (folios), and if one
+    /// block is unreadable, the read fails for the whole group. btrfs reports a flipped bit as an unreadable block.
+    /// Without this retry, a flipped bit in an unused part of the file could therefore make dozens of intact blocks
+    /// unreadable.
     #[cfg(target_os = "linux")]
     fn read_without_neighbors(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         use rustix::fs::{Advice, fadvise};
-        // Errors of `fadvise` are ignored: the advice only improves the chances of the read, which reports its own.
+        // Ignore errors from `fadvise`. These calls only make the read more likely to succeed, and if the read fails
+        // again, its error is returned.
         let _ = fadvise(&self.file, 0, None, Advice::Random);
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
         let result = self.file.read_exact_at(buffer, offset);
@@ -256,8 +263,9 @@ impl File for DirectoryFile {
     fn drop_cache(&self, bytes: std::ops::Range<u64>) {
         use rustix::fs::{Advice, fadvise};
         let length = std::num::NonZero::new(bytes.end - bytes.start);
-        // A failure is tolerable, since the kernel evicts the pages when it needs the memory. The only cost is that,
-        // until then, the periodic check for corruption reads the cached pages instead of the device.
+        // Ignore a failure, because the kernel evicts the pages anyway when it needs the memory. The only drawback is
+        // that the periodic check for corruption reads the cached pages, and not the device, for as long as they stay
+        // cached.
         let _ = fadvise(&self.file, bytes.start, length, Advice::DontNeed);
     }
 

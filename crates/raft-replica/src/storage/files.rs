@@ -1,24 +1,26 @@
-//! The files of a data directory, as the storage uses them.
+//! The traits through which the storage code accesses the files of a data directory.
 //!
-//! The storage relies only on what these traits promise. The simulated disk varies any behaviour that they leave
-//! unspecified.
+//! The storage code must rely only on the guarantees that are documented here. To test this, the simulated disk varies
+//! any behaviour that the traits leave unspecified.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
-/// The unit that a disk writes atomically, in bytes. Larger sectors consist of whole ones of this size.
+/// The number of bytes that a disk is assumed to write atomically. A disk with larger sectors also meets this
+/// assumption, because its sector size is a multiple of this one.
 pub(crate) const SECTOR: usize = 512;
 
 /// The files of one data directory. A clone is another handle to the same directory.
 ///
-/// [`Directory`](super::Directory) keeps them in the file system, and the simulation in memory.
+/// [`Directory`](super::Directory) implements this trait on the real file system, and the simulated disk implements it
+/// in memory.
 pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     type File: File;
 
-    /// Creates an empty file, or empties an existing one. Its name survives a power cut after
-    /// [`sync`](Self::sync).
+    /// Creates an empty file, or empties an existing one. A new file may disappear in a power cut until the directory
+    /// is synced with [`sync`](Self::sync).
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
     fn open(&self, name: &str) -> io::Result<Self::File>;
@@ -29,7 +31,7 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     /// Renames a file, replacing any file with the new name. The rename survives a power cut.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
 
-    /// Removes a file. It may reappear after a power cut.
+    /// Removes a file. The removal is not synced, so the file may reappear after a power cut.
     fn remove(&self, name: &str) -> io::Result<()>;
 
     /// Makes the names of new files durable.
@@ -38,7 +40,7 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
     /// Returns the path of a file, for messages.
     fn path(&self, name: &str) -> PathBuf;
 
-    /// Returns the space of the file system, if the file system reports it.
+    /// Returns the total and the free space of the file system, or `None` if the file system does not report them.
     fn disk_space(&self) -> Option<DiskSpace>;
 
     /// Returns the size of a segment of the log in bytes.
@@ -46,8 +48,9 @@ pub(crate) trait Files: Debug + Clone + Send + Sync + 'static {
         16 << 20
     }
 
-    /// Returns the size in bytes to which the log pads a small batch with zeros when it first writes to a preallocated
-    /// region. That makes the following syncs faster: see "Padding" in `log/wal.rs`.
+    /// Returns the size in bytes to which the log pads a small batch with zeros. The log does this when the batch
+    /// reaches a part of the segment that was never written, because overwriting the zeros later makes for faster
+    /// syncs. See "Padding" in `log/wal.rs`.
     fn padded_size(&self) -> u64 {
         256 << 10
     }
@@ -60,7 +63,8 @@ pub(crate) struct DiskSpace {
     pub free_bytes: u64,
 }
 
-/// An open file. It stays readable after it was removed. Only a database needs the methods for sparse files.
+/// An open file, which stays readable even after it is removed from the directory. The methods behind the feature
+/// `redb` handle sparse files, and are used only for the database of a state machine on disk.
 pub(crate) trait File: Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
 
@@ -70,33 +74,37 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
         self.size()
     }
 
-    /// Fills the buffer.
+    /// Reads exactly `buffer.len()` bytes, starting at `offset`.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
-    /// Gives an empty file a size, and reserves the space if the file system can. The bytes read as zeros.
+    /// Extends an empty file to `size` bytes, which read as zeros. Also reserves the disk space, if the file system
+    /// supports preallocation.
     fn allocate(&self, size: u64) -> io::Result<()>;
 
-    /// Sets a size that is at least the present one. The new bytes read as zeros, and take no space until they are written.
+    /// Extends the file to `size`, which must not be less than the current size. The new bytes read as zeros, and take
+    /// no disk space until they are written.
     #[cfg(feature = "redb")]
     fn grow(&self, size: u64) -> io::Result<()>;
 
-    /// Sets a size that is at most the present one, and syncs the file.
+    /// Shortens the file to `size`, which must not exceed the current size, and syncs the file.
     #[cfg(feature = "redb")]
     fn truncate(&self, size: u64) -> io::Result<()>;
 
-    /// Frees the space of whole blocks of 4 KiB, which then read as zeros. Some file systems cannot do that.
+    /// Punches a hole into the file: frees the disk space of a range, which then reads as zeros. The range must consist
+    /// of whole blocks of 4 KiB. Fails if the file system does not support holes.
     #[cfg(feature = "redb")]
     fn discard(&self, offset: u64, length: u64) -> io::Result<()>;
 
-    /// Frees the page cache of the synced bytes in a range, if the system can.
+    /// Asks the operating system to evict a range of the file from the page cache. Bytes that still wait for a sync
+    /// stay cached.
     fn drop_cache(&self, _bytes: Range<u64>) {}
 
     /// Makes all data that was written to the file durable.
     ///
-    /// After an error, write the bytes again before retrying. The page cache may still show them, and a second sync may
-    /// succeed, although they never reach the disk.
+    /// If this fails, the caller must write the data again before it retries the sync. Otherwise the second sync may
+    /// succeed, and reads may return the data from the page cache, even though the data never reached the disk.
     fn sync(&self) -> io::Result<()>;
 
     /// Returns whether the file is still at the path where it was opened.

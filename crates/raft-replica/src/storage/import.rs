@@ -2,8 +2,9 @@
 //!
 //! # Invariant
 //!
-//! **The directory counts as empty until the import is complete.** The new identity is synced first, under a temporary
-//! name that marks the member as unfinished. The last step renames that file to `identity`.
+//! **The directory counts as empty until the import is complete.** The import first writes and syncs the new member's
+//! identity under a temporary name. As long as that file exists, the member counts as unfinished, and its other files
+//! are ignored. The last step of the import renames the file to `identity`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +20,8 @@ use super::recovery::Found;
 use super::snapshots::{NewStore, SharedStore};
 use crate::id::MemberId;
 
-/// A freshly formatted volume contains this directory.
+/// A freshly formatted volume contains this subdirectory, so a data directory that contains nothing else counts as
+/// empty.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The files of a new member that is being imported, for example from a backup. The member owns the directory only
@@ -31,7 +33,8 @@ pub(crate) struct Import<F: Files> {
     unfinished: Unfinished<F>,
 }
 
-/// Removes the files of a member when it is dropped, unless the member took over the directory.
+/// A guard that cleans up after a failed import. Dropping the guard removes the new member's files, unless the import
+/// was committed.
 #[derive(Debug)]
 struct Unfinished<F: Files> {
     files: MemberFiles<F>,
@@ -72,17 +75,17 @@ impl<F: Files> Import<F> {
         Ok(Self { wal, snapshots, unfinished })
     }
 
-    /// Gives the directory to the member.
+    /// Completes the import, by atomically making the imported member the directory's current member.
     pub(crate) fn commit(self) -> io::Result<()> {
         let files = &self.unfinished.files;
-        // Record the last batch in the notes file, which says how far the log was synced. Without that record, if the
-        // batch were later corrupted into zeros, recovery would mistake it for a torn write and silently drop it.
+        // Record in the notes file that the last batch was synced. Otherwise, if corruption later turned the batch into
+        // zeros, recovery would mistake it for a write that never completed, and silently drop it.
         let note = self.wal.shared().progress.lock().note;
         notes::create(files, note)?;
         let new = Name::NewIdentity.of(files.member);
         if let Err(error) = files.directory.rename(&new, IDENTITY) {
-            // The rename may have succeeded, and only the sync after it failed. Undo the rename, so that a failed
-            // import leaves the member unfinished.
+            // `rename` also syncs the directory, so the file may have its new name despite the error. Rename it back,
+            // so that a failed import always leaves the member unfinished.
             if_found(files.directory.rename(IDENTITY, &new))?;
             return Err(error);
         }

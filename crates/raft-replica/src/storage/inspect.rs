@@ -2,9 +2,10 @@
 //!
 //! # Invariant
 //!
-//! **The logs of different clusters are never compared.** A directory may still contain the files of a former cluster,
-//! whose terms may be higher without being newer. The inspection therefore first chooses the cluster, and then the
-//! member of that cluster with the most up-to-date log.
+//! **The logs of different clusters are never compared.** A directory may still contain files from a cluster that the
+//! server belonged to earlier. Terms are meaningful only within one cluster, so those old files may have higher terms
+//! than the current ones. The inspection therefore first chooses the cluster, and then picks the member of that cluster
+//! with the most up-to-date log.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -22,14 +23,15 @@ use super::salvage::Salvage;
 use super::snapshots::{Depth, NewStore, SharedStore};
 use crate::id::{ClusterId, MachineKind, MemberId};
 
-/// A data directory that was only read.
+/// The data that `inspect` found in a data directory.
 #[derive(Debug)]
 pub(crate) struct Inspection<F: Files> {
     /// `None` if the identity is unreadable.
     pub pid: Option<Pid>,
     pub recovered: Recovered,
-    /// If the latest snapshot is lost, the old log entries that can be replayed in its place. The full data is then the
-    /// older snapshot in `recovered`, followed by these entries, followed by the entries in `recovered`.
+    /// The old log entries that can be replayed to make up for a lost snapshot. There are none if the latest snapshot
+    /// is intact. To rebuild the full state, load the older snapshot in `recovered`, apply these entries, and then
+    /// apply the entries in `recovered`.
     pub replaced: ReplacedEntries<F>,
     pub standing: Standing,
     /// The first error that the disk reported.
@@ -41,11 +43,11 @@ pub(crate) struct Inspection<F: Files> {
 /// The status of the inspected member within its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// It is the latest member, and does not know of a removal.
+    /// The member is the one that ran last in this directory, and its files do not say that the cluster removed it.
     Current,
-    /// The cluster removed or evicted it.
+    /// The cluster has removed or evicted the member.
     Retired,
-    /// Another member has taken its place, or the directory does not show which member ran last.
+    /// A newer member has replaced this one, or the directory does not show which member ran last.
     Former,
 }
 
@@ -55,7 +57,8 @@ struct FoundMember<F: Files> {
     found: Found,
 }
 
-/// Returns the readable data of the most up-to-date member of the directory's latest cluster.
+/// Reads as much as possible of one member's data. If the directory contains files of several members, this considers
+/// those of the most recent cluster, and picks the one with the most up-to-date log.
 pub(crate) fn inspect<F: Files>(
     directory: F,
     new_store: NewStore<F>,
@@ -114,7 +117,8 @@ pub(crate) fn inspect<F: Files>(
     })
 }
 
-/// Infers the kind of a member's machine from its files, because the identity may be lost or describe another member.
+/// Infers from a member's files whether its state machine is in memory or on disk. The `identity` file records that
+/// too, but it may be lost, or may describe another member.
 fn kind_of_files(files: &MemberFiles<impl Files>) -> io::Result<MachineKind> {
     let has_database = files.list()?.into_iter().any(Name::is_database);
     Ok(if has_database { MachineKind::OnDisk } else { MachineKind::InMemory })
@@ -129,7 +133,8 @@ fn current_member(members: &StoredMembers) -> Option<MemberId> {
     }
 }
 
-/// Returns the cluster of the members that know one. Fails if they disagree.
+/// Returns the cluster id that the candidates' files contain, or `None` if no candidate has recorded one. Fails if the
+/// candidates belong to different clusters.
 fn only_cluster(candidates: &[FoundMember<impl Files>]) -> Result<Option<ClusterId>, OpenError> {
     let mut clusters = BTreeSet::new();
     let mut descriptions = Vec::new();

@@ -37,27 +37,28 @@ pub(crate) struct LogMaintenance<F: Files> {
     snapshots: SharedStore<F>,
     /// The segments that the log no longer needs, the oldest first.
     released: VecDeque<Released>,
-    /// The number of the first segment after the released ones.
+    /// The number of the oldest segment that has not been added to `released` yet.
     oldest_needed: u64,
     /// The former members whose files are kept until the current member is promoted.
     former: BTreeSet<MemberId>,
     unreadable: UnreadableMembers,
 }
 
-/// Former members of this server whose files could not be read. Without reading them, the maintenance cannot tell which
-/// cluster they belong to, and so whether it may delete them.
+/// The former members of this server whose files could not be read. Files of another cluster must never be deleted, so
+/// the maintenance keeps these files until it can read which cluster they belong to.
 ///
-/// The errors may be temporary. The pause between two attempts doubles, because each one may read a whole log from a
-/// failing disk.
+/// The read errors may be temporary, so the maintenance retries. It doubles the pause after each attempt, because an
+/// attempt may read a whole log from a failing disk.
 #[derive(Debug, Default)]
 struct UnreadableMembers {
     members: BTreeSet<MemberId>,
-    /// How many runs of the maintenance have found `members` non-empty. A retry is due at each power of two.
+    /// How many runs of the maintenance have found `members` non-empty. The members are retried in runs 1, 2, 4, 8 and
+    /// so on.
     runs: u64,
 }
 
 impl UnreadableMembers {
-    /// Counts a run, and returns the members that are due for another attempt.
+    /// Counts one run of the maintenance. If a retry is due, removes all members from the set and returns them.
     fn poll_retry(&mut self) -> BTreeSet<MemberId> {
         if self.members.is_empty() {
             return BTreeSet::new();
@@ -73,7 +74,7 @@ impl UnreadableMembers {
 /// A measurement of the disk.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct DiskUsage {
-    /// Some file systems do not report their free space.
+    /// The total and the free space, or `None` if the file system does not report them.
     pub space: Option<DiskSpace>,
     /// The size of the old segments, which the log maintenance deletes when their space is needed.
     pub history_bytes: u64,
@@ -91,10 +92,11 @@ struct Released {
 /// The state that the log shares with its maintenance.
 #[derive(Debug)]
 pub(crate) struct SharedLog<F: Files> {
-    /// Stays locked while a segment is allocated. That rarely blocks the log, which takes this lock only when its
-    /// current segment is full.
+    /// The preallocated next segment. The maintenance holds this lock for as long as the allocation takes. This rarely
+    /// blocks the log, because the log takes the lock only when its current segment is full.
     pub spare: Mutex<Spare<F>>,
-    /// Never locked during I/O.
+    /// How far the log has got. This lock is never held during I/O, so the maintenance cannot delay a write by holding
+    /// it.
     pub progress: Mutex<LogProgress<F>>,
 }
 
@@ -106,8 +108,8 @@ pub(crate) struct LogProgress<F: Files> {
     /// The oldest segment that the log needs.
     pub oldest: u64,
     pub retention: Retention,
-    /// Set once the promotion of this member is committed, to the cluster that committed it. From then on, the files
-    /// that former members have from that cluster may be deleted.
+    /// The cluster that promoted the current member, or `None` until that promotion is committed. Once this is set, the
+    /// maintenance may delete the files of the former members that belonged to the same cluster.
     pub promoted_in: Option<ClusterId>,
 }
 
@@ -143,20 +145,22 @@ impl<F: Files> LogMaintenance<F> {
         })
     }
 
-    /// Does a part of the work. Returns whether there is more to do now.
+    /// Performs one step of maintenance. Returns `true` if more work may be waiting, in which case the caller should
+    /// call again right away.
     ///
-    /// Call this within 100 ms after a write, and each second.
+    /// The caller must also call this within 100 ms after each write to the log, and at least once per second.
     pub(crate) fn run(&mut self) -> Result<bool, WriteError> {
         let progress = self.shared.progress.lock().clone();
-        // First record in the notes file how far the log is synced, because the checks below can fail. If someone has
-        // deleted a segment, that record is how the next process finds out that batches are missing.
+        // Update the notes file, which records how far the log is synced, before running the checks below. Those checks
+        // stop the server if someone has deleted the current segment, and the next process then needs an up-to-date
+        // notes file to detect that batches are missing.
         let noted = self.write_note().map_err(WriteError::from);
         self.check_in_place(&self.identity, IDENTITY)?;
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
         self.snapshots.maintain()?;
-        // Delete old files even if writing the notes file failed for lack of space, because deleting may free the space
-        // that it needs.
+        // Delete old files even if the notes file could not be written for lack of space, because the deletion may free
+        // enough space for the next attempt.
         if !matches!(noted, Err(WriteError::Failed(_))) {
             let has_deleted = self.delete_next(&progress)?;
             if has_deleted {
@@ -211,7 +215,8 @@ impl<F: Files> LogMaintenance<F> {
         let files = MemberFiles::new(&self.files.directory, id);
         let is_obsolete = match recovery::find_cluster(&files) {
             Ok(cluster) => cluster.is_none_or(|cluster| cluster == own),
-            // The files may belong to another cluster, so they stay until a later run can read them.
+            // A read error hides which cluster the files belong to. Files of another cluster must never be deleted, so
+            // keep these and try again in a later run.
             Err(error) if is_disk_error(&error) => {
                 self.unreadable.members.insert(id);
                 false
@@ -225,8 +230,8 @@ impl<F: Files> LogMaintenance<F> {
         Ok(true)
     }
 
-    /// Returns the number of the oldest segment that the log no longer needs, if such segments together exceed the
-    /// retention limit.
+    /// Returns the number of the oldest released segment if the released segments together exceed the retention limit.
+    /// That segment should be deleted next.
     fn surplus(&self, retention: Retention) -> Option<u64> {
         let oldest = self.released.front()?.number;
         let free_bytes = self.files.directory.disk_space().map(|space| space.free_bytes);
@@ -238,7 +243,8 @@ impl Released {
     fn measure(files: &MemberFiles<impl Files>, number: u64) -> Self {
         let size = files.open(Name::Segment(number)).and_then(|file| file.size());
         // If the size cannot be read, for example for lack of file descriptors, assume the usual size, so that the
-        // segment can still be deleted. Count at least one byte, or a limit of 0 would not remove an empty file.
+        // segment can still be deleted. Count an empty file as one byte. Segments are deleted only while their total
+        // size exceeds the retention limit, so a file of size 0 would survive even a limit of 0.
         let bytes = size.unwrap_or(files.directory.segment_size()).max(1);
         Self { number, bytes }
     }

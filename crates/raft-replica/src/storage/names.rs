@@ -25,13 +25,15 @@ pub(crate) enum Name {
     NewSegment,
     Segment(u64),
     Snapshot(LogId),
-    /// A snapshot or another file that is being written, with a number that is unique in the process.
+    /// A temporary file, usually a snapshot that is being written. The number distinguishes the temporary files of one
+    /// process.
     NewSnapshot(u64),
-    /// A snapshot that is being received, with its full size.
+    /// A snapshot that is being received. The fields are its last entry, and the size that the complete file will have.
     Incoming(LogId, u64),
-    /// A database, with the entry at which the member created or received it.
+    /// The database of a state machine on disk. The id is that of the last entry that the database included when the
+    /// member created or received it.
     Database(LogId),
-    /// A database that is being received, with the size and the nonce of its checkpoint.
+    /// A database that is being received. The fields are the last entry, the size and the nonce from its `SnapshotId`.
     IncomingDatabase(LogId, u64, u64),
 }
 
@@ -60,7 +62,7 @@ impl Name {
         matches!(self, Self::Database(_))
     }
 
-    /// Returns whether a durable snapshot makes this file useless.
+    /// Returns whether this file can be deleted once a snapshot up to the entry `snapshot` is durable.
     pub(crate) fn is_superseded_by(self, snapshot: LogId) -> bool {
         match self {
             Self::Snapshot(other) => other.index < snapshot.index,
@@ -71,7 +73,7 @@ impl Name {
         }
     }
 
-    /// Returns `None` for the name of a foreign file.
+    /// Parses a file name. Returns `None` if it is not a name that the storage gives to a member's file.
     pub(super) fn parse(text: &str) -> Option<(MemberId, Self)> {
         let (stem, extension) = text.split_once('.')?;
         let mut parts = stem.split('-');
@@ -84,7 +86,7 @@ impl Name {
             ("cluster", []) => Self::Cluster,
             ("retired", []) => Self::Retired,
             ("allocating", []) => Self::NewSegment,
-            // The limit ensures that counting further segments cannot overflow.
+            // Reject huge segment numbers, so that incrementing the number for each new segment cannot overflow.
             ("log", &[number]) if number < u64::MAX / 2 => Self::Segment(number),
             ("snapshot", &[index, term]) => Self::Snapshot(log_id(index, term)),
             ("new", &[number]) => Self::NewSnapshot(number),
@@ -99,7 +101,7 @@ impl Name {
     }
 }
 
-/// Returns the files of all members, in order.
+/// Returns the files of all members, sorted by member and then by `Name`.
 pub(super) fn list(directory: &impl Files) -> io::Result<Vec<(MemberId, Name)>> {
     let mut names: Vec<_> = directory.list()?.iter().filter_map(|name| Name::parse(name)).collect();
     names.sort_unstable();
@@ -118,7 +120,7 @@ impl<F: Files> MemberFiles<F> {
         Self { directory: directory.clone(), member }
     }
 
-    /// Returns the names in order.
+    /// Returns the sorted names of this member's files. Segments and snapshots are each listed oldest first.
     pub(super) fn list(&self) -> io::Result<Vec<Name>> {
         let all = list(&self.directory)?.into_iter();
         Ok(all.filter_map(|(member, name)| (member == self.member).then_some(name)).collect())
@@ -169,7 +171,7 @@ impl<F: Files> MemberFiles<F> {
         Corruption { path: self.path(name), offset }
     }
 
-    /// Returns the error for an open file that was deleted or replaced from outside.
+    /// Returns the error for a file that another program deleted or replaced while the server was using it.
     pub(crate) fn displaced(&self, name: &str) -> io::Error {
         let text = "or its directory was deleted or replaced while the server was running";
         let text = format!("{} {text}", self.directory.path(name).display());

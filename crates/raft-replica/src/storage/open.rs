@@ -30,16 +30,18 @@ use super::snapshots::{Depth, NewStore, SharedStore};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{MachineKind, MemberId, SnapshotId};
 
-/// The first segment is small, because it is read in full at startup.
+/// The size of a new member's first segment. It is smaller than later segments in order to speed up the start, which
+/// reads the whole file even if it is nearly empty.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// The server that opens a data directory.
+/// Describes the server that opens a data directory. The directory is refused if it belongs to another server, another
+/// cluster or another kind of state machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     pub pid: Pid,
     pub cluster_name: Option<String>,
     pub machine: MachineKind,
-    /// A fresh random id, in case the server starts as a new member.
+    /// A fresh random id, which becomes the member id if the server has to start as a new member.
     pub new_member: MemberId,
     /// How many servers the configuration lists.
     pub listed_servers: usize,
@@ -55,14 +57,14 @@ pub(crate) struct Opened<F: Files> {
     pub recovered: Recovered,
 }
 
-/// The data of a member.
+/// The Raft state that was read from a member's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recovered {
     pub member: MemberId,
     /// Whether this member may only join a cluster, and never bootstrap one. That is the case if the directory has had
     /// another member before, or was filled by a restore.
     pub is_join_only: bool,
-    /// The corruption that this process found.
+    /// The corruption that was found while reading the directory, if any.
     pub corruption: Option<Corruption>,
     pub state: HardState,
     pub snapshot: Option<SnapshotId>,
@@ -79,10 +81,10 @@ impl Recovered {
     }
 }
 
-/// Opens a data directory. Creates a new member if the directory contains none, or if the current member is corrupt or
-/// retired.
+/// Opens a data directory. Creates a new member if the directory contains none, if the current member's files are
+/// corrupt, or if the cluster has removed the current member.
 ///
-/// When this returns, everything that was recovered is on the disk.
+/// All data that this function returns is durable, even if the previous process did not get to sync it.
 pub(crate) fn open<F: Files>(
     directory: F,
     owner: &Owner,
@@ -147,7 +149,8 @@ fn read_member<F: Files>(
     }
 }
 
-/// Checks that the disk can write a file and read it back. After a crash, the next start removes that file.
+/// Checks that the disk works, by writing a temporary file and reading it back. If a crash leaves the file behind, the
+/// next start removes it.
 fn probe(files: &MemberFiles<impl Files>) -> io::Result<()> {
     // Write a whole block. A file system may store a smaller file inside its metadata, which stays cached, so reading
     // it back would not touch the disk.
@@ -188,14 +191,14 @@ fn check_owner(
     }
 }
 
-/// Decodes the name of the cluster, if it is intact. The name only guards against starting a server with the wrong data
-/// directory, so losing it does not count as corruption.
+/// Decodes the file that stores the cluster's name, or returns `None` if the file is not intact. The name only guards
+/// against starting a server with the wrong data directory, so the server still starts normally if the name is lost.
 fn cluster_name(content: &[u8]) -> Option<String> {
     record::read(content, 0)
 }
 
-/// Creates all files of a member before the member takes over the directory. From then on, a
-/// missing file means corruption.
+/// Creates all files of a new member. The caller then makes it the current member by renaming `Name::NewIdentity` to
+/// `identity`. Because all files exist before that rename, recovery can treat a missing file as corruption.
 pub(super) fn create_member(
     files: &MemberFiles<impl Files>,
     identity: &Identity,
@@ -224,7 +227,8 @@ pub(super) fn remove_unfinished(files: &MemberFiles<impl Files>) -> io::Result<(
     files.remove(Name::NewIdentity)
 }
 
-/// Begins to use the files of an intact member.
+/// Prepares the files of an intact member for a running server: removes the leftovers of the previous process, and
+/// opens the log for writing.
 fn resume<F: Files>(
     files: MemberFiles<F>,
     snapshots: SharedStore<F>,
@@ -232,13 +236,15 @@ fn resume<F: Files>(
     owner: &Owner,
     mut found: Found,
 ) -> io::Result<Opened<F>> {
-    // The previous process may have ended between a rename and its sync.
+    // Sync the directory, because the previous process may have renamed a file and crashed before the rename was
+    // durable.
     files.directory.sync()?;
     // Remove unfinished files first, so that the writes below find free space on a full disk. On btrfs, even
     // overwriting a block needs free space.
     files.remove_if(|name| matches!(name, Name::NewSegment | Name::NewSnapshot(_)))?;
     found.snapshot = snapshots.resume(found.snapshot, owner.new_member.0)?;
-    // Only now is the snapshot certain to be durable, so the files that it replaces can go.
+    // The recovered snapshot is now certain to be durable, so it is safe to delete the older snapshots. Also delete any
+    // preallocated segment after the end of the log.
     files.remove_if(|name| match name {
         Name::Segment(number) => number > found.last_segment(),
         _ => name.is_superseded_by(found.compacted()),

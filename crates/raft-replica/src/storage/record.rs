@@ -1,4 +1,4 @@
-//! A value with a checksum. Numbers are little-endian.
+//! A *record* is an encoded value, preceded by its checksum and its size. Both numbers are little-endian.
 //!
 //! | offset | size | content |
 //! |---|---|---|
@@ -48,8 +48,8 @@ pub(crate) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
     buffer
 }
 
-/// Returns the record at the front, and advances past it.
-/// Returns `None` if the record is not intact.
+/// Decodes the record at the start of `bytes`, and advances `bytes` past it. Returns `None` if the record is not
+/// intact.
 pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<Record<T>> {
     let (checksum, rest) = bytes.split_first_chunk()?;
     let (size, rest) = rest.split_first_chunk()?;
@@ -60,14 +60,14 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<
         return None;
     }
     *bytes = rest;
-    // Decode from a copy. Decoded entries share the buffer that they came from, and must not keep a whole segment in
-    // memory.
+    // Decode from a copy of just this record. Decoded entries keep a reference to the buffer that they were decoded
+    // from, so sharing the caller's buffer would keep a whole segment in memory.
     let copy = Bytes::copy_from_slice(value);
     let value = encoding::decode(&copy).ok()?;
     Some(Record { value, checksum })
 }
 
-/// Returns the value of the record at the front, if the record is intact.
+/// Returns the value of the record at the start of `bytes`, or `None` if the record is not intact.
 pub(crate) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T> {
     let record = take(&mut bytes, seed)?;
     Some(record.value)

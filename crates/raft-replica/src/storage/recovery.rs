@@ -12,8 +12,9 @@
 //!   whole state. It therefore reads the segments one at a time, and remembers only the ids of those entries
 //!   (`Found::replaced`).
 //!
-//! If corruption turns whole sectors of the last batch into zeros, the batch looks torn. Recovery still reports it as
-//! corrupt if a later batch or the [note](super::log::notes) shows that it had been synced.
+//! One case is ambiguous. If corruption turns whole sectors of the last batch into zeros, the batch looks as if its
+//! write had been interrupted. Recovery still reports the batch as corrupt if the header of a later batch or the
+//! [note](super::log::notes) proves that the batch was synced.
 
 use std::io;
 use std::ops::Range;
@@ -35,13 +36,14 @@ pub(crate) struct Found {
     pub is_retired: bool,
     pub note: Option<Note>,
     pub snapshot: Option<SnapshotId>,
-    /// Normally empty. If the member's latest snapshot is lost, `snapshot` is an older one or `None`, and the old
-    /// segments may still contain the entries in between. This field then identifies those entries, by the id of the
-    /// last entry of each term.
+    /// Identifies the log entries that can make up for a lost snapshot, and is normally empty. If the member's latest
+    /// snapshot is lost, `snapshot` is an older one or `None`. The old segments may still contain the entries between
+    /// the older snapshot and the lost one. To save memory, this list holds only one id for each term among those
+    /// entries: the id of the term's last entry.
     pub replaced: Vec<LogId>,
     /// The entries that follow `replaced`, or follow the snapshot if `replaced` is empty.
     pub entries: Vec<LogEntry>,
-    /// The segments with these entries, the oldest first.
+    /// The segments that recovery replayed, the oldest first.
     pub segments: Vec<Needed>,
     /// The last batch of the last segment.
     pub batch: BatchInfo,
@@ -85,15 +87,16 @@ impl Found {
             found.report(corruption);
         }
         if depth == Depth::Header && found.corruption.is_some() {
-            // The server is starting, and will abandon this corrupt member whatever its log contains, so skip reading
-            // the log.
+            // `Depth::Header` means that the caller wants to use the member, not to salvage its data. A corrupt member
+            // cannot be used whatever its log contains, so skip reading the log.
             return Ok(found);
         }
         let numbers = found.find_segments(files, &names, salvage)?;
         let log_corruption = found.read_log(files, &numbers, salvage)?;
 
-        // The last batch's header and the notes file both name the latest snapshot, so that snapshot must exist. If it
-        // is missing, the log looks broken too. Report the snapshot first, because it is the real cause.
+        // The last batch's header and the notes file each record the latest snapshot. If the recovered snapshot is
+        // older than that, a snapshot has been lost. Such a loss can make the log look corrupt as well. Only the first
+        // report is kept, so report the snapshot first, because it is the real cause.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
             let name = snapshot.reused_file.unwrap_or(Name::Snapshot(expected));
@@ -152,7 +155,8 @@ impl Found {
         Ok(numbers)
     }
 
-    /// Collects the entries after the snapshot, up to the first corruption. Returns that corruption.
+    /// Replays the segments `numbers`, and stores the entries after the snapshot in `entries`. If the log is corrupt,
+    /// keeps the entries that precede the corruption, and returns its location.
     fn read_log(
         &mut self,
         files: &MemberFiles<impl Files>,
@@ -187,8 +191,9 @@ impl Found {
         Ok(self.check_tails(files, segments))
     }
 
-    /// Examines the bytes after the last intact batch of each segment, and records the remains of a torn batch in
-    /// `torn`. Returns the corruption if a crash cannot explain these bytes, or if a segment has the wrong size.
+    /// Examines the bytes after the last intact batch of each segment. If they are the remains of an interrupted write
+    /// at the end of the log, records their range in `torn`. Reports corruption if a crash cannot explain the bytes, or
+    /// if a segment has the wrong size.
     fn check_tails(
         &mut self,
         files: &MemberFiles<impl Files>,
@@ -223,7 +228,8 @@ impl Found {
         noted.max(begun.unwrap_or(0).saturating_sub(1))
     }
 
-    /// Takes the batches out of a segment, and replays them. Returns whether they all continue the chain.
+    /// Moves the batches out of `segment`, and replays them into `log`. Stops and returns `false` at the first batch
+    /// that does not continue the log replayed so far.
     fn replay(&mut self, log: &mut Replay, segment: &mut SegmentContent) -> bool {
         for (batch, entries) in std::mem::take(&mut segment.batches) {
             // The notes file records the number and the checksum of one synced batch. A batch with that number but
@@ -242,7 +248,8 @@ impl Found {
         true
     }
 
-    /// Replays a batch of the segment `number`. Returns whether it continues the log.
+    /// Replays one batch, which was read from the segment `number`. Returns `false` if the batch does not continue the
+    /// log replayed so far, for example because the batch before it is missing.
     fn add(
         &mut self,
         log: &mut Replay,
@@ -286,7 +293,8 @@ impl Found {
 /// Returns the cluster id in the member's most recent note or batch. Only the most recent one counts, because a member
 /// can move to another cluster while its log is empty.
 pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option<ClusterId>> {
-    // Tolerate read errors, since an unreadable file may be the very reason why the member was replaced.
+    // Tolerate read errors. This function is used on former members, and an unreadable file may be the reason why the
+    // server abandoned the member.
     let mut salvage = Salvage::default();
     let mut read = |name: Name| -> io::Result<Vec<u8>> {
         Ok(salvage.read(&files.directory, &name.of(files.member))?.unwrap_or_default())
@@ -311,11 +319,11 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
     salvage.into_error().map_or(Ok(None), Err)
 }
 
-/// Frees the buffer of a segment without making the allocator hold on to more memory afterwards.
+/// Frees the buffer that held a segment file, in a way that avoids a side effect of glibc's allocator.
 ///
-/// When a process frees a block of 16 MiB, glibc raises its thresholds, and from then on keeps up to 32 MiB of free
-/// memory in the heap of each thread (`M_MMAP_THRESHOLD` in mallopt(3)). Shrinking the block first returns its memory
-/// without that side effect.
+/// When a process frees a block of 16 MiB, glibc adapts to such large blocks, and from then on keeps up to 32 MiB of
+/// free memory in the heap of each thread (see `M_MMAP_THRESHOLD` in mallopt(3)). Shrinking the block before freeing it
+/// gives the memory back to the system without triggering that adaptation.
 fn free_segment(mut bytes: Vec<u8>) {
     bytes.clear();
     bytes.shrink_to(1);
@@ -326,7 +334,7 @@ fn free_segment(mut bytes: Vec<u8>) {
 /// The log as it is rebuilt during recovery, batch by batch.
 #[derive(Debug, Default)]
 struct Replay {
-    /// The index before the first entry, and its term if it is known.
+    /// The index that precedes the first of `entries`. `base_term` is the term at that index, if it is known.
     base: Index,
     base_term: Option<Term>,
     entries: Vec<LogEntry>,
@@ -341,7 +349,8 @@ impl Replay {
     fn push(&mut self, entry: LogEntry) -> Option<()> {
         let before = entry.id.index.checked_sub(entry.payload.width())?;
         if before < self.base {
-            // The entry overwrites entries from before the replayed segments, so everything replayed so far is void.
+            // The new entry starts before the first replayed entry. An entry replaces everything from its index on, so
+            // all entries that were replayed so far are discarded.
             *self = Self { base: before, ..Self::default() };
         }
         let kept = self.count_to(before)?;
@@ -350,15 +359,16 @@ impl Replay {
         Some(())
     }
 
-    /// Returns the number of entries up to and including `index`, or `None` if `index` is neither `base` nor the end of
-    /// an entry.
+    /// Returns how many of `entries` have an index of at most `index`. Returns `None` if `index` lies outside the log,
+    /// or in the middle of an entry. (An entry with several commands spans several indexes.)
     fn count_to(&self, index: Index) -> Option<usize> {
         let count = self.entries.partition_point(|entry| entry.id.index <= index);
         let end = self.entries[..count].last().map_or(self.base, |entry| entry.id.index);
         (end == index).then_some(count)
     }
 
-    /// Returns whether the log contains this entry, or begins after it.
+    /// Returns whether the log is compatible with a snapshot that ends at `id`. That is the case if the log contains
+    /// the entry `id`, or begins after that entry.
     fn reaches(&self, id: LogId) -> bool {
         match self.count_to(id.index) {
             None => id.index < self.base,
@@ -367,14 +377,17 @@ impl Replay {
         }
     }
 
-    /// Discards the log, unless it contains the last entry of a snapshot (Ongaro's thesis, §5.1).
+    /// Applies Raft's rule for installing a snapshot (Ongaro's thesis, §5.1). The entries are kept if they include the
+    /// snapshot's last entry or begin after it. Otherwise they are all discarded, and the log continues after the
+    /// snapshot.
     fn install(&mut self, snapshot: LogId) {
         if !self.reaches(snapshot) {
             *self = Self::after(snapshot);
         }
     }
 
-    /// Removes the entries up to `last`, and returns those that follow `after`. Returns `None` if any of them is missing.
+    /// Removes all entries up to and including `last`, and returns the removed entries that come after `after`. Returns
+    /// `None`, and removes nothing, unless the log contains the whole range from `after` to `last`.
     fn take(&mut self, after: LogId, last: LogId) -> Option<impl Iterator<Item = LogEntry>> {
         let start = self.count_to(after.index)?;
         let end = self.count_to(last.index)?;
@@ -386,7 +399,8 @@ impl Replay {
         Some(self.entries.drain(..end).skip(start))
     }
 
-    /// Returns the entries after a snapshot, or `None` if the first ones are missing.
+    /// Returns the entries that follow the snapshot, or `None` if there is a gap between the snapshot and the first
+    /// entry.
     fn into_entries_after(mut self, snapshot: LogId) -> Option<Vec<LogEntry>> {
         self.install(snapshot);
         let compacted = self.count_to(snapshot.index)?;

@@ -1,4 +1,5 @@
-//! Reads files as far as the disk allows. btrfs and ZFS report a flipped bit as an I/O error for its block.
+//! Reads the readable beginning of a file even if a later block causes an I/O error. Such an error does not always mean
+//! that the disk is broken, because btrfs and ZFS also report a flipped bit in this way.
 //!
 //! # Invariant
 //!
@@ -11,7 +12,7 @@ use super::error::{Corruption, OpenError, if_found, is_disk_error};
 use super::files::{File, Files, SECTOR};
 use super::names::{MemberFiles, Name};
 
-/// Continues after read errors, and keeps the first one.
+/// Lets recovery continue after read errors, and remembers the first such error for the caller to examine afterwards.
 #[derive(Debug, Default)]
 pub(crate) struct Salvage {
     error: Option<io::Error>,
@@ -45,7 +46,8 @@ impl Salvage {
         Ok(content)
     }
 
-    /// Turns an error of the disk into `None`. Other errors, such as a missing permission, stay errors.
+    /// Turns a disk error such as `EIO` into `Ok(None)`, and remembers it if it is the first. Other errors, such as a
+    /// missing permission, are returned unchanged.
     pub(super) fn tolerate<T>(&mut self, result: io::Result<T>) -> io::Result<Option<T>> {
         match result {
             Ok(value) => Ok(Some(value)),
@@ -57,8 +59,9 @@ impl Salvage {
         }
     }
 
-    /// Classifies the result of verifying a file. The inner error means that the file is corrupt or unreadable. The
-    /// outer error is any other failure, such as a missing permission.
+    /// Separates corruption from other failures in `verified`, the result of verifying the file `name`. Returns
+    /// `Ok(Err(_))` if the file is corrupt or the disk cannot read it, and `Err(_)` for any other failure, such as a
+    /// missing permission.
     pub(crate) fn find_corruption<T>(
         &mut self,
         files: &MemberFiles<impl Files>,

@@ -1,10 +1,12 @@
 //! A disk in memory that can lose power and fail.
 //!
-//! Processes read and write the page cache, which outlives them. After a power cut, the disk keeps everything that was
-//! synced, and any selection of the [later changes](Unsynced). Writes thus tear by sectors, in any order.
+//! Simulated processes read and write a page cache, whose content survives the crash of a process. A power cut clears
+//! the cache. The disk then keeps everything that was synced, and an arbitrary subset of the [unsynced
+//! changes](Unsynced). Any sectors of an unsynced write may thus survive while the others are lost.
 //!
-//! A failed sync or [writeback](SimulatedDisk::fail_writeback) loses writes as it does on Linux. The pages count as clean, so
-//! processes see them only until the cache drops them, and a single sync reports the error.
+//! A failed sync or [writeback](SimulatedDisk::fail_writeback) loses data in the same way as on Linux. The affected
+//! pages are marked as clean although they never reached the disk, so processes can read the data only until the pages
+//! are evicted. Only one sync reports the error, and later syncs succeed.
 
 mod process;
 
@@ -21,7 +23,7 @@ use super::files::SECTOR;
 
 pub(crate) use process::SimulatedFiles;
 
-/// The granularity of holes, which take no space.
+/// The size of a page in bytes. A hole in a sparse file consists of whole pages, and takes no disk space.
 const PAGE: usize = 4096;
 
 /// The disk of a simulated server.
@@ -37,10 +39,12 @@ struct State {
     directory: Names,
     /// The directory on the disk.
     synced: Names,
-    /// The changes of the directory that are not on the disk yet. Each change is atomic, and lists the names that it
-    /// affects, with the file that the name now refers to, or `None` if the name was removed.
+    /// The changes to the directory that are not on the disk yet. Each inner list is one atomic change, such as a
+    /// rename. It pairs each affected name with the file that the name now refers to, or with `None` if the name was
+    /// removed.
     unsynced: Vec<Vec<(String, Option<SharedContent>)>>,
-    /// The number of the process that uses the disk. Earlier ones are dead.
+    /// The number of the process that currently uses the disk. Processes with lower numbers have ended, and their
+    /// operations fail.
     process: u64,
     /// How many modifying operations, such as writes, syncs and renames, the processes have attempted.
     changes: u64,
@@ -74,18 +78,21 @@ struct FileContent {
     holes: BTreeSet<usize>,
     /// The numbers of the sectors that fail each read.
     unreadable: BTreeSet<usize>,
-    /// The process whose next sync reports a failed writeback. A later process may never learn of it.
+    /// The process that was running when a background write of this file failed. If that process syncs the file, the
+    /// sync reports the error. A process that starts later is not told about the error.
     writeback_error_for: Option<u64>,
     /// The number of open handles to the file.
     handles: usize,
 }
 
-/// A change that was not synced. A power cut keeps or loses it as a whole, whatever happens to the others.
+/// A change that was not synced. A power cut either keeps or loses the whole change, independently of all other
+/// changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unsynced {
     /// A file was created, renamed or removed.
     Name,
-    /// A write or an allocation made a file longer. The sectors that the disk lacks read as zeros.
+    /// A write or an allocation made a file longer. If the new size survives but the new data does not, the added bytes
+    /// read as zeros.
     Size,
     /// The part of a write that lies in one sector. The parts of each write are numbered from 0.
     Sector(usize),
@@ -96,9 +103,10 @@ pub(crate) enum Unsynced {
 pub(crate) enum DiskFault {
     /// The process ends.
     Crash,
-    /// The change fails. If it is a sync, the disk never gets the data, and later syncs succeed.
+    /// The operation fails. If the operation is a sync, the unsynced data never reaches the disk, even though later
+    /// syncs succeed.
     Error,
-    /// Like `Error`, but the change fails because the disk is full.
+    /// Works like `Error`, except that the operation reports a full disk.
     Full,
 }
 
@@ -118,7 +126,7 @@ impl SimulatedDisk {
         self.copy_of(&self.state.lock().synced, |content| &content.synced)
     }
 
-    /// Returns the synced names and bytes of some files.
+    /// Returns the name and the synced content of each durable file whose name `is_wanted` accepts.
     pub(crate) fn durable_files(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<(String, Vec<u8>)> {
         let state = self.state.lock();
         let wanted = state.synced.iter().filter(|(name, _)| is_wanted(name));
@@ -133,7 +141,8 @@ impl SimulatedDisk {
         copy
     }
 
-    /// Returns access for a new process, and ends the previous one.
+    /// Simulates the start of a new process, and returns that process's handle to the disk. All handles of the previous
+    /// process stop working.
     pub(crate) fn start_process(&self) -> SimulatedFiles {
         let mut state = self.state.lock();
         state.process += 1;
@@ -141,7 +150,7 @@ impl SimulatedDisk {
         SimulatedFiles::new(self.clone(), state.process)
     }
 
-    /// Returns access for another thread of the current process.
+    /// Returns another handle to the disk for the current process, for use by a second thread.
     pub(crate) fn current_process(&self) -> SimulatedFiles {
         SimulatedFiles::new(self.clone(), self.state.lock().process)
     }
@@ -169,7 +178,8 @@ impl SimulatedDisk {
         self.cut_power(|_| random.f64() < share);
     }
 
-    /// Lets the kernel write all dirty pages in the background, while the disk fails some of these writes.
+    /// Simulates the kernel's background writeback of all dirty pages, and makes a random share of these page writes
+    /// fail.
     pub(crate) fn fail_writeback(&self, random: &mut fastrand::Rng) {
         let state = self.state.lock();
         let share = [0.2, 0.5, 1.0, 1.0][random.usize(..4)];
@@ -182,14 +192,14 @@ impl SimulatedDisk {
         }
     }
 
-    /// Drops all clean pages from the page cache, as a lack of memory does.
+    /// Evicts all clean pages from the page cache, as the kernel does when memory is low.
     pub(crate) fn evict(&self) {
         for content in self.state.lock().files() {
             content.lock().drop_cache();
         }
     }
 
-    /// Returns how many bytes the files take that are removed, but still open.
+    /// Returns the disk space, in bytes, of the files that have been removed but are still open.
     pub(crate) fn space_of_removed_files(&self) -> usize {
         let state = self.state.lock();
         let is_named = |file: &_| state.directory.values().any(|named| Arc::ptr_eq(named, file));
@@ -200,12 +210,13 @@ impl SimulatedDisk {
         removed.map(|content| content.lock().used_space()).sum()
     }
 
-    /// Returns how many changes the processes tried to make.
+    /// Returns how many modifying operations, such as writes, syncs and renames, have been attempted on this disk.
     pub(crate) fn changes(&self) -> u64 {
         self.state.lock().changes
     }
 
-    /// Makes a later change fail. The next change gets the number [`changes`](Self::changes).
+    /// Injects a fault into the modifying operation with the number `change`. Operations are numbered from 0, so
+    /// passing the result of [`changes`](Self::changes) makes the next one fail.
     pub(crate) fn inject(&self, change: u64, fault: DiskFault) {
         self.state.lock().faults.insert(change, fault);
     }
@@ -215,12 +226,14 @@ impl SimulatedDisk {
         self.state.lock().reads
     }
 
-    /// Makes a later read fail. The next read gets the number [`reads`](Self::reads).
+    /// Makes the read with the number `read` fail. Reads are numbered from 0, so passing the result of
+    /// [`reads`](Self::reads) makes the next one fail.
     pub(crate) fn inject_read_error(&self, read: u64) {
         self.state.lock().read_errors.insert(read);
     }
 
-    /// Makes each read of the sector with this byte fail, as btrfs and ZFS do for a flipped bit.
+    /// Makes every read fail that touches the sector containing `offset`. This is how btrfs and ZFS report a flipped
+    /// bit.
     pub(crate) fn make_unreadable(&self, name: &str, offset: usize) {
         let state = self.state.lock();
         state.directory[name].lock().unreadable.insert(offset / SECTOR);
@@ -231,7 +244,7 @@ impl SimulatedDisk {
         self.state.lock().fails_all_reads = true;
     }
 
-    /// Makes all attempts to list, open or create files fail.
+    /// Simulates running out of file descriptors, so that all attempts to list, open or create files fail.
     pub(crate) fn exhaust_descriptors(&self) {
         self.state.lock().lacks_descriptors = true;
     }
@@ -240,7 +253,8 @@ impl SimulatedDisk {
         self.state.lock().lacks_descriptors = false;
     }
 
-    /// Makes overwrites need free space, as on btrfs. Without it, either the write or its sync fails.
+    /// Simulates a copy-on-write file system such as btrfs, where even overwriting existing data needs free space. If
+    /// the disk is full, either the write or the following sync fails.
     pub(crate) fn use_copy_on_write(&self) {
         self.state.lock().is_copy_on_write = true;
     }
@@ -289,7 +303,7 @@ impl SimulatedDisk {
         Some(content.lock().cached.clone())
     }
 
-    /// Durably creates or replaces a file, although no process asked for it.
+    /// Durably creates or replaces a file from outside the simulated process, as an operator might.
     pub(crate) fn put(&self, name: &str, bytes: &[u8]) {
         let content =
             FileContent { cached: bytes.into(), synced: bytes.into(), ..FileContent::default() };
@@ -299,7 +313,7 @@ impl SimulatedDisk {
         state.synced.insert(name.into(), content);
     }
 
-    /// Removes a file, although no process asked for it.
+    /// Durably removes a file from outside the simulated process, as an operator might.
     pub(crate) fn remove(&self, name: &str) {
         let mut state = self.state.lock();
         state.directory.remove(name);
@@ -328,7 +342,8 @@ impl FileContent {
         self.cached.len() - self.holes.len() * PAGE
     }
 
-    /// Returns how many bytes a sync must store. Holes take no space, and the page cache merges repeated writes.
+    /// Returns how much free space a sync of this file needs on a copy-on-write file system. Bytes that were written
+    /// several times count once, and bytes in holes do not count.
     fn unsynced_space(&self) -> usize {
         let mut writes: Vec<_> =
             self.unsynced.iter().map(|(at, bytes)| (*at, at + bytes.len())).collect();
@@ -349,7 +364,7 @@ impl FileContent {
         space
     }
 
-    /// Returns the holes that a write fills.
+    /// Returns the numbers of the pages that are holes now, and that a write of `length` bytes at `offset` would fill.
     fn holes_within(&self, offset: usize, length: usize) -> Vec<usize> {
         self.holes.range(offset / PAGE..(offset + length).div_ceil(PAGE)).copied().collect()
     }
@@ -371,7 +386,8 @@ impl FileContent {
         self.drop_cache();
     }
 
-    /// Writes the dirty pages, except those that `fails` selects. Returns whether there was such a page.
+    /// Writes the dirty pages to the disk. `fails` is called once for each page, and decides whether writing that page
+    /// fails. Returns whether any page failed.
     fn write_back(&mut self, mut fails: impl FnMut() -> bool) -> bool {
         let mut dirty = BTreeSet::new();
         for (offset, bytes) in self.unsynced.drain(..).filter(|(_, bytes)| !bytes.is_empty()) {
@@ -390,7 +406,8 @@ impl FileContent {
         has_failed
     }
 
-    /// Forgets the bytes that exist only in the page cache, unless they still wait for a sync.
+    /// Simulates evicting the file from the page cache. Afterwards, processes see the bytes on the disk, plus the
+    /// writes that still wait for a sync. Data that a failed sync lost is no longer visible.
     fn drop_cache(&mut self) {
         self.cached.clone_from(&self.synced);
         for (offset, bytes) in &self.unsynced {
@@ -455,7 +472,7 @@ fn apply(directory: &mut Names, change: Vec<(String, Option<SharedContent>)>) {
 }
 
 fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
-    // Without optimization, this is much faster than `resize`.
+    // In a debug build, appending a zeroed vector is much faster than `resize`.
     content.append(&mut vec![0; offset.saturating_sub(content.len())]);
     let (inside, beyond) = bytes.split_at(bytes.len().min(content.len() - offset));
     content[offset..][..inside.len()].copy_from_slice(inside);

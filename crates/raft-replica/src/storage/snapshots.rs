@@ -1,7 +1,8 @@
 //! Stores the snapshots of a member.
 //!
-//! The rest of the library sees only [`SnapshotStore`]. A machine in memory uses [`files::SnapshotFiles`]. A machine on
-//! disk uses the checkpoints of its database, which the module `disk` implements.
+//! The rest of the library sees only the trait [`SnapshotStore`], which has two implementations. For a state machine in
+//! memory, [`files::SnapshotFiles`] writes each snapshot to its own file. For a state machine on disk, a snapshot is a
+//! checkpoint of its database, and the module `disk` implements the trait.
 
 pub(crate) mod files;
 pub(super) mod format;
@@ -22,24 +23,25 @@ use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
 use crate::id::{LogId, MachineKind, SnapshotId};
 
-/// The slow part of freeing a database's unused space, which [`begin_trim`](SnapshotStore::begin_trim) returns for the
-/// caller to run.
+/// A closure that does the slow part of freeing a database's unused disk space.
+/// [`begin_trim`](SnapshotStore::begin_trim) returns the closure, and the caller runs it.
 pub(crate) type PendingTrim = Box<dyn FnOnce() -> io::Result<()>>;
 
-/// A handle to the snapshots of a member. It keeps the directory locked.
+/// A shared handle to the snapshots of a member. The data directory stays locked for as long as a handle exists.
 pub(crate) type SharedStore<F> = Arc<dyn SnapshotStore<F>>;
 
-/// Returns a store for a member with this kind of machine, without any I/O.
+/// A function that creates the snapshot store for a member, given the kind of its state machine. The function does no
+/// I/O.
 pub(crate) type NewStore<F> = fn(&MemberFiles<F>, MachineKind) -> SharedStore<F>;
 
-/// The request ids that a state machine on disk has stored in order to detect retried commands. Each row is an id as a
-/// number, with its encoded record.
+/// The request ids that a state machine on disk has stored in order to detect retried commands. Each row consists of a
+/// request id, converted to a number, and the encoded data that is stored for that request.
 pub(crate) type RequestRows = Vec<(u128, Vec<u8>)>;
 
 /// The snapshots of a member. Any number of threads can use them.
 ///
-/// The methods from [`prepare`](Self::prepare) on do nothing by default. Only a state machine on disk needs them,
-/// because it changes its state in place, in the same database file that holds its latest snapshot.
+/// [`prepare`](Self::prepare) and the methods below it do nothing by default. Only a state machine on disk needs them,
+/// because its live state and its latest snapshot share one database file.
 pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// Returns the kind of machine whose snapshots this store can hold.
     fn machine(&self) -> MachineKind;
@@ -53,8 +55,9 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         salvage: &mut Salvage,
     ) -> io::Result<FoundSnapshot>;
 
-    /// Prepares the store for use by a running server, and returns the id that the recovered snapshot has in this
-    /// process. `seed` must be random.
+    /// Prepares the store for use by a running server, and returns the id under which the recovered snapshot is known
+    /// from now on. A snapshot file keeps its id. A database checkpoint gets a new id in each process, derived from
+    /// `seed`, so the caller must pass a random `seed`.
     fn resume(&self, recovered: Option<SnapshotId>, seed: u64) -> io::Result<Option<SnapshotId>>;
 
     /// Returns the latest snapshot that the directory contains now.
@@ -63,16 +66,20 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// Begins the snapshot of a machine in memory. Write its content, then call [`finish`](SnapshotWriter::finish).
     fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>>;
 
-    /// Opens the content of a snapshot. Fails with `NotFound` if a later one replaced it.
+    /// Opens the content of a snapshot for reading. Fails with `NotFound` if a later snapshot has replaced the
+    /// requested one.
     fn open(&self, id: SnapshotId) -> io::Result<SnapshotContent>;
 
-    /// Opens a snapshot for a transfer. Fails with `NotFound` only if a later one replaced it.
+    /// Opens a snapshot in order to send it to another server. `NotFound` always means that a later snapshot has
+    /// replaced the requested one. A file that is missing for any other reason gives a different error.
     fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>>;
 
-    /// Begins to receive a snapshot, or continues an earlier attempt. Deletes other incomplete ones.
+    /// Begins to receive a snapshot, or resumes an interrupted transfer of the same snapshot. Deletes any other
+    /// snapshot that was only partly received.
     fn open_incoming(&self, id: SnapshotId) -> io::Result<Box<dyn Incoming>>;
 
-    /// Verifies a part of a snapshot. `offset` is 0, or the end of the previous part.
+    /// Checks one part of a snapshot for corruption, so that a large snapshot can be verified in small steps. Pass an
+    /// `offset` of 0 for the first part, and then the offset that the previous call returned.
     fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified;
 
     /// Verifies a part of a snapshot that is suspected to be corrupt, because reading the snapshot has failed.
@@ -80,7 +87,8 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         self.verify_part(id, offset)
     }
 
-    /// Does work in advance, so that the state machine pauses for a shorter time when it takes the next snapshot.
+    /// Does some of the next snapshot's work in advance, such as syncing the database. This shortens the time for which
+    /// the state machine pauses when it takes that snapshot.
     fn prepare(&self) -> io::Result<()> {
         Ok(())
     }
@@ -89,13 +97,14 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
     /// database file. Returns the slow part of that work as a closure. The state machine may write and take checkpoints
     /// while the closure runs.
     ///
-    /// Fails with `ResourceBusy` if it must wait for a read, and with `Unsupported` if the file system does not support
-    /// holes.
+    /// Fails with `ResourceBusy` if the trim cannot run yet, for example because an open read still uses the pages.
+    /// Fails with `Unsupported` if the file system does not support holes.
     fn begin_trim(&self) -> io::Result<PendingTrim> {
         Ok(Box::new(|| Ok(())))
     }
 
-    /// Runs both steps of a trim.
+    /// Frees the database's unused disk space in one call, by calling `begin_trim` and running the closure that it
+    /// returns.
     fn trim(&self) -> io::Result<()> {
         self.begin_trim()?()
     }
@@ -107,29 +116,30 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
         Ok(())
     }
 
-    /// Packs the state of a stopped server into as little space as possible. Returns `None` if there is no such state.
+    /// Shrinks the database of a stopped server as far as possible. Returns `None` if the store has no database.
     fn compact(&self) -> io::Result<Option<Compacted>> {
         Ok(None)
     }
 
-    /// Returns the request ids, which detect retried commands, if the latest snapshot stores them in the database
-    /// instead of in its header.
+    /// Returns the request ids that the database stores in order to detect retried commands. The result is empty for a
+    /// state machine in memory, which keeps these ids in the header of its snapshot.
     fn request_rows(&self) -> io::Result<RequestRows> {
         Ok(Vec::new())
     }
 
-    /// Removes obsolete files. Returns an error if the database file had an I/O error or was deleted, so that the
-    /// server stops even if no command arrives.
+    /// Removes obsolete files, and fails if the database file has had an I/O error or was deleted. The log maintenance
+    /// calls this periodically, so that even an idle server notices such a failure and stops.
     fn maintain(&self) -> io::Result<()> {
         Ok(())
     }
 
-    /// Returns how many bytes of the disk the state takes.
+    /// Returns the disk space in bytes that the database occupies, or 0 if there is no database.
     fn state_bytes(&self) -> io::Result<u64> {
         Ok(0)
     }
 
-    /// Returns the space of the file system in which the state grows, if the file system reports it.
+    /// Returns the total and the free space of the file system that holds the database. Returns `None` for a state
+    /// machine in memory, or if the file system does not report its space.
     fn space_for_state(&self) -> Option<DiskSpace> {
         None
     }
@@ -142,8 +152,8 @@ pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
 #[derive(Debug, Default)]
 pub(crate) struct FoundSnapshot {
     pub id: Option<SnapshotId>,
-    /// Set if the store writes each new snapshot into the same file, as a database does. If the log refers to a later
-    /// snapshot than the recovered one, this file is reported as corrupt.
+    /// The name of the file that holds every snapshot, if the store reuses one file, as a database does. Recovery names
+    /// this file in its error if the log shows that a later snapshot than `id` once existed.
     pub reused_file: Option<Name>,
     /// The first corruption that was found.
     pub corruption: Option<Corruption>,
@@ -155,54 +165,63 @@ impl FoundSnapshot {
     }
 }
 
-/// The content of a snapshot. It stays readable when another snapshot replaces it.
+/// The content of a snapshot, opened for reading. The content stays readable even after a newer snapshot has replaced
+/// this one.
 pub(crate) struct SnapshotContent {
-    /// The library's header, and then the state of a machine in memory.
+    /// A reader for the library's `SnapshotHeader`. For a state machine in memory, the application's state follows the
+    /// header.
     pub bytes: Box<dyn Read + Send>,
     /// The state of a machine on disk.
     pub pieces: Option<Box<dyn Pieces>>,
 }
 
-/// The state of a machine on disk, as a file with the [size](SnapshotId::size) of its snapshot.
+/// Reads the database file of a state machine on disk, piece by piece. The length of the file is the
+/// [size](SnapshotId::size) in the snapshot's id.
 pub(crate) trait Pieces: Any + Send {
     /// Returns the pieces of the whole file in order. Yields an error if the pages of the database are inconsistent,
     /// because a restore would reject such a file.
     fn read_all(&self) -> Box<dyn Iterator<Item = io::Result<Piece>> + '_>;
 }
 
-/// A snapshot that is being sent. It stays readable when another one replaces it.
+/// A snapshot that is being sent to another server. It stays readable even after a newer snapshot has replaced it.
 pub(crate) trait Outgoing: Debug + Send {
     fn id(&self) -> SnapshotId;
 
-    /// Returns the data of a chunk: the bytes of a file, or an encoded [`Piece`].
+    /// Returns the data for one chunk of the transfer. For a snapshot file, the data is the raw bytes of the range. For
+    /// a database, it is an encoded [`Piece`].
     fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes>;
 }
 
-/// A snapshot that is being received. After an I/O error, open it again.
+/// A snapshot that is being received. After an I/O error, the caller must drop this value and call `open_incoming`
+/// again.
 pub(crate) trait Incoming: Debug + Send {
     fn id(&self) -> SnapshotId;
 
     /// Returns how many bytes of the snapshot have arrived.
     fn received(&self) -> u64;
 
-    /// Returns whether the file still exists. A newer snapshot of this server deletes it.
+    /// Returns whether the partly received file still exists. The file is deleted if this server stores a snapshot that
+    /// is at least as recent while the transfer is in progress.
     fn is_in_place(&self) -> io::Result<bool>;
 
-    /// Writes the new bytes of a chunk, unless it would leave a gap. An empty chunk only asks for the progress.
+    /// Appends those bytes of a chunk that have not been received yet. Ignores a chunk that starts beyond the received
+    /// bytes, because it would leave a gap. An empty chunk writes nothing: the sender uses it to ask how much has
+    /// arrived.
     fn write_chunk(&mut self, offset: u64, data: &Bytes) -> io::Result<()>;
 
     /// Verifies the snapshot, and makes it durable.
     ///
-    /// Fails with `InvalidData` if it is corrupt. The next attempt then begins at its start.
+    /// Fails with `InvalidData` if the snapshot is corrupt. In that case the received data is discarded, and the next
+    /// transfer starts from the first byte.
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
-/// The result for a part of a snapshot.
+/// The result of checking one part of a snapshot for corruption.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verified {
     /// The part is intact, and ends at this offset.
     UpTo(u64),
-    /// The part is intact, and the last one.
+    /// The part is intact, and it is the last part of the snapshot.
     ToEnd,
     /// The file is missing, corrupt or unreadable.
     Corrupt(String),
@@ -212,7 +231,8 @@ pub(crate) enum Verified {
 }
 
 impl Verified {
-    /// Converts the result of verifying a part: the offset at which the part ends, or `None` for the last part.
+    /// Converts an `io::Result` into a `Verified`. `Ok(Some(end))` stands for an intact part that ends at the offset
+    /// `end`, and `Ok(None)` for an intact last part.
     pub(crate) fn of(result: io::Result<Option<u64>>) -> Self {
         match result {
             Ok(Some(end)) => Self::UpTo(end),
@@ -225,7 +245,7 @@ impl Verified {
     }
 }
 
-/// How much recovery reads.
+/// Selects how much of a snapshot recovery reads and verifies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Depth {
     /// Skips the state of a machine on disk, so that the startup time does not grow with the size of the state.
@@ -241,6 +261,6 @@ pub(crate) enum Depth {
 pub struct Compacted {
     /// The size of the database before the compaction, in bytes.
     pub bytes_before: u64,
-    /// Its size afterwards.
+    /// The size of the database after the compaction, in bytes.
     pub bytes_after: u64,
 }

@@ -12,25 +12,28 @@ use raft_cluster::Pid;
 
 use crate::id::MemberId;
 
-/// The most combinations of failed members that [`Availability::failure_tolerance`] checks for each number of failures.
-/// That is enough for nine members, where four failures have 126 combinations.
+/// Limits the work of [`Availability::failure_tolerance`], which tries every way in which one member can fail, then
+/// every way in which two can fail, and so on. The search stops when a round has more combinations than this limit. The
+/// limit is enough for a cluster of nine, where there are 126 ways to choose four failed members.
 const MAX_COMBINATIONS: usize = 128;
 
 pub(in crate::engine) type Voters = BTreeMap<Pid, MemberId>;
 
-/// The broken links and the shortages of space in a cluster. Both reduce its availability, even though each server may
-/// be healthy. The default value describes a cluster that has neither.
+/// Describes which links in a cluster are broken, and which members are low on space. Either can reduce the number of
+/// failures that the cluster survives, even if every server is healthy. The default value describes a cluster in which
+/// all links work and all members have enough space.
 #[derive(Clone, Debug, Default)]
 pub(in crate::engine) struct Availability {
-    /// The first member of each pair reported that it is not directly connected to the second.
+    /// The broken links. A pair `(a, b)` means that member `a` has reported that it is not directly connected to member
+    /// `b`.
     pub broken_links: BTreeSet<(MemberId, MemberId)>,
-    /// The members that are shorter of space than a quorum of the voters is, judged by their `FreeSpace` level. If a
-    /// quorum is equally low on space, no member is listed here, so a cluster-wide shortage does not block a rolling
-    /// restart.
+    /// The members whose `FreeSpace` level is worse than the level that a quorum of the voters reaches. The comparison
+    /// is relative so that a cluster-wide shortage does not block a rolling restart: if all servers are equally low on
+    /// space, this set is empty.
     pub low_on_space: BTreeSet<MemberId>,
 }
 
-/// Why a cluster would not work as it does now.
+/// The reason why a cluster would stop working, or would begin to refuse commands, if it lost certain servers.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Obstacle {
     /// Fewer than a quorum of the voters would work.
@@ -44,9 +47,9 @@ pub(in crate::engine) enum Obstacle {
 impl Availability {
     /// Checks that a cluster with these voters would work if only the `present` members were running.
     ///
-    /// `voters` and `present` are separate arguments because removing a voter changes the size of the quorum, whereas
-    /// stopping a voter does not. Any present member can relay packets, even a learner or a member for which `works` is
-    /// false.
+    /// `voters` determines the size of the quorum. To test stopping a voter, leave it out of `present` only. To test
+    /// removing a voter, leave it out of `voters` as well. `works` says whether a present voter counts towards the
+    /// quorum. Any present member can relay packets, even a learner or a member for which `works` is false.
     pub(in crate::engine) fn check(
         &self,
         voters: &Voters,
@@ -128,7 +131,8 @@ impl Availability {
     }
 }
 
-/// Returns how many more voters than a quorum satisfy a condition, or `None` if fewer than a quorum do.
+/// Returns by how much the number of voters that satisfy `condition` exceeds a quorum. For example, if four of five
+/// voters satisfy it, the quorum is three and the result is 1. Returns `None` if fewer than a quorum satisfy it.
 pub(in crate::engine) fn surplus(
     voters: &Voters,
     condition: impl Fn(MemberId) -> bool,

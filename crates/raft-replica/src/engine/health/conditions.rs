@@ -2,8 +2,9 @@
 //! for a while.
 //!
 //! Most conditions are derived from the current state of some part of the engine, and [`status`](crate::engine::status)
-//! collects them on demand. An *incident*, such as a failed file read, leaves no such state behind. This module
-//! therefore keeps it in the status for long enough that an operator or an alert can see it.
+//! collects them on demand. An *incident* is a one-off failure, such as a failed file read, which leaves no such state
+//! behind. This module therefore stores each incident for long enough that an operator or an alert can see it in the
+//! status.
 
 use std::time::Duration;
 
@@ -18,21 +19,23 @@ use crate::status::{Condition, ConditionKind, Severity};
 /// if its severity is `Notice` or `Warning`.
 const WARNING_LIFETIME: Duration = Duration::from_secs(300);
 
-/// How long an incident with the severity `Problem` stays in the status. This is short because a problem makes a server
-/// unready, and one faulty member can cause a safety violation to be reported on all other servers.
+/// How long an incident (a one-off failure) with the severity `Problem` stays in the status. The time is short because
+/// a server fails its readiness check while it reports a problem. A single faulty member can make all other servers
+/// report a safety violation, and that must not keep all of them unready for minutes.
 const PROBLEM_LIFETIME: Duration = Duration::from_secs(10);
 
-/// How often the current conditions are compared with the reported ones. A condition that lasts less than this may
-/// cause no event.
+/// How often the engine checks which conditions have appeared or disappeared, in order to emit events for them. A
+/// condition that comes and goes between two checks causes no event.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(in crate::engine) struct Conditions {
     /// The recent incidents, at most one for each combination of kind and severity.
     incidents: Vec<Incident>,
-    /// The conditions that the engine cannot observe itself, and that the threads around it (the runtime) report.
+    /// The conditions reported by the runtime, that is, by the threads that run the engine and do its I/O. The engine
+    /// cannot observe these conditions itself.
     external: Vec<Condition>,
-    /// The conditions that events have announced as raised, and not yet as cleared.
+    /// The conditions for which a `ConditionRaised` event has been emitted, but no `ConditionCleared` event yet.
     reported: Vec<Condition>,
     next_comparison: Timer,
 }
@@ -49,8 +52,8 @@ impl Conditions {
             incidents: Vec::new(),
             external: Vec::new(),
             reported: Vec::new(),
-            // Delay the first comparison, so that a server that finds its leader right after the start does not log
-            // that it has no leader.
+            // Delay the first check for new conditions. Every server starts without a leader, and usually finds one
+            // within moments, so an immediate check would log a needless "no leader" problem at each start.
             next_comparison: Timer::after(INTERVAL),
         }
     }
@@ -69,8 +72,9 @@ impl Conditions {
         self.incidents.retain(|incident| !incident.lifetime.has_expired());
     }
 
-    /// Remembers an incident. If one of the same kind and severity is already listed, this only extends its lifetime,
-    /// so a repeating failure cannot flood the application's log with events.
+    /// Adds an incident (a one-off failure) to the status for a limited time. If an incident of the same kind and
+    /// severity is already listed, the listed one stays for longer and the new one is dropped. A repeating failure
+    /// therefore cannot flood the application's log with events.
     pub(in crate::engine) fn handle_incident(&mut self, condition: Condition) {
         let lifetime = Timer::after(match condition.severity {
             Severity::Notice | Severity::Warning => WARNING_LIFETIME,
@@ -83,7 +87,8 @@ impl Conditions {
             Some(known) => known.lifetime = lifetime,
             None => {
                 self.incidents.push(Incident { condition, lifetime });
-                // Emit the event in this turn, so that it is logged even if the process exits soon afterwards.
+                // Make the next check for new conditions due at once, so that the incident is logged even if the
+                // process exits soon afterwards.
                 self.next_comparison = Timer::default();
             }
         }
@@ -122,8 +127,8 @@ impl Conditions {
     }
 }
 
-/// Returns the condition that reports a violation of Raft's safety. The server reports the violation instead of
-/// stopping, because otherwise a single faulty member could stop all other servers.
+/// Returns the status condition that reports a violation of Raft's safety. A server that detects a violation keeps
+/// running. If it stopped, a single faulty member could shut down all other servers by sending them bad packets.
 pub(in crate::engine) fn condition_of_violation(
     violation: Violation,
     router: &Router,

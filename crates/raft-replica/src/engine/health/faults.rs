@@ -16,8 +16,9 @@ use crate::id::{ClusterId, MachineKind, MemberId};
 use crate::machine::{Sessions, TooOld};
 use crate::membership::Membership;
 
-/// The minimum time for which a rejected connection stays in the status. A rejected peer reconnects after about a
-/// second, whatever the election timeout is, so the warning must last longer than that to stay up between attempts.
+/// The minimum time for which the status shows that this server has rejected a connection. A rejected peer tries again
+/// after about a second, regardless of the election timeout. The warning must last longer than that second, or it would
+/// disappear and reappear with every attempt.
 const MIN_REJECTION_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -77,8 +78,9 @@ impl Faults {
             }
             TransportFault::ConnectionFailed(pid, fault) => {
                 let peer = self.peers.entry(pid).or_default();
-                // Ignore the failure if the link is up, or if the peer has announced its shutdown. The report may be
-                // older than either event, and must not hide it.
+                // Ignore the failed connection attempt if the link is up, or if the peer has announced its shutdown. In
+                // both cases the attempt may have failed earlier and been reported late, so recording it could replace
+                // newer information.
                 let is_stale = peer.link == Link::Up || peer.connection == Some(PeerFault::Left);
                 if !is_stale {
                     peer.connection = Some(fault);
@@ -102,7 +104,8 @@ impl Faults {
         self.peers.entry(pid).or_default().packet = Some(fault);
     }
 
-    /// Records what a packet shows about its sender. `cluster` is this server's cluster.
+    /// Records that a packet has arrived from a peer, and whether the packet reveals a fault of that peer, such as
+    /// belonging to another cluster. `cluster` is the cluster that this server belongs to.
     pub(in crate::engine) fn handle_packet(
         &mut self,
         packet: &Packet,
@@ -116,18 +119,19 @@ impl Faults {
         peer.packet = fault_of_sender(packet, cluster, self.machine, membership, sessions);
     }
 
-    /// Returns the time since the last packet of each peer.
+    /// Returns, for each peer, how long ago this server last received a packet from that peer.
     pub(in crate::engine) fn contacts(&self) -> BTreeMap<Pid, Duration> {
         let peers = self.peers.iter();
         peers.filter_map(|(pid, peer)| Some((*pid, self.now - peer.last_contact?))).collect()
     }
 
-    /// Returns the current faults. It omits removed servers, even if the configuration file still lists them.
+    /// Returns the current faults. Faults of servers that were removed from the cluster are omitted, even if the
+    /// configuration file still lists those servers.
     pub(in crate::engine) fn current(&self, membership: &Membership) -> Vec<ConnectivityFault> {
         let of_peers = self.of_peers(membership);
-        // Find out whether a listed peer might be using a key that this server does not know. A failed handshake
-        // suggests that. It is also possible for a peer that has left, which may have restarted with a new key: the
-        // transport does not connect to such a peer, so no handshake would fail.
+        // A listed peer might be using a key that this server does not know in two cases. Either the handshake with the
+        // peer fails, or the peer has announced its shutdown and may since have restarted with a new key. The second
+        // case causes no failed handshake, because the transport stops connecting to a peer that has left.
         let may_have_other_keys = |fault: &ConnectivityFault| {
             matches!(fault, ConnectivityFault::Peer(_, PeerFault::Handshake | PeerFault::Left))
         };
@@ -137,8 +141,8 @@ impl Faults {
                 ConnectivityFault::Peer(pid, PeerFault::NotListed) => {
                     membership.address(pid).is_none()
                 }
-                // Any stranger who connects to this server can cause these rejections. Report them only when they may
-                // explain the fault of a listed peer.
+                // Any stranger who connects to this server, such as a port scanner, can cause these rejections. Report
+                // them only if one of the listed peers might be the one that uses the wrong key.
                 ConnectivityFault::UnlistedKey | ConnectivityFault::MissingKey => {
                     of_peers.iter().any(may_have_other_keys)
                 }
@@ -168,11 +172,12 @@ impl Faults {
 }
 
 impl Peer {
-    /// Returns the most specific fault. `member` is the member that the log lists for this peer's
-    /// pid.
+    /// Returns the fault to report for this peer. If there are several, the most specific one is chosen. `member` is
+    /// the member id that the log lists for this peer's pid.
     fn fault(&self, member: Option<MemberId>) -> Option<PeerFault> {
-        // A peer that lost its data has rejoined once the membership lists its new member id. Check that here, because
-        // followers rarely exchange packets, so no newer packet may arrive to clear the fault.
+        // A peer that has lost its data comes back with a new member id. Once the membership lists that id, the peer
+        // has rejoined and the `LostData` fault is outdated. The peer's next packet would clear the fault, but two
+        // followers rarely exchange packets, so check for this case here.
         let has_rejoined = self.packet == Some(PeerFault::LostData) && member == self.member;
         if self.packet.is_some() && !has_rejoined {
             return self.packet;

@@ -21,7 +21,7 @@ use crate::machine::Sessions;
 use crate::membership::Servers;
 use crate::status::{Capability, CheckError, ClusterStatus, Status};
 
-/// For how many election timeouts an inquiry waits for members that are silent or behind.
+/// The longest time that an inquiry waits for members to respond or to catch up, in election timeouts.
 const MAX_WAIT: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +36,11 @@ pub(in crate::engine) struct Inquiries {
     settings: Settings,
     last_id: InquiryId,
     open: BTreeMap<InquiryId, Inquiry>,
-    /// Whether a response has arrived since the inquiries were last evaluated. This server also responds to its own
-    /// requests, so the flag is set at least each time that a request is repeated.
+    /// Whether a response has arrived since the inquiries were last evaluated. Requests are repeated periodically, and
+    /// this server responds to its own requests, so the flag is set regularly even if all other members are silent.
     has_news: bool,
-    /// The members from which a link probe (a large test packet) arrived recently, each with the time until that probe
-    /// expires.
+    /// The members from which a link probe (a large test packet) has arrived recently. A member is removed from the map
+    /// when its timer expires.
     probes: BTreeMap<MemberId, Timer>,
 }
 
@@ -54,8 +54,9 @@ struct Inquiry {
 }
 
 impl Inquiries {
-    /// Starts the inquiry ids at the random `nonce`, so that a late response to an earlier process of this server
-    /// matches no inquiry of this process.
+    /// Creates an instance with no open inquiries. The inquiry ids start at `nonce`, which must be random. After a
+    /// restart, a late response to an inquiry of the previous process then cannot be mistaken for a response to a new
+    /// inquiry.
     pub(in crate::engine) fn new(settings: Settings, nonce: u64) -> Self {
         let last_id = InquiryId(nonce);
         Self { settings, last_id, open: BTreeMap::new(), has_news: false, probes: BTreeMap::new() }
@@ -85,8 +86,8 @@ impl Inquiries {
         });
     }
 
-    /// Records that a link probe arrived from a member without a relay, which shows that the direct link carries large
-    /// packets.
+    /// Records that a link probe (a large test packet) has arrived directly from a member, and not through a relay.
+    /// This shows that the link from that member can carry large packets.
     pub(in crate::engine) fn handle_probe(&mut self, from: MemberId) {
         self.probes.insert(from, Timer::after(self.settings.peer_timeout()));
     }
@@ -125,8 +126,8 @@ impl Inquiries {
         self.has_news || self.open.values().any(|inquiry| inquiry.age >= inquiry.timeout)
     }
 
-    /// Ends each inquiry whose answer is yes, that has timed out, or that expects no further responses. Returns the ids
-    /// and the results of these inquiries.
+    /// Ends the inquiries that are finished, and returns their ids and results. An inquiry is finished when its answer
+    /// is yes, when it has timed out, or when it expects no further responses.
     pub(in crate::engine) fn poll_answers(
         &mut self,
         local: &Status,
@@ -144,15 +145,16 @@ impl Inquiries {
             let has_timed_out = *age >= *timeout;
             let verdict = match question {
                 Question::Status => Ok(()),
-                // At the timeout, count this server as ready even if it is still applying a backlog. That is safe
-                // because a server that lags behind the others reports a problem, and is then not ready anyway. If
-                // there is no such problem, the other servers have the same backlog.
+                // Once the inquiry has timed out, require only that this server has written the leader's recent entry,
+                // even if it has not applied the entry yet. This does not hide a slow server: a server that lags behind
+                // the others reports a problem, and `ready` fails for that reason. So the relaxed check passes only if
+                // the other servers have a similar backlog.
                 Question::Ready if has_timed_out => evidence.ready(Capability::Write, local, raft),
                 Question::Ready => evidence.ready(Capability::Serve, local, raft),
                 Question::CanStop => evidence.can_stop(local, raft.id(), availability),
             };
-            // Wait one election timeout even for a member that seems unreachable, because it may respond through a
-            // relay.
+            // During the first election timeout of an inquiry, wait even for members that seem unreachable, because
+            // their responses may still arrive through a relay.
             let is_young = *age < self.settings.election_timeouts(1);
             let may_respond = |pid| router.reaches(pid) || is_young;
             let is_yes = *question != Question::Status && verdict.is_ok();
@@ -177,8 +179,8 @@ impl Inquiries {
 }
 
 impl Inquiry {
-    /// Returns which entry the leader should choose as the *baseline*, the entry that a member must have applied to
-    /// count as healthy. Returns `None` if the inquiry already has a baseline.
+    /// Returns what kind of entry to request from the leader as the inquiry's *baseline*. The baseline is the entry
+    /// that a member must have applied to count as healthy. Returns `None` if the leader has already named one.
     fn goal(&self) -> Option<Goal> {
         if self.evidence.has_baseline() {
             return None;

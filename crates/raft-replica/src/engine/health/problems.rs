@@ -1,12 +1,13 @@
 //! Judges the health of this server.
 //!
 //! A server is healthy unless it reports a *problem*, the most severe kind of condition. The same rules apply to
-//! leaders, followers and learners. A server's fitness to lead, its capability in an inquiry and its readiness are all
-//! derived from its problems.
+//! leaders, followers and learners. A server's problems determine whether it is fit to lead, whether the cluster status
+//! shows it as healthy, and whether it passes its readiness check.
 //!
-//! All servers apply the same commands, so a slow command delays all of them. If a backlog alone were a problem, all
-//! servers would become unhealthy at once. A state machine therefore counts as lagging only in comparison with those of
-//! the healthy, reachable voters. The voter that is furthest ahead stays healthy as long as it makes progress.
+//! All servers apply the same commands, so a slow command delays all of them. If every backlog counted as a problem,
+//! all servers would become unhealthy at once. A state machine therefore counts as lagging only if it is behind the
+//! state machine of a healthy, reachable voter. The voter that is furthest ahead stays healthy as long as it makes
+//! progress.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,16 +26,17 @@ use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind, list};
 
-/// How far the state machine may lag behind that of the fastest voter before this server reports a problem, in election
-/// timeouts.
+/// A server reports a problem if it applies entries this many election timeouts later than the fastest voter does.
 const MAX_LAG: u32 = 10;
 
-/// How long the state machine may spend on one command, in election timeouts. If a command hangs on all servers, none
-/// of them lags behind another, so only this limit detects it.
+/// How long the state machine may spend on one command before this server reports a problem, in election timeouts. This
+/// limit detects a command that hangs on all servers. Comparing the servers with each other cannot detect such a
+/// command, because they are all stuck at the same entry.
 const MAX_COMMAND: u32 = 30;
 
-/// How long one file read for a follower may take, in election timeouts. The limit is generous because the first read
-/// of a database snapshot has to find all of the database's pages.
+/// How long it may take to read a piece of a file for a follower before this server reports a stalled disk, in election
+/// timeouts. The limit is generous because the first read from a database snapshot has to locate all of the database's
+/// pages.
 const MAX_READ: u32 = 120;
 
 #[derive(Debug, Default)]
@@ -44,14 +46,15 @@ pub(in crate::engine) struct Problems {
     apply: Stall,
     lag: Lag,
     read: Stall,
-    /// Why the log cannot be written at present.
+    /// The error of the last write to the log, or `None` if that write succeeded.
     write_error: Option<String>,
-    /// Whether this follower has dropped entries from the leader because its log was full, and the log is still full.
+    /// Whether this follower's log is so full that it has had to drop entries which the leader sent. The flag is
+    /// cleared when the log has space again.
     lacks_entries: bool,
 }
 
-/// Measures how long one stage of processing (committing, applying or reading files) has made no progress although work
-/// is waiting.
+/// Measures how long one stage of processing has been stuck, meaning that it has work to do but makes no progress.
+/// There is one instance each for committing entries, applying entries and reading files.
 #[derive(Debug, Default)]
 struct Stall {
     /// The position, such as a log index, at which the stage is waiting, or `None` if it has no work.
@@ -75,25 +78,27 @@ impl Stall {
 struct Lag {
     /// The last entry that each other member is known to have applied.
     applied: BTreeMap<MemberId, Index>,
-    /// A measurement takes the furthest index that another voter has applied, and times how long this server needs to
-    /// apply it too. This is the index of the current measurement.
+    /// The index that this server is trying to catch up with. A measurement begins by setting `goal` to the highest
+    /// index that another voter has applied, and ends when this server has applied that index too. `current` is the
+    /// time since the measurement began.
     goal: Index,
     current: Duration,
-    /// The duration of the previous measurement, or zero if this server had fully caught up when that measurement
-    /// ended.
+    /// How long the previous measurement took. This keeps the reported lag from dropping to zero whenever a new
+    /// measurement begins. It is zero if this server was no longer behind when the previous measurement ended.
     previous: Duration,
 }
 
 impl Lag {
     fn tick(&mut self, elapsed: Duration, progress: Index, commit: Index) {
         let furthest = self.applied.values().copied().max().unwrap_or(Index::ZERO);
-        // The goal is the index that this server is trying to catch up with. Lower it if the member that had applied it
-        // has failed since, and no remaining member has got that far.
+        // The goal is an index that another voter has applied, and that this server is trying to catch up with. If that
+        // voter has failed since, lower the goal to the highest index that a remaining voter has applied.
         self.goal = self.goal.min(furthest);
         self.current += elapsed;
         if progress >= self.goal {
-            // This server has caught up with the goal, so begin the next measurement. Cap its goal at the local commit
-            // index. The state machine cannot apply later entries yet, so they must not count as its lag.
+            // This server has caught up with the goal, so begin the next measurement. The new goal must not exceed this
+            // server's commit index, because the state machine is not allowed to apply later entries yet. Waiting for
+            // them to be committed would wrongly count as a slow state machine.
             self.goal = furthest.min(commit);
             self.previous = if progress < self.goal { self.current } else { Duration::ZERO };
             self.current = Duration::ZERO;
@@ -138,11 +143,12 @@ impl Problems {
         self.lag.applied.insert(member, index);
     }
 
-    /// Forgets the applied index of all members except the reachable voters, so that this server measures its lag only
-    /// against those.
+    /// Forgets the applied indexes of learners and of unreachable members, so that this server measures its lag only
+    /// against reachable voters.
     ///
-    /// A member that was ahead and then failed would otherwise make all remaining servers look slow. A learner could
-    /// have the same effect: it may serve no clients, and so stay ahead while long queries keep all voters busy.
+    /// Otherwise a member that was ahead and then failed would make all remaining servers look slow. A learner could
+    /// also make them look slow: if the learner serves no clients, it stays ahead while long queries keep all voters
+    /// busy.
     pub(in crate::engine) fn keep_pace_setters(&mut self, raft: &Raft, router: &Router) {
         let membership = raft.log().membership();
         self.lag.applied.retain(|&id, _| membership.is_voter(id) && router.reaches_member(id));
@@ -164,7 +170,7 @@ impl Problems {
         self.write_error = Some(error.to_string());
     }
 
-    /// Returns a problem of this server's own disk, log or state machine.
+    /// Returns the problem with this server's own disk, log or state machine, if there is one.
     pub(in crate::engine) fn own_problem(
         &self,
         raft: &Raft,
@@ -209,8 +215,9 @@ impl Problems {
         None
     }
 
-    /// Returns a condition if the cluster cannot serve this member: it has no leader, still awaits its voters after a
-    /// restore, or commits nothing.
+    /// Returns a condition if the cluster cannot process this server's commands. There are three cases: this server
+    /// knows no leader, the cluster was restored from a backup and too few voters have joined it, or commits have
+    /// stalled.
     pub(in crate::engine) fn cluster_condition(
         &self,
         raft: &Raft,
@@ -234,9 +241,9 @@ impl Problems {
         if !self.is_stalled(self.commit.time) {
             return None;
         }
-        // Waiting for a snapshot is only a warning. The same load fills the logs of all servers, so reporting it as a
-        // problem would make all of them fail their readiness checks at once. If the wait lasts, `Space` reports the
-        // full log.
+        // If commits have stalled because commands wait for a snapshot to shrink the log, report only a warning. Heavy
+        // load fills the logs of all servers at the same time, so a problem would make all of them fail their readiness
+        // checks at once. If the wait goes on for long, `Space` reports the full log separately.
         if space.awaits_snapshot() && !space.is_low_on_space() {
             let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
                            is too slow";
@@ -283,8 +290,9 @@ fn without_leader(
 ) -> Condition {
     let is_lost = |id: &MemberId| {
         faults.iter().any(|fault| match fault {
-            // Count `OtherMachine` as lost data too. That peer runs the other kind of state machine (in memory or on
-            // disk), so it cannot be using the member's old data directory.
+            // `OtherMachine` also means that the peer has lost its data. The peer now runs a different kind of state
+            // machine than the cluster does (in memory or on disk), so it cannot be using the data directory that it
+            // had as a member.
             ConnectivityFault::Peer(pid, PeerFault::LostData | PeerFault::OtherMachine { .. }) => {
                 *pid == membership.members[id].pid
             }
@@ -307,13 +315,14 @@ fn without_leader(
     without_quorum(unreachable, faults)
 }
 
-/// Explains why these voters cannot be reached.
+/// Returns the problem to report when there is no leader because this server cannot reach a quorum. `voters` are the
+/// unreachable voters.
 fn without_quorum(voters: Vec<Pid>, faults: &[ConnectivityFault]) -> Condition {
     let fails_handshake =
         |pid: &Pid| faults.contains(&ConnectivityFault::Peer(*pid, PeerFault::Handshake));
     let rejected: Vec<Pid> = voters.iter().copied().filter(fails_handshake).collect();
-    // A failed handshake alone is ambiguous, because the peer may be rejecting this server's key. Blame the peer's key
-    // only if this server has also rejected an unlisted key.
+    // A handshake can fail because this server rejects the peer's key, or because the peer rejects this server's key.
+    // Blame the peer's key only if this server has recently rejected a key that it does not know.
     if !rejected.is_empty() && faults.contains(&ConnectivityFault::UnlistedKey) {
         let message = format!(
             "no leader: this server does not know the keys of {}; if they have rotated their keys, restart this \

@@ -12,14 +12,18 @@ use crate::membership::{Address, Key, Membership, Servers};
 /// How many keys the transport accepts for one peer.
 const MAX_KEYS: usize = 2;
 
-/// How long a server tries one url of a peer before it switches to the other, in election timeouts. `ONE_WAY_TIMEOUT`
-/// applies while the peer's messages arrive, and `SILENT_TIMEOUT` while nothing arrives. A server that hears its peer but
-/// is not heard is the one with the wrong url. Its timeout is shorter, so that it switches before the peer gives up a
+/// How long this server tries one url of a peer before it switches to the other url, in election timeouts. A peer has
+/// two urls if the configuration file and the log disagree.
+///
+/// `SILENT_TIMEOUT` applies while nothing arrives from the peer. `ONE_WAY_TIMEOUT` applies while the peer's messages
+/// arrive, but this server's messages do not reach the peer. In that case this server has the wrong url, and the peer
+/// has the right one. `ONE_WAY_TIMEOUT` is shorter so that this server switches first, before the peer abandons its
 /// correct url.
 const ONE_WAY_TIMEOUT: u32 = 3;
 const SILENT_TIMEOUT: u32 = 8;
 
-/// How many times both timeouts can double. Connecting to a distant peer can take longer than the initial timeout.
+/// The maximum number of times that `ONE_WAY_TIMEOUT` and `SILENT_TIMEOUT` are doubled after failed attempts. They grow
+/// because connecting to a distant peer can take longer than the initial timeouts allow.
 const MAX_BACKOFF: u32 = 2;
 
 /// The state of the connections with a peer.
@@ -42,8 +46,9 @@ pub(in crate::engine) struct AddressBook {
     me: Pid,
     file: Servers,
     log: Arc<Membership>,
-    /// Whether this process has caught up with the committed entries at least once. From then on, keys from the file
-    /// are accepted only for servers that the log lists without keys.
+    /// Whether this process has caught up with the committed entries at least once. Until then, its log may lack a
+    /// peer's newest key, so the keys in the configuration file are accepted too. Afterwards, the file's keys are
+    /// accepted only for servers that the log lists without keys.
     has_caught_up: bool,
     peers: BTreeMap<Pid, Peer>,
     /// The list that was last given to the transport, or `None` before the first one.
@@ -62,18 +67,20 @@ pub(in crate::engine) struct PeerChange {
 struct Peer {
     candidates: Vec<String>,
     keys: Vec<Key>,
-    /// The url that the transport uses for this peer. It is `None` while all candidates are in use for other peers,
-    /// because the transport does not allow two peers with the same url.
+    /// The url that the transport uses for this peer. The transport does not allow two peers to share a url, so this is
+    /// `None` while every url in `candidates` is assigned to another peer.
     url: Option<String>,
     link: Link,
     /// The time since the url was chosen, or since the link went down.
     tried_for: Duration,
-    /// How long this server has heard the peer without being heard by it, while using the current url. `tried_for`
-    /// cannot serve for this, because it includes the time before the peer started. A distant peer is heard well before
-    /// the connection to it is established, so with that extra time, a correct url would be abandoned too early.
+    /// How long the link has been one-way with the current url, meaning that the peer's messages arrive here but this
+    /// server's messages do not reach the peer. This is measured separately from `tried_for`, which also counts the
+    /// time during which the peer was not running. When a distant peer starts, the link is briefly one-way even with a
+    /// correct url. `tried_for` could already exceed the timeout at that moment, and the url would be abandoned.
     one_way_for: Duration,
-    /// How many times a url has timed out while the peer was heard, since the link was last up. Each such failure
-    /// doubles the timeouts. A peer that is not running causes no backoff, so it is found quickly when it returns.
+    /// How many times the timeouts for this peer have been doubled. The count grows when a url times out although
+    /// messages from the peer have arrived, and is reset when the link comes up. It does not grow while the peer is
+    /// down, so this server keeps alternating quickly between the urls, and finds the peer soon after it starts.
     backoff: u32,
 }
 
@@ -106,8 +113,8 @@ impl AddressBook {
         self.peers.get(&pid).filter(|peer| peer.url.is_some()).map(|peer| &peer.keys[..])
     }
 
-    /// Returns the servers whose entry in the configuration file differs from their entry in the cluster's server list,
-    /// or that only one of the two lists.
+    /// Returns the servers on which the configuration file and the cluster's server list disagree. Either the server's
+    /// entries differ, or the server is missing from one of the two.
     pub(in crate::engine) fn mismatches(&self) -> Vec<Pid> {
         let file = &self.file;
         let target = &self.log.target;
@@ -194,8 +201,8 @@ impl AddressBook {
 
     fn urls_of(&self, pid: Pid, own: &Address) -> Vec<String> {
         let in_log = self.log.address(pid);
-        // Ignore the file's url for a server that the log no longer lists, if the log gives that url to another server.
-        // The file is then outdated.
+        // Ignore the url in the configuration file if the log no longer lists this pid, and assigns the same url to
+        // another server. In that case the server has been replaced, and the file is outdated.
         let is_replaced = |file: &&Address| {
             let is_taken = self.log.addresses().any(|(_, other)| other.url == file.url);
             self.has_caught_up && in_log.is_none() && is_taken
@@ -223,8 +230,8 @@ impl AddressBook {
         keys.into_iter().collect()
     }
 
-    /// Switches each peer whose url has timed out to its next candidate. A candidate is skipped while another peer is
-    /// connected through it, or is still trying it.
+    /// Switches to another url for each peer whose current url has timed out. A url is skipped if it is assigned to a
+    /// different peer, unless it has timed out for that peer too.
     fn try_other_urls(&mut self) {
         let mut due: Vec<(bool, Pid)> = (self.peers.iter())
             .filter(|(_, peer)| self.has_failed(peer))

@@ -9,8 +9,9 @@ use raft_cluster::Pid;
 use crate::engine::packet::PeerIdentity;
 use crate::id::MemberId;
 
-/// Sends a random challenge to each server that asks to join. Only a running process can answer it, so a delayed
-/// request from a process that has exited is never accepted.
+/// Verifies that join requests are recent. Each server that asks to join gets a *challenge*, a random number that it
+/// must echo in its next request. A process that has exited cannot do that, so a delayed request from such a process is
+/// never accepted.
 #[derive(Debug)]
 pub(super) struct Applicants {
     by_pid: BTreeMap<Pid, Applicant>,
@@ -23,7 +24,7 @@ pub(super) struct Applicant {
     pub member: MemberId,
     /// The time since the challenge was made.
     pub age: Duration,
-    /// The challenge, until the server answers it.
+    /// The random number that the server must echo, or `None` once the server has echoed it.
     challenge: Option<u64>,
 }
 
@@ -48,7 +49,8 @@ impl Applicants {
         });
     }
 
-    /// Handles a join request, which may answer a challenge. Returns the challenge to send.
+    /// Handles a join request. `answer` is the challenge that the request echoes, if any. Returns the challenge to send
+    /// to the applicant, or `None` if nothing needs to be sent.
     pub(super) fn handle_request(
         &mut self,
         from: PeerIdentity,

@@ -22,8 +22,9 @@ pub(in crate::engine) struct Joining {
     machine: MachineKind,
     /// The program version of each server that has agreed to bootstrap a cluster with this server.
     versions: BTreeMap<Pid, u32>,
-    /// The pids in the configuration file: first the voters, then the permanent learners. The first pid is the server
-    /// that bootstraps, so servers with equal lists also agree on that server.
+    /// The pids in the configuration file: first the voters, then the permanent learners. The server with the first pid
+    /// is the one that bootstraps the cluster. Servers that have equal lists therefore agree on which of them
+    /// bootstraps.
     listed: Vec<Pid>,
     voters: Vec<Pid>,
     state: State,
@@ -36,8 +37,9 @@ pub(in crate::engine) struct Joining {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The server has never stored data of a cluster. If that holds for all listed servers, and they agree on the list
-    /// and on the kind of machine, the voter with the lowest pid bootstraps a cluster.
+    /// The server has never stored data of a cluster, so it may take part in creating a new one. The voter with the
+    /// lowest pid bootstraps the cluster once all listed servers are in this state, have the same server list, and run
+    /// the same kind of state machine.
     MayBootstrap,
     /// The server waits for an existing cluster.
     JoinOnly,
@@ -90,8 +92,8 @@ impl Joining {
         self.heard.remove(&pid);
     }
 
-    /// Handles the join request of a server that belongs to no cluster. Returns whether this server is the one that
-    /// bootstraps, and would include the sender in the new cluster.
+    /// Handles the join request of a server that belongs to no cluster. Returns `true` if this server is responsible
+    /// for bootstrapping the cluster, and the sender has agreed to bootstrap with the same server list.
     pub(super) fn handle_request(&mut self, from: Pid, request: &JoinRequest) -> bool {
         let heard = match &request.bootstrap {
             _ if request.machine != self.machine => Heard::OtherMachine(request.machine),
@@ -120,7 +122,7 @@ impl Joining {
         None
     }
 
-    /// Returns a request for all peers, if one is due.
+    /// Returns a join request if it is time to send one. The caller sends it to all peers.
     pub(super) fn poll_request(&mut self) -> Option<JoinRequest> {
         let interval = match self.state {
             State::Joined => self.settings.election_timeouts(1),
@@ -179,7 +181,8 @@ impl Joining {
         Some(Condition::problem(ConditionKind::ForeignCluster, message).about(foreign))
     }
 
-    /// Returns why the members of an existing cluster do not add this server, if any of them responded.
+    /// Returns a problem that explains why an existing cluster has not added this server yet, based on the responses of
+    /// that cluster's members. Returns `None` if no response gives a reason.
     fn refusal(&self) -> Option<Condition> {
         for heard in self.heard.values() {
             let message = match *heard {
@@ -264,7 +267,8 @@ impl Joining {
         }
     }
 
-    /// Returns the other listed servers whose last message satisfies the condition.
+    /// Returns the other listed servers for which `condition` is true. `condition` receives what the server said in its
+    /// last join request or response, or `None` if nothing was heard from the server.
     fn others(&self, condition: impl Fn(Option<Heard>) -> bool) -> Vec<Pid> {
         let others = self.listed.iter().copied().filter(|pid| *pid != self.me.pid);
         others.filter(|pid| condition(self.heard.get(pid).copied())).collect()

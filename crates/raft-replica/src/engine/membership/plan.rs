@@ -14,14 +14,15 @@ use crate::status::{Capability, Condition, ConditionKind, list};
 #[derive(Debug)]
 pub(super) struct Survey {
     pub leader: MemberId,
-    /// Whether each member has only written the *canary*, a recent entry of the leader, or has also applied it. The map
-    /// omits members that have not written the canary or are now silent.
+    /// What each member has proved that it can do. The leader tests the members with a recent log entry, the *canary*.
+    /// A member has the capability `Write` once it has written the canary, and `Apply` once it has also applied the
+    /// canary. Members that have not written the canary, or that have stopped responding, are missing from the map.
     pub capabilities: BTreeMap<MemberId, Capability>,
-    /// The members that are silent, or that did not write the leader's recent test entry (the canary) in time. A member
-    /// that is missing both here and in `capabilities` may still have time to write it.
+    /// The members that have stopped responding, or that did not write the leader's test entry (the canary) in time. A
+    /// member that still has time to write the canary is neither in this set nor in `capabilities`.
     pub unfit: BTreeSet<MemberId>,
-    /// The members that have lost data: either their log lacks entries that they had acknowledged, or their server has
-    /// come back with an empty data directory and asks to join as a new member.
+    /// The members that have lost data. Either the member's log lacks entries that the member had acknowledged, or its
+    /// server has come back with an empty data directory and asks to join as a new member.
     pub lost: BTreeSet<MemberId>,
     /// The servers that ask to join.
     pub applicants: BTreeMap<Pid, MemberId>,
@@ -29,8 +30,9 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Lowers the capability of some members to `Write`, for example because their state has diverged. As a result, they
-    /// are not promoted, and the planner does not rely on them when it removes a working voter.
+    /// Treats the given members as able to write entries but not to apply them, for example because their state has
+    /// diverged. The planner will not promote these members, and will not count on them when it removes a working
+    /// voter.
     pub(super) fn distrust(&mut self, members: impl Iterator<Item = MemberId>) {
         for id in members {
             if let Some(capability) = self.capabilities.get_mut(&id) {
@@ -55,10 +57,11 @@ pub(super) enum Waiting {
     ForDemotion(Vec<Pid>),
     /// The leader must remove these servers.
     ToLeave(Vec<Pid>),
-    /// The step would leave no working majority, since these servers do not write the leader's entries.
+    /// The step would leave the cluster without a working majority, because these voters have not written the leader's
+    /// recent entries.
     ForQuorum(Vec<Pid>),
-    /// The step would remove or demote a working voter, but these remaining voters have diverged or have not applied a
-    /// recent entry.
+    /// The step would remove or demote a working voter. That must wait because these other voters, which would remain,
+    /// have diverged or have not applied a recent entry.
     ToApply(Vec<Pid>),
     /// The remaining voters reach each other only through these servers, which the step would remove.
     ForLinks(Vec<Pid>),
@@ -108,8 +111,8 @@ pub(super) fn next_step(
 /// 4. Promote the learners that have applied the canary, a recent entry of the leader.
 /// 5. Remove the other unlisted members, the leader and the relays last.
 ///
-/// A voter that the target lists as a permanent learner is treated like an unlisted member, except that it is demoted
-/// instead of removed.
+/// A voter that the target lists as a permanent learner is demoted, at the point in this order where an unlisted member
+/// would be removed.
 fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membership>, Waiting> {
     if let Some(&id) = survey.lost.first() {
         return Ok(Some(without(current, id)));
@@ -133,9 +136,9 @@ fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membershi
         return Ok(Some(with(current, id, learner)));
     }
 
-    // To be promoted, a learner only has to apply entries (`Capability::Apply`), and need not be able to serve clients
-    // (`Capability::Serve`). In a restored cluster, no server can serve clients until enough voters have been promoted,
-    // so requiring that would block the restore forever.
+    // Promote a learner as soon as it applies entries (`Capability::Apply`). Requiring that it can serve clients
+    // (`Capability::Serve`) would deadlock a cluster that was restored from a backup, because no server there can serve
+    // clients until enough learners have been promoted.
     let caught_up = to_promote(current).filter(|id| survey.can(*id, Capability::Apply));
     if let Some(id) = caught_up.min_by_key(|id| !survey.availability.has_space(*id)) {
         let voter = Member { suffrage: Suffrage::Voter, ..current.members[&id] };
@@ -159,14 +162,15 @@ fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Re
     }
 
     let is_promoted = |id| !current.is_voter(id) && next.is_voter(id);
-    // Check that a promotion leaves a quorum that is connected and has enough space. Skip this check in a restored
-    // cluster that still waits for its voters to join. Such a cluster accepts no commands yet, not even those that free
-    // space, so waiting for free space would not help.
+    // Check that the cluster will still have a connected quorum with enough free space after a promotion. Skip this
+    // check if the cluster was restored from a backup and is still waiting for its voters. That cluster accepts no
+    // commands until the promotions are done, so no command could free the space that the check would wait for.
     if next.voters().any(is_promoted) && !current.awaits_voters {
         return match check_availability(next, survey, |_| true) {
             Err(Obstacle::LowOnSpace(voters)) => Err(Waiting::ForSpace(voters)),
-            // The voters would have no connected quorum after the promotion. The learner was reachable a moment ago, so
-            // it must have lost the relay through which it received entries.
+            // After the promotion, no quorum of the voters would be connected. The learner has received a recent entry,
+            // so it was reachable a moment ago, and must have lost its connection since. Report that the change is
+            // waiting for the learner to catch up.
             Err(_) => Err(Waiting::ToCatchUp(current.pids(to_promote(current)))),
             Ok(()) => Ok(()),
         };
@@ -186,17 +190,17 @@ fn check_removal(
     next: &Membership,
     survey: &Survey,
 ) -> Result<(), Waiting> {
-    // Always allow the removal of a member that has lost its data, even if it is needed as a relay. Its server can
-    // rejoin only after the old member is removed.
+    // Always allow the removal of a member that has lost its data, even if other servers need it to relay their
+    // packets. The server cannot rejoin under its new member id until its old member id has been removed.
     if survey.lost.contains(&taken) {
         return Ok(());
     }
     if is_needed_as_relay(current, taken, survey) {
         return Err(Waiting::ForLinks(current.pids([taken])));
     }
-    // A member that is silent or does not write entries contributes nothing except as a relay, so it can be removed
-    // without checking the health of the others. In particular, a slow state machine on another server must not block
-    // this repair.
+    // An unfit member (one that is silent or does not write entries) does not help to commit anything, and the check
+    // above has shown that it is not needed as a relay. Removing it cannot make the cluster worse, so skip the health
+    // checks below. Otherwise a slow state machine on another server could block the removal.
     if survey.unfit.contains(&taken) {
         return Ok(());
     }
@@ -211,8 +215,9 @@ fn check_removal(
     })
 }
 
-/// Returns whether the remaining voters have a connected quorum with this member as a relay, but not without it. Even
-/// an unfit member can be needed, because a server whose disk hangs still relays packets.
+/// Returns whether the other voters depend on the member `id` to relay their packets, so that no quorum of them would
+/// be connected after its removal. This can be true even for a member that cannot write entries, because a server whose
+/// disk hangs still relays packets.
 fn is_needed_as_relay(current: &Membership, id: MemberId, survey: &Survey) -> bool {
     let writes = |id| survey.can(id, Capability::Write);
     let next = demote_or_remove(current, id);
@@ -233,8 +238,8 @@ fn check_availability(
     survey.availability.check(&next.voters_by_pid(), &present, works)
 }
 
-/// Returns what a membership change is waiting for, judging only by the membership and not by the health of the
-/// servers.
+/// Returns what a membership change is waiting for, such as a server that has yet to join. The answer is derived only
+/// from the differences between the members and the target, and ignores the health of the servers.
 pub(super) fn waiting(current: &Membership) -> Option<Waiting> {
     let any = |pids: Vec<Pid>| (!pids.is_empty()).then_some(pids);
     (any(current.joining().collect()).map(Waiting::ToJoin))

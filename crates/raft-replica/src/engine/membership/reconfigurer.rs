@@ -14,19 +14,19 @@ use crate::machine::Sessions;
 use crate::membership::Membership;
 use crate::status::Capability;
 
-/// The initial and the maximum time for which a canary (an entry that tests the members) counts as recent, in election
-/// timeouts.
+/// The bounds of a canary's lifetime, in election timeouts. A canary is a log entry with which the leader tests whether
+/// the members can write and apply entries. The leader relies on the test's result only during the canary's lifetime.
 const MIN_LIFETIME: u32 = 4;
 const MAX_LIFETIME: u32 = 128;
 
-/// Determines the [`Capability`] of each member with a *canary*: a recent entry of this leader, which a working member
-/// writes and applies. Heartbeats would not do, because a server still answers them while its disk or its state machine
-/// hangs.
+/// Determines the [`Capability`] of each member with a *canary*, which is a recent log entry of this leader. A member
+/// proves that it works by writing and applying the canary. Responses to heartbeats are no such proof, because a server
+/// still sends them while its disk or its state machine hangs.
 #[derive(Debug)]
 pub(super) struct Reconfigurer {
     settings: Settings,
-    /// The current canary. It is recorded just before the engine appends its entry. A canary that is left over from an
-    /// earlier term does not count as evidence.
+    /// The entry with which the leader is currently testing the members. This field is set just before the engine
+    /// appends that entry to the log. A canary from an earlier term may remain here, but is ignored.
     canary: Option<Canary>,
     /// The applied index that each member last reported since the canary was appended. The index can decrease, because
     /// a restarted member applies its log again.
@@ -70,7 +70,8 @@ impl Reconfigurer {
     }
 
     /// Records a new canary, the entry that members must write and apply to show that they work. If the previous canary
-    /// has expired, the new one gets twice its lifetime, so that even slow servers eventually pass.
+    /// expired recently, the new canary's lifetime is twice as long, so that even slow servers eventually pass the
+    /// test.
     pub(super) fn handle_canary(&mut self, entry: LogId) {
         let min = self.settings.election_timeouts(MIN_LIFETIME);
         let max = self.settings.election_timeouts(MAX_LIFETIME);
@@ -81,8 +82,9 @@ impl Reconfigurer {
         self.applied.clear();
     }
 
-    /// Records that the leader appends a step. The entry of that step also tests which members work before the next
-    /// step, so it becomes the new canary.
+    /// Records that the leader is appending `entry`, a step of the membership change. This entry becomes the new canary
+    /// (the entry that members must write and apply to show that they work), so the next step needs no separate test
+    /// entry.
     pub(super) fn handle_step(&mut self, entry: LogId) {
         self.canary = self.canary.map(|canary| Canary { entry, age: Duration::ZERO, ..canary });
     }
@@ -155,9 +157,10 @@ impl Reconfigurer {
         for (id, progress) in raft.progress() {
             let silent_for = progress.since_last_contact();
             let is_silent = silent_for >= self.settings.peer_timeout();
-            // Treat a silent member as replaced only if a new process with its pid has asked to join, and has echoed a
-            // random challenge that was issued after the member fell silent. That proves that the request is recent, so
-            // a delayed join request can never evict a healthy member.
+            // A member counts as replaced if its server has come back with an empty data directory, and asks to join
+            // under a new member id. Believe such a request only if the member is silent, and the applicant has echoed
+            // a random challenge that was issued after the member's last response. Otherwise the request could be an
+            // old, delayed packet, and would evict a healthy member.
             let successor = current.members.get(&id).and_then(|member| applicant(member.pid));
             let is_replaced = is_silent && successor.is_some_and(|new| new.age <= silent_for);
             if is_replaced || progress.has_lost_entries() {

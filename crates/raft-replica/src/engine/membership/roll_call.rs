@@ -1,8 +1,9 @@
-//! Checks that no listed server belongs to another cluster before a restored cluster admits any server.
+//! Protects a cluster that was restored from a backup. Before that cluster adds or promotes a server, this module
+//! checks that none of the listed servers belongs to another cluster.
 //!
-//! An operator may restore a backup on one server of a working cluster by mistake, or begin a restore twice. If empty
-//! servers joined such a stray cluster, they could give it a majority, and it would then serve clients from an old
-//! state.
+//! An operator may restore a backup on one server of a working cluster by mistake, or begin a restore twice. Either
+//! mistake creates a second, stray cluster. If servers with empty data directories joined the stray cluster, it could
+//! gain a majority, and would then serve clients from an old state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,19 +18,20 @@ use crate::membership::Membership;
 /// How long the roll call waits for silent servers, in election timeouts.
 const PATIENCE: u32 = 4;
 
-/// Asks all listed servers which cluster they belong to. Every member does this while the restored cluster awaits its
-/// voters, so that each member can report a conflict, and a new leader already has the answers.
+/// Asks all listed servers which cluster they belong to, for as long as a cluster that was restored from a backup is
+/// waiting for its voters to join. Every member asks, and not just the leader, so that each member can report a
+/// conflict and a newly elected leader already has the answers.
 ///
-/// A join request serves as the question. A server of another cluster answers with a rejection, and an empty server
-/// sends join requests of its own.
+/// The question is sent as a join request. A server of another cluster answers with a rejection. A server without data
+/// sends no such answer, but it keeps sending join requests of its own, and those count as its answer.
 #[derive(Debug)]
 pub(super) struct RollCall {
     settings: Settings,
     /// The listed servers that answered recently.
     answers: BTreeMap<Pid, RollCallReply>,
     /// Until this timer expires, the leader waits for silent servers to answer. The timer restarts whenever a server
-    /// begins or ceases to answer. A partition does not begin or heal on all links at once, so the leader must not
-    /// decide based on the first server that it hears.
+    /// starts or stops answering, because other links may be about to change too. For example, when a partition heals,
+    /// the first server to answer may be empty, and a server of another cluster may answer only a moment later.
     wait: Timer,
     next_question: Timer,
 }
@@ -111,9 +113,10 @@ impl RollCall {
             return true;
         }
         let Some(pid) = admitted(current, next) else { return true };
-        // Require a recent answer from the server that is about to be added or promoted. The leader remembers a join
-        // request for longer than an answer to the roll call, so without this check, a leader that has lost contact
-        // with all servers could still add that server.
+        // Require a recent answer from the server that is about to be added or promoted. The server's join request is
+        // not enough, because the leader remembers join requests for longer than answers. A leader that has lost
+        // contact with all servers would forget any answer that named another cluster, and could then add the server on
+        // the basis of its old request.
         if !self.answers.contains_key(&pid) {
             return false;
         }

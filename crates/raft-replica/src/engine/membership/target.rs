@@ -1,9 +1,10 @@
 //! Validates and sets the *target*, which is the list of servers that the cluster should have, and revokes the keys
 //! that a new target drops.
 //!
-//! A revocation takes effect on a server as soon as the entry is in its log, even before it is committed. An entry
-//! therefore revokes only keys that an earlier, committed membership has already dropped. Otherwise an entry that is
-//! never committed could lock a server out.
+//! A server stops accepting a revoked key as soon as the revoking entry is in its log, even if that entry is not
+//! committed. Keys are therefore retired in two steps. One entry drops the key from the server list, and only after
+//! that entry is committed does a second entry revoke the key. With a single step, an entry that is never committed
+//! could lock a server out.
 
 use raft_cluster::Pid;
 
@@ -11,8 +12,8 @@ use crate::machine::Sessions;
 use crate::membership::{Address, Key, Membership, Servers, listed_voters};
 use crate::status::ReconfigureError;
 
-/// Validates a new target. The server that received the call does this before it sends anything to the leader, so a
-/// refused change has no effect.
+/// Validates a new target, the list of servers that the cluster should have. The server on which the operator called
+/// `reconfigure` runs this check before it contacts the leader, so a refused change has no effect.
 pub(in crate::engine) fn check(
     current: &Membership,
     sessions: &Sessions,
@@ -60,16 +61,17 @@ pub(in crate::engine) fn with_target(current: &Membership, target: Servers) -> M
     next
 }
 
-/// Returns the membership that revokes the keys dropped by the last change, if there are any.
+/// Returns the next membership, which revokes the keys that the last change dropped from the server list. Returns
+/// `None` if the last change dropped no keys.
 pub(super) fn with_revocations(current: &Membership) -> Option<Membership> {
     (!current.former_keys.is_empty()).then(|| successor(current))
 }
 
-/// Returns the next membership, which forgets the leaving servers that are no longer members and revokes their keys.
-/// Returns `None` if there are no such servers.
+/// Returns the next membership, which forgets the addresses of the servers that have been removed from the cluster, and
+/// revokes their keys. Returns `None` if there are no such servers.
 ///
-/// This is a separate step after the removal. The other servers must keep accepting a member's packets until its
-/// removal is committed, because that member may be the leader.
+/// This is a separate step after the removal, because the member that is being removed may be the leader. The other
+/// servers must keep accepting that member's packets until the removal is committed.
 pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
     departed(current).next()?;
     let mut next = successor(current);
@@ -99,7 +101,8 @@ pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Me
     Some(with_target(current, target))
 }
 
-/// Returns the next version of the committed membership `current`, with the keys that `current` dropped now revoked.
+/// Returns a copy of `current` as the starting point for the next membership. The copy has the next version number, and
+/// revokes the keys that `current` dropped from the server list. The caller must ensure that `current` is committed.
 fn successor(current: &Membership) -> Membership {
     let mut next = current.clone();
     next.version = current.version.wrapping_add(1);
@@ -112,14 +115,14 @@ fn dropped_keys(current: &Membership) -> impl Iterator<Item = &Key> {
     current.former_keys.values().flatten().filter(|key| current.owner(key).is_none())
 }
 
-/// Returns the leaving servers that are not members.
+/// Returns the servers that have been removed as members, but whose addresses are still in `leaving`.
 fn departed(current: &Membership) -> impl Iterator<Item = (&Pid, &Address)> {
     current.leaving.iter().filter(|(pid, _)| current.member_at(**pid).is_none())
 }
 
-/// Returns whether a new target may list this key for this server. Keys that were dropped, or that belong to a departed
-/// server, are refused even before their revocation is committed, because some server's log may already contain the
-/// revocation.
+/// Returns whether a new target may list `key` for the server `pid`. The key must be neither revoked nor owned by
+/// another server. It is also refused if it is about to be revoked, because it was dropped from the server list or its
+/// server was removed. Some server may already have the uncommitted revocation in its log, and would reject the key.
 fn is_usable(current: &Membership, pid: Pid, key: &Key) -> bool {
     let is_dropped = dropped_keys(current).any(|dropped| dropped == key);
     let is_departed = departed(current).any(|(_, address)| address.keys.contains(key));

@@ -1,8 +1,9 @@
 //! Decides which proposals the leader appends to its log.
 //!
-//! The filter keeps its own session table, which includes the uncommitted entries up to `index`. That table stays valid
-//! throughout a term, because a leader never removes an entry, and the engine appends each admitted entry at once.
-//! Another leader may replace uncommitted entries, so the filter rebuilds the table in each new term.
+//! To recognize duplicates, the filter keeps its own copy of the session table, and applies uncommitted entries to that
+//! copy as well as committed ones. The copy stays valid throughout a term, because a leader never removes entries from
+//! its log, and the engine appends each admitted entry at once. Between two terms, another leader may have replaced the
+//! uncommitted entries, so the filter rebuilds the copy in each new term.
 
 use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
@@ -11,7 +12,8 @@ use crate::entry::{Command, Payload};
 use crate::id::{Index, SessionId, Term};
 use crate::machine::Sessions;
 
-/// Admits only entries that will take effect, so that duplicates never fill the log and proposers can retransmit freely.
+/// Filters the proposals that reach the leader, and drops those that would have no effect, such as duplicates.
+/// Proposers can therefore retransmit freely without filling the log.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct ProposalFilter {
     /// The term in which `sessions` was computed.
@@ -74,8 +76,8 @@ impl ProposalFilter {
         admitted
     }
 
-    /// Returns the entry that marks a session as diverged, or `None` if that entry would have no effect. The caller
-    /// must append it before any other entry.
+    /// Returns the entry that marks a session as diverged, or `None` if the entry would have no effect. The caller must
+    /// append the returned entry before any other entry, because the filter already counts it as part of the log.
     pub(in crate::engine) fn admit_mark(
         &mut self,
         session: SessionId,

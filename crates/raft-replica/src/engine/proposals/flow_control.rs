@@ -1,9 +1,9 @@
 //! Slows down new commands when the state machines of a majority cannot keep up with the leader's.
 //!
-//! A commit needs only the disks of a majority, and a client gets its response as soon as its own server has applied
-//! the command. So if the leader applies twice as fast as the others, an import through the leader leaves them further
-//! behind every second. Their logs fill up, and after a failover, no server can respond to clients until it has applied
-//! its backlog.
+//! An entry is committed once a majority has written it to disk, and a client gets its response once its own server has
+//! applied the entry. Neither step waits for the state machines of the other servers. So if the leader applies commands
+//! twice as fast as the followers, a bulk import through the leader leaves the followers further behind every second.
+//! Their logs fill up, and after a failover, the new leader cannot respond to clients until it has applied its backlog.
 //!
 //! While a majority of the voters lags, the leader therefore puts new commands into a queue. This state is called a
 //! *hold*. During a hold, the leader appends only one command for every two that the lagging majority applies, so the
@@ -29,8 +29,9 @@ use crate::entry::{CommandBatch, ENTRY_OVERHEAD};
 use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 
-/// How far a voter's state machine may be behind the leader's before the voter counts as lagging, in election timeouts.
-/// This is well below the lag at which the voter would report a problem.
+/// A voter counts as lagging if it has not yet applied an entry that the leader applied this many election timeouts
+/// ago. The value is well below the lag at which a voter reports a problem, so the leader slows down before that
+/// happens.
 const MAX_LAG: u32 = 4;
 
 /// While the leader holds commands back, the lagging majority must apply this many commands for each new command that
@@ -42,14 +43,16 @@ pub(in crate::engine) struct FlowControl {
     settings: Settings,
     /// The time since the start of the process.
     now: Duration,
-    /// Samples of how far this server's state machine had got, taken about once per heartbeat, oldest first. Only the
-    /// first sample can be older than [`MAX_LAG`]. A voter that has not reached that sample is lagging.
+    /// Recent samples of how far this server has applied the log, oldest first, taken about once per heartbeat
+    /// interval. Old samples are dropped so that the first one shows where this server was about [`MAX_LAG`] election
+    /// timeouts ago. A voter that has not got that far yet is lagging.
     own: VecDeque<Mark>,
     others: BTreeMap<MemberId, MemberProgress>,
     hold: Option<Hold>,
     queue: VecDeque<HeldCommands>,
     queued_bytes: usize,
-    /// When the leader last appended an entry on behalf of the queue: either a released command, or an empty entry.
+    /// The time at which the leader last appended either a command from the queue, or an empty entry to show that it is
+    /// still committing. The next empty entry is due one election timeout after this time.
     quiet_since: Duration,
 }
 
@@ -61,15 +64,16 @@ struct Mark {
 
 #[derive(Debug)]
 struct MemberProgress {
-    /// The greatest index that the member has ever reported as applied. A member that restarts and replays its log
-    /// stays below this index for a while, and does not count as making progress until it passes it.
+    /// The highest index that the member has ever reported as applied. Only an increase of this index counts as
+    /// progress, so a member that has restarted makes no progress while it replays entries that it had applied before.
     furthest: Index,
     advanced_at: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Hold {
-    /// How far the lagging majority has applied the log, measured at the fastest voter of that majority.
+    /// The applied index of the lagging majority. For example, if three of five voters lag and have applied up to 10,
+    /// 20 and 30, the pace is 30.
     pace: Index,
     /// The next commands may leave the queue once `pace` has reached this index.
     release_at: Index,
@@ -114,8 +118,9 @@ impl FlowControl {
         self.now - mark.at >= self.settings.election_timeouts(MAX_LAG)
     }
 
-    /// Records how far a member's state machine has got, according to its latest packet. Unhealthy members are
-    /// included, because lagging is itself a common reason for being unhealthy.
+    /// Records how far a member has applied the log, according to its latest packet. The progress of unhealthy members
+    /// is recorded too. Lagging is a common reason for being unhealthy, so ignoring them would hide the very members
+    /// that the leader should wait for.
     pub(in crate::engine) fn handle_progress(&mut self, from: MemberId, index: Index, raft: &Raft) {
         match self.others.get_mut(&from) {
             Some(member) if index > member.furthest => {
@@ -133,8 +138,8 @@ impl FlowControl {
     /// Decides whether the leader must hold commands back, which it does while a majority of the voters lags.
     pub(in crate::engine) fn update(&mut self, raft: &Raft, router: &Router) {
         if !raft.is_leader() {
-            // Only a leader queues commands. Dropping them is safe, because their proposers will retransmit them to the
-            // next leader.
+            // This server is not the leader, so drop any commands that it queued while it was. That is safe because
+            // their proposers will retransmit them to the next leader.
             self.queue.clear();
             self.queued_bytes = 0;
             self.hold = None;
@@ -147,8 +152,9 @@ impl FlowControl {
         });
     }
 
-    /// If a majority of the voters lags, returns how far that majority has applied the log: the index of the fastest
-    /// voter among the slowest majority. Returns `None` if no majority lags.
+    /// Returns how far the slowest majority of the voters has applied the log, or `None` unless a majority is lagging.
+    /// The result is the highest applied index within that majority. For example, if three of five voters lag and have
+    /// applied up to 10, 20 and 30, the result is 30.
     fn pace_of_lagging_majority(&self, membership: &Membership, router: &Router) -> Option<Index> {
         let expected = self.own.front().filter(|mark| self.is_old(mark))?.progress;
         let progress_if_lagging = |id: MemberId| {
@@ -168,8 +174,9 @@ impl FlowControl {
         self.hold.is_some() || !self.queue.is_empty()
     }
 
-    /// Adds commands to the queue, or drops them if the queue is full. The queue is large enough for all the commands
-    /// that the members may have in flight, and a proposer retransmits dropped commands like any lost packet.
+    /// Adds commands to the queue, or drops them if the queue is full. Dropping is rare, because the queue is large
+    /// enough for all the commands that the members may have in flight. It is also safe, because the proposer
+    /// retransmits the commands as if their packet had been lost.
     pub(in crate::engine) fn push(&mut self, held: HeldCommands, membership: &Membership) {
         if self.queued_bytes >= self.settings.reserve_bytes(membership) {
             return;
@@ -197,14 +204,16 @@ impl FlowControl {
         }
     }
 
-    /// Returns whether the leader must append an empty entry, to show that the cluster works although commands wait.
+    /// Returns whether the leader must append an empty entry now. While commands wait in the queue, an occasional empty
+    /// entry shows the other servers that the cluster can still commit, so that they do not report a stall.
     pub(in crate::engine) fn poll_empty_entry(&mut self) -> bool {
         let is_quiet = self.now - self.quiet_since >= self.settings.election_timeouts(1);
         if self.queue.is_empty() || !is_quiet {
             return false;
         }
-        // The empty entry will advance the voters' applied index by one without any real work. Raise the threshold for
-        // the next release by one as well, so that empty entries do not release commands.
+        // The queue releases commands when the lagging voters' applied index reaches a threshold. Applying the empty
+        // entry will advance that index by one without reducing the voters' real backlog, so raise the threshold by one
+        // to compensate.
         self.postpone(1);
         true
     }

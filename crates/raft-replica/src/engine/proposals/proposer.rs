@@ -17,7 +17,8 @@ use crate::entry::{CommandBatch, OpenSession};
 use crate::id::{SessionId, Term};
 use crate::machine::Sessions;
 
-/// Sends commands to the leader with a sliding window. It retransmits only when the leader reports a gap
+/// Sends this process's commands to the leader, and limits the bytes in flight with a sliding window. The proposer
+/// retransmits only when the leader reports a missing batch, and then resends everything from that batch on
 /// (go-back-N).
 #[derive(Debug)]
 pub(in crate::engine) struct Proposer {
@@ -33,26 +34,29 @@ pub(in crate::engine) struct Proposer {
     pending_commands: usize,
     /// How many of the pending batches are in flight. A retransmission lowers this number.
     sent: usize,
-    /// How many of the pending batches were ever sent, in any attempt. Only these can be in some server's log.
+    /// How many of the pending batches have been sent at least once. The batches after them cannot be in any server's
+    /// log, so it is still safe to reject their commands.
     ever_sent: usize,
-    /// Why new commands are being rejected, if they are, as last reported to the application's command queue.
+    /// The reason for rejecting new commands that `poll_gate` last reported to the application's command queue, or
+    /// `None` if commands are being accepted.
     refusal: Option<Refusal>,
     in_flight_bytes: usize,
     attempt: u64,
     /// The sequence number of the last batch whose responses this process has received.
     answered: u64,
-    /// The term of the leader that got the last proposal.
+    /// The leader's term at the last call of `poll_proposal`, which uses it to detect a leader change.
     term: Term,
-    /// Expires if nothing was sent or committed for a while. The proposer then repeats its `OpenSession`, probes for
-    /// lost batches, or acknowledges its responses.
+    /// Expires when nothing has been sent or committed for a while. What the proposer sends then depends on its state.
+    /// If the session is not open yet, it repeats `OpenSession`. If batches are in flight, it asks the leader whether
+    /// any were lost. Otherwise it acknowledges the responses that it has received.
     timer: Timer,
 }
 
 #[derive(Debug)]
 enum State {
     Opening(OpenSession),
-    /// The session is open. According to the committed log, this process has received the responses up to the sequence
-    /// number `acknowledged`.
+    /// The session is open. `acknowledged` is the sequence number of the last batch for which this process has
+    /// confirmed, in a committed entry, that it received the responses.
     Open {
         acknowledged: u64,
     },
@@ -108,9 +112,10 @@ impl Proposer {
         self.pending.push_back(batch);
     }
 
-    /// Tells the application's command queue to begin or stop rejecting commands, if `refusal` has changed since the
-    /// last call. When a refusal begins, the result also hands back the batches that were never sent to a leader, so
-    /// that the queue can reject their commands too.
+    /// Returns an instruction for the application's command queue if `refusal`, the reason to reject commands, has
+    /// changed since the last call. The instruction tells the queue to start or stop rejecting commands. When the queue
+    /// must start, the proposer also removes the batches that it has never sent to a leader and includes them in the
+    /// result, so that the queue can reject those commands too.
     pub(in crate::engine) fn poll_gate(&mut self, refusal: Option<Refusal>) -> Option<GateChange> {
         if self.refusal == refusal {
             return None;
@@ -166,8 +171,9 @@ impl Proposer {
             self.sent -= 1;
             self.in_flight_bytes -= batch.size();
         }
-        // With nothing in flight, wait longer before sending a separate `Acknowledge`. The next command usually carries
-        // the acknowledgement, which saves a log entry.
+        // If no more batches are in flight, the timer's only job is to trigger an `Acknowledge` entry for the
+        // responses. Use a longer timeout in that case, because the application's next command usually comes first and
+        // carries the acknowledgement, which saves a log entry.
         self.timer = Timer::after(match self.sent {
             0 => self.settings.peer_timeout(),
             _ => self.settings.heartbeat_interval(),
@@ -184,8 +190,9 @@ impl Proposer {
         self.in_flight_bytes = self.pending.range(..self.sent).map(CommandBatch::size).sum();
     }
 
-    /// Returns the next proposal to send to the current leader, whose term is `term`. A new term makes a proposal due
-    /// at once, because the new leader may lack the earlier ones.
+    /// Returns the next proposal to send to the current leader, whose term is `term`. After a leader change, the
+    /// proposer does not wait for its retry timer, because the new leader may lack proposals that were sent to the old
+    /// one.
     pub(in crate::engine) fn poll_proposal(&mut self, term: Term) -> Option<Proposal> {
         let is_due = self.term != term || self.timer.has_expired();
         self.term = term;
@@ -207,8 +214,9 @@ impl Proposer {
         Some(proposal)
     }
 
-    /// Returns the next unsent batches that fit into one packet and into the window, and counts them as sent. A batch
-    /// that exceeds a limit by itself is sent alone.
+    /// Returns the next batches to send, and counts them as sent. It takes as many as fit into one packet without
+    /// exceeding the limit on bytes in flight. A single batch that is larger than one of these limits is sent on its
+    /// own.
     fn next_commands(&mut self) -> ProposedCommands {
         let previous = self.committed + self.sent as u64;
         let mut commands = Vec::new();
@@ -248,7 +256,7 @@ impl Proposer {
     }
 
     /// Checks that this proposer agrees with the session table as of the last committed entry. These checks are
-    /// separate from `check_invariants` because a forged proposal can make them fail.
+    /// separate from `check_invariants` because they hold only if no one forges proposals for this process's session.
     pub(in crate::engine) fn check_session(&self, sessions: &Sessions) {
         let last = sessions.get(self.session).map_or(0, |session| session.last);
         assert_eq!(self.committed, last, "the proposer and the log count different batches");

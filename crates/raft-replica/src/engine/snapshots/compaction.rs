@@ -6,7 +6,7 @@ use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::id::{Index, SnapshotId};
 
-/// How many election timeouts a server waits after it could not write a snapshot.
+/// How many election timeouts a server waits before it retries a failed snapshot.
 const RETRY: u32 = 10;
 
 #[derive(Debug)]
@@ -16,7 +16,8 @@ pub(in crate::engine) struct Compaction {
     /// The latest snapshot, which is the only one that the disk keeps. Its index never decreases, because the storage
     /// only ever deletes the older of two snapshots.
     latest: Option<SnapshotId>,
-    /// Whether a snapshot was requested, so that the next one begins even if the log has not grown enough.
+    /// Whether a snapshot was requested. A requested snapshot begins even if the log has not grown enough to make one
+    /// due.
     is_requested: bool,
     /// The size of the committed entries that the next snapshot would replace.
     committed_bytes: usize,
@@ -37,8 +38,8 @@ impl Compaction {
     pub(in crate::engine) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
         // The head start makes the first snapshot due early, by a different amount on each server, so that the servers
-        // do not all take their snapshots at once. It is needed only once, and a server that restarts with a snapshot
-        // has usually had it already.
+        // do not all take their snapshots at once. The later snapshots keep that offset by themselves. A server that
+        // restarts with a snapshot has usually used its head start already, so it gets no second one.
         let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,
@@ -55,7 +56,7 @@ impl Compaction {
         self.latest
     }
 
-    /// Returns the index of the last entry that a snapshot includes, or 0.
+    /// Returns the index of the last entry that the latest snapshot includes, or 0 if there is no snapshot.
     pub(in crate::engine) fn latest_index(&self) -> Index {
         self.latest.map_or(Index::ZERO, |latest| latest.last.index)
     }
@@ -68,8 +69,10 @@ impl Compaction {
         self.is_requested = true;
     }
 
-    /// Requests a snapshot if it would replace at least one entry. If entries were committed since a failed attempt,
-    /// this also ends the pause before the retry, because one of them may have removed the cause of the failure.
+    /// Requests an early snapshot, unless one is being written or no entry was committed since the latest snapshot.
+    ///
+    /// After a failed snapshot, the server normally pauses before it retries. This method skips the pause if entries
+    /// were committed since the failed attempt, because one of those entries may have removed the cause of the failure.
     pub(super) fn hurry(&mut self) {
         if self.is_writing() || self.committed_bytes == 0 {
             return;
@@ -104,7 +107,7 @@ impl Compaction {
         self.committed_bytes += bytes;
     }
 
-    /// Returns whether a snapshot begins now.
+    /// Returns whether the caller must begin a snapshot now. If so, the snapshot counts as being written from here on.
     pub(super) fn poll_capture(&mut self) -> bool {
         let is_ready = matches!(self.state, State::Idle(timer) if timer.has_expired());
         let begins = is_ready && (self.is_due() || self.is_requested);
@@ -116,7 +119,8 @@ impl Compaction {
         begins
     }
 
-    /// Records that this server has written a snapshot. `later_bytes` is the size of the committed entries after it.
+    /// Records that this server has written a snapshot. `later_bytes` is the size of the committed entries that the
+    /// snapshot does not include.
     pub(super) fn handle_written(&mut self, snapshot: SnapshotId, later_bytes: usize) {
         self.state = State::Idle(Timer::default());
         self.committed_bytes = later_bytes;
@@ -124,15 +128,15 @@ impl Compaction {
         self.handle_stored(snapshot);
     }
 
-    /// Schedules a retry after a failed snapshot. The retry happens even if no snapshot is due, because only a
-    /// successful snapshot clears the warning.
+    /// Schedules a retry after a failed snapshot. The retry happens even if the log is too small for a snapshot to be
+    /// due, because the status shows a warning about the failure until a snapshot succeeds.
     pub(super) fn handle_failed(&mut self) {
         self.is_requested = true;
         self.state = State::Idle(Timer::after(self.settings.election_timeouts(RETRY)));
     }
 
-    /// Records a durable snapshot, unless a newer one is known. This server may finish writing its own snapshot after
-    /// it has received a newer one from the leader.
+    /// Records a durable snapshot as the latest one, unless a newer snapshot is already stored. A newer one can exist
+    /// if the leader's snapshot arrived while this server was still writing its own.
     pub(super) fn handle_stored(&mut self, snapshot: SnapshotId) {
         if self.latest.is_none_or(|latest| latest.last.index <= snapshot.last.index) {
             self.latest = Some(snapshot);
@@ -144,9 +148,9 @@ impl Compaction {
         self.head_start_bytes = self.settings.head_start_bytes;
     }
 
-    /// Returns the size limit of the log in memory. The limit is the sum of three parts: the entries that are kept
-    /// after a snapshot for lagging followers, the entries that make the next snapshot due, and the same amount again,
-    /// so that commands can continue while that snapshot is written.
+    /// Returns the size limit of the log in memory. The limit leaves space for the entries that are kept after a
+    /// snapshot for lagging followers, plus two snapshot intervals. The first interval fills up before the next
+    /// snapshot is due. The second one lets the log accept commands while that snapshot is being written.
     pub(in crate::engine) fn max_log_bytes(&self) -> usize {
         let intervals = self.interval_bytes().saturating_mul(2);
         intervals.saturating_add(self.settings.trailing_bytes)

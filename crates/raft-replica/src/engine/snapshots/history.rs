@@ -2,7 +2,8 @@
 //! still on disk.
 //!
 //! Without the history, a follower that is slightly behind the latest snapshot would need a copy of the whole state.
-//! Under load it might never catch up, because the leader could take its next snapshot before each transfer ends.
+//! Under load, that follower might never catch up: by the end of each transfer, the leader could have taken another
+//! snapshot and dropped the entries that the follower needs next.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::consensus::Raft;
 use crate::engine::output::ReadJob;
 use crate::id::MemberId;
 
-/// Keeps at most one read in flight for each follower.
+/// Issues the disk reads of old entries for lagging followers, with at most one read in flight for each follower.
 #[derive(Debug, Default)]
 pub(super) struct HistoryReader {
     reading: BTreeSet<MemberId>,

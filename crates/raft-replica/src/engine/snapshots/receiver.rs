@@ -1,4 +1,4 @@
-//! Applies backpressure on a follower that receives a snapshot faster than its disk can write it.
+//! Limits the snapshot chunks that a follower queues when they arrive faster than its disk can write them.
 
 use std::time::Duration;
 
@@ -40,8 +40,9 @@ impl SnapshotReceiver {
         self.queued -= 1;
     }
 
-    /// Rejects all chunks for the given time after a failed write. Otherwise a follower with a full disk would make the
-    /// leader retransmit the snapshot at full speed, and saturate the link.
+    /// Rejects all chunks for the given time. The caller uses this after a chunk could not be written. Without the
+    /// pause, the leader would keep retransmitting the snapshot at full speed to a follower whose disk is full, and
+    /// would saturate the link.
     pub(super) fn pause(&mut self, time: Duration) {
         self.pause = Timer::after(time);
     }

@@ -11,8 +11,10 @@ use crate::storage::Verified;
 /// How many election timeouts the scrub pauses after it has verified one piece of the file.
 const INTERVAL: u32 = 10;
 
-/// Reads the snapshot file piece by piece, in an endless loop. Only the scrub declares the file corrupt. Other readers
-/// that fail merely make it suspect.
+/// Verifies the snapshot file piece by piece, and starts again when it reaches the end.
+///
+/// Only the scrub can declare the file corrupt. When another reader of the file fails, such as a transfer or a backup,
+/// the file is merely marked as suspect, and the scrub checks it at once.
 #[derive(Debug)]
 pub(super) struct Scrub {
     interval: Duration,
@@ -26,8 +28,8 @@ pub(super) struct Scrub {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Integrity {
     Intact,
-    /// Another reader of the file has failed. The file may still be intact, because the cause can be elsewhere, such as
-    /// the disk of the follower that received it.
+    /// A transfer or a backup of the snapshot has failed. The file may still be intact, because the fault can be
+    /// elsewhere, for example on the disk of the follower that received the snapshot.
     Suspect,
     Corrupt(String),
 }
@@ -54,7 +56,8 @@ impl Scrub {
         self.pause.tick(elapsed);
     }
 
-    /// Starts over with a file that was just verified completely, and therefore counts as intact.
+    /// Marks the snapshot file as intact, and schedules the next pass, which begins at the start of the file after a
+    /// pause. The caller must have just verified the whole file.
     pub(super) fn handle_replaced(&mut self) {
         self.integrity = Integrity::Intact;
         self.offset = 0;
@@ -80,8 +83,8 @@ impl Scrub {
         Some(SnapshotJob::Verify { snapshot, offset: self.offset, is_suspect })
     }
 
-    /// Handles the result of verifying the piece of `snapshot` at `offset`. Ignores the result if the file was
-    /// replaced, or the scrub has started over, in the meantime.
+    /// Handles the result of verifying the piece of `snapshot` at `offset`. The result is ignored if it is outdated,
+    /// which is the case if the file was replaced or a new pass began while the piece was being read.
     pub(super) fn handle_verified(
         &mut self,
         snapshot: SnapshotId,

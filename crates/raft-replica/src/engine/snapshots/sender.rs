@@ -1,7 +1,7 @@
 //! Sends snapshots to followers.
 //!
-//! - After each turn, transfers exist only for followers that need a snapshot, so all transfers end when this server
-//!   stops being the leader.
+//! - At the end of each turn of the engine, transfers exist only for followers that need a snapshot. A server that
+//!   stops being the leader has no followers, so all its transfers end.
 //! - A file stays open only while a transfer uses it, because an open file occupies disk space even after it is
 //!   deleted.
 //! - `received <= next.offset <= size` holds for each transfer, whatever the follower claims in its responses.
@@ -15,9 +15,9 @@ use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::id::{MemberId, SnapshotId};
 
-/// Determines how long the leader keeps a stalled transfer alive after a newer snapshot has replaced the one that is
-/// being sent. It waits one election timeout for every `BYTES_PER_STALLED_TIMEOUT` bytes of the snapshot, clamped to
-/// the two limits below.
+/// Determines how long the leader waits for a stalled transfer of an outdated snapshot before it gives up. The leader
+/// waits one election timeout for every `BYTES_PER_STALLED_TIMEOUT` bytes of the snapshot, but at least
+/// `MIN_STALLED_TIMEOUTS` and at most `MAX_STALLED_TIMEOUTS`.
 ///
 /// A large snapshot gets more time because it costs more to send again, and because the follower is silent for longer
 /// while it verifies the file.
@@ -27,8 +27,9 @@ const MAX_STALLED_TIMEOUTS: u32 = 1_200;
 
 /// Sends chunks with a sliding window. It retransmits only when the follower reports a gap (go-back-N).
 ///
-/// If the leader takes a newer snapshot during a transfer, the transfer continues with the old file, which stays
-/// readable while it is open. The follower then gets the remaining entries from the old log segments.
+/// If the leader takes a newer snapshot during a transfer, the transfer continues with the old snapshot. The old file
+/// is deleted, but stays readable for as long as it is open. Afterwards, the follower gets the entries between the two
+/// snapshots from the old log segments on the leader's disk.
 #[derive(Debug)]
 pub(super) struct SnapshotSender {
     settings: Settings,
@@ -77,7 +78,7 @@ impl SnapshotSender {
         self.chunks_read < self.chunks_requested
     }
 
-    /// Returns whether a follower recently stored a further chunk.
+    /// Returns whether any transfer has made progress within the last peer timeout.
     pub(super) fn is_advancing(&self) -> bool {
         let limit = self.settings.peer_timeout();
         self.transfers.values().any(|transfer| transfer.has_advanced_within(limit))
@@ -92,7 +93,7 @@ impl SnapshotSender {
         }
     }
 
-    /// Begins a transfer to each of these followers, unless one is already running.
+    /// Begins a transfer of `snapshot` to each of `followers` that has no transfer in progress.
     pub(super) fn begin(&mut self, followers: &[MemberId], snapshot: SnapshotId) {
         for &id in followers {
             let next = Chunk { snapshot, attempt: 0, offset: 0 };
@@ -106,8 +107,9 @@ impl SnapshotSender {
         }
     }
 
-    /// Ends the transfers to all servers except `followers`. Also ends a stalled transfer of an outdated snapshot,
-    /// because that file occupies disk space for as long as it is open.
+    /// Ends the transfers to all servers except `followers`. Also ends any stalled transfer of an outdated snapshot,
+    /// because the transfer keeps the deleted snapshot file open, and its disk space cannot be freed until the file is
+    /// closed.
     pub(super) fn retain(&mut self, followers: &[MemberId], latest: Option<SnapshotId>) {
         self.transfers.retain(|id, transfer| {
             let is_latest = Some(transfer.next.snapshot) == latest;
@@ -142,14 +144,16 @@ impl SnapshotSender {
         };
         self.transfers.remove(&from);
         if end == Transferred::Corrupt {
-            // End all other transfers of this snapshot too, so that the suspect file is closed. The snapshot that
-            // replaces it may have the same id, and the other followers must resume with that new file.
+            // End all other transfers of this snapshot too, so that the read worker closes the suspect file. A
+            // replacement for the file may have the same snapshot id. If the old file stayed open, the other followers
+            // would keep receiving chunks from it instead of from the replacement.
             self.transfers.retain(|_, transfer| transfer.next.snapshot != chunk.snapshot);
         }
         Some(end)
     }
 
-    /// Returns the chunks to read and send, and the snapshots to close.
+    /// Returns the jobs for the read worker: reading the chunks that can be sent next, and closing the snapshot files
+    /// that no transfer uses any more.
     pub(super) fn poll_reads(&mut self) -> Vec<ReadJob> {
         let chunk_bytes = self.settings.chunk_bytes;
         let window_bytes = self.settings.chunks_in_flight * chunk_bytes;
@@ -179,7 +183,9 @@ impl SnapshotSender {
     }
 
     /// Returns the probes to send. A probe is an empty chunk that asks the follower how many bytes it has stored.
-    /// Probes wait while chunks are being read from disk, because a probe that overtook them would make them look lost.
+    ///
+    /// Probes are held back while chunks are still being read from disk. Otherwise a probe could reach the follower
+    /// before those chunks, and the leader would conclude from the response that the chunks were lost.
     pub(super) fn poll_probes(&mut self) -> Vec<(MemberId, Chunk)> {
         let is_reading = self.is_reading();
         let mut probes = Vec::new();

@@ -9,7 +9,8 @@ use crate::id::SnapshotId;
 /// The minimum number of election timeouts that a server waits after a failed trim.
 const RETRY: u32 = 10;
 
-/// How many election timeouts to wait before retrying a trim that was blocked by an open read of older data.
+/// How many election timeouts to wait before retrying a trim that could not run because a read transaction was still
+/// using an older version of the database.
 const POSTPONEMENT: u32 = 2;
 
 /// How urgently a server trims its database.
@@ -17,18 +18,18 @@ const POSTPONEMENT: u32 = 2;
 pub(in crate::engine) struct TrimSchedule {
     /// The time between two trims.
     pub interval: Duration,
-    /// Whether the server is warning about its free space. It then takes an early snapshot, so that a trim can free
-    /// more.
+    /// Whether free space is so low that the server's status shows a warning. In that case, the server takes a snapshot
+    /// early, because a trim can free the space of deleted data only after the next snapshot.
     pub needs_space: bool,
 }
 
-/// Allows one trim per snapshot. The space of deleted data becomes free only with the next snapshot, so a second trim
-/// would gain nothing.
+/// Tracks when the next trim is due, and allows at most one trim per snapshot. The space of deleted data becomes free
+/// only when a snapshot is taken, so a second trim without a new snapshot would free nothing.
 #[derive(Debug, Default)]
 pub(super) struct Trim {
     /// The snapshot that was the latest one when the last trim began, or `None` if that trim did not succeed.
     last: Option<SnapshotId>,
-    /// The time since the last trim ended, or since the start.
+    /// The time since the last trim ended, or since the server started if there has been no trim yet.
     idle_for: Duration,
     is_running: bool,
     retry: Timer,
@@ -44,7 +45,7 @@ impl Trim {
         !self.is_running && self.idle_for >= interval && self.retry.has_expired()
     }
 
-    /// Returns whether a trim of this snapshot can free anything.
+    /// Returns whether no trim has run since `snapshot` became the latest snapshot. Only then can a trim free anything.
     pub(super) fn is_new(&self, snapshot: SnapshotId) -> bool {
         self.last != Some(snapshot)
     }
@@ -59,7 +60,7 @@ impl Trim {
         self.idle_for = Duration::ZERO;
     }
 
-    /// Records that the trim could not begin. It stays due, and is retried after a short pause.
+    /// Records that the trim could not run because the database was busy. The trim is retried after a short pause.
     pub(super) fn handle_postponed(&mut self, settings: &Settings) {
         self.last = None;
         self.is_running = false;

@@ -2,9 +2,9 @@
 
 use crate::storage::{DiskSpace, DiskUsage};
 
-/// Scales the interval between two trims, which give a database's unused space back to the file system, with the size
-/// of the database. While free space is ample, the interval is at least one election timeout for every
-/// `TRIMMED_BYTES_PER_TIMEOUT` bytes.
+/// Makes larger databases trim less often. (A trim gives a database's unused space back to the file system.) While free
+/// space is ample, the interval between two trims is at least one election timeout for every
+/// `TRIMMED_BYTES_PER_TIMEOUT` bytes of the database.
 const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
 
 /// When the disk is low on space (`Level::Low`), the interval between two trims is divided by this factor.
@@ -15,11 +15,12 @@ const ALMOST_FULL_TRIM_INTERVAL: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct Disk {
-    /// The last measurement of the disk. The size of the entries that were logged since then is subtracted from its
-    /// free space.
+    /// The last measurement of the disk. Its free space is reduced by the size of each entry that has been written to
+    /// the log since the measurement.
     usage: DiskUsage,
-    /// The space that is available to this server's data in total: the free space, plus the size of the latest snapshot
-    /// and of the entries after it. This is not updated during a compaction, whose temporary files would distort it.
+    /// The total space that is available to this server's data: the free space, plus the size of the latest snapshot
+    /// and of the entries after it. The value is not updated while a snapshot is being written, because the temporary
+    /// files would make it too small.
     capacity_bytes: u64,
     /// The level is `AlmostFull` when the free space falls to this many bytes.
     reserved_bytes: u64,
@@ -31,7 +32,7 @@ pub(super) struct Disk {
 pub(super) enum Level {
     #[default]
     Ample,
-    /// The server will soon reach its reserve if its state grows.
+    /// The free space is close to the reserve. If the state keeps growing, the disk will soon be `AlmostFull`.
     Low,
     /// The server has only its reserved space left.
     AlmostFull,
@@ -40,17 +41,18 @@ pub(super) enum Level {
 /// The sizes, in bytes, that decide whether the free space of a disk counts as ample, low or almost full.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Needs {
-    /// The reserve for the log.
+    /// The disk space that is reserved for log entries during a shortage.
     pub reserve: u64,
-    /// The size of the latest snapshot. The next snapshot is written before this one is deleted, so it needs about as
-    /// much free space.
+    /// The size of the latest snapshot. The server needs about this much free space, because it writes the next
+    /// snapshot before it deletes the latest one.
     pub snapshot: u64,
-    /// The size of the entries after the latest snapshot. The state may have grown by the same amount.
+    /// The size of the entries after the latest snapshot. These entries may have added as many bytes to the state, so
+    /// the next snapshot may be larger by this amount.
     pub entries: u64,
     /// The reserve for the growth of a database.
     pub growth: u64,
-    /// Whether a snapshot is being written or has just been written, so that the disk may temporarily hold two
-    /// snapshots or obsolete log segments.
+    /// Whether a snapshot is being written or has just been written. During that time, the disk may hold two snapshots,
+    /// or log segments that are about to be deleted.
     pub is_compacting: bool,
 }
 
@@ -73,8 +75,9 @@ impl Disk {
         self.reserved_bytes
     }
 
-    /// Returns how many election timeouts pass between two trims, or `None` without a database. `usual` applies to a
-    /// small database while free space is ample.
+    /// Returns how many election timeouts pass between two trims, or `None` if the server has no database. `usual` is
+    /// the interval for a small database on a disk with ample free space. The result is longer for a large database,
+    /// and shorter when space is low.
     pub(super) fn trim_interval_timeouts(&self, usual: u32) -> Option<u32> {
         if self.usage.database_bytes == 0 {
             return None;
@@ -92,8 +95,8 @@ impl Disk {
         self.usage = usage;
     }
 
-    /// Subtracts logged entries from the free space immediately, because a fast disk can write more than the whole
-    /// reserve between two measurements.
+    /// Subtracts `bytes` of newly written log entries from the free space. This cannot wait for the next measurement,
+    /// because a fast disk can fill the whole reserve between two measurements.
     pub(super) fn handle_logged(&mut self, bytes: u64) {
         if let Some(space) = &mut self.usage.space {
             space.free_bytes = space.free_bytes.saturating_sub(bytes);
@@ -105,7 +108,8 @@ impl Disk {
             *self = Self { usage: self.usage, ..Self::default() };
             return;
         };
-        // Count old log segments as free space, because the log maintenance deletes them before their space is needed.
+        // Count the compacted log segments that are kept for lagging followers as free space, because the server
+        // deletes them before it needs their space.
         let free_bytes = free_bytes.saturating_add(self.usage.history_bytes);
         // Limit each reserve to a quarter of the disk, so that a small disk does not count as almost full while it is
         // still empty.
@@ -116,16 +120,18 @@ impl Disk {
         if !needs.is_compacting {
             self.capacity_bytes = free_bytes.saturating_add(needs.snapshot + needs.entries);
         }
-        // During a compaction, the new snapshot temporarily takes the space that was set aside for it. Judge the level
-        // by the space that will be free afterwards, unless the files already reach into the reserves.
+        // While a snapshot is being written, the free space drops, but it recovers when the old snapshot is deleted. So
+        // base the level on `lasting_bytes`, the space that will be free afterwards. The exception is when the actual
+        // free space has already fallen to the reserves for the log and the database: the disk is then almost full in
+        // any case.
         let lasting_bytes = self.capacity_bytes.saturating_sub(needs.snapshot + needs.entries);
         let reached = if free_bytes <= needs.reserve + needs.growth {
             Level::AlmostFull
         } else {
             needs.level_at(lasting_bytes.max(free_bytes))
         };
-        // The level gets worse at once, but improves only when the actual free space exceeds the threshold by a margin.
-        // That keeps it from flapping.
+        // The level gets worse immediately, but improves only when the actual free space exceeds the threshold by a
+        // margin. This hysteresis keeps the level from flapping.
         let margin = needs.reserve / 4;
         let kept = self.level.min(needs.level_at(free_bytes.saturating_sub(margin)));
         self.level = reached.max(kept);
@@ -136,7 +142,8 @@ impl Disk {
         let database_bytes = self.usage.database_bytes;
         // Add a quarter, because the leader's database may have grown by the time of a transfer.
         let copy_bytes = database_bytes + database_bytes / 4;
-        // The margin keeps the warning from flapping with the size of the log.
+        // Once the warning is on, require extra free space to clear it. Otherwise the warning would flap as the log
+        // grows and is compacted.
         let margin = if self.lacks_space_for_transfer { reserve } else { 0 };
         let has_space = free_bytes >= copy_bytes + reserve + margin;
         self.lacks_space_for_transfer = database_bytes > 0 && !has_space;

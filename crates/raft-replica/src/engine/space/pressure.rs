@@ -13,33 +13,35 @@ use crate::engine::snapshots::Compaction;
 /// How full the log of a server is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Pressure {
-    /// The log is within its limit. During a shortage of space, it may also extend into its reserve, because the
-    /// proposers then send only commands that free space.
+    /// The log can accept commands. Normally that means that it is within its size limit. While this server is low on
+    /// space, the log may also exceed the limit by the size of the reserve, because the proposers then send only
+    /// commands that free space.
     Normal,
-    /// The log is full, but mostly of uncommitted entries, so no snapshot is due. A leader appends nothing in this
-    /// state, because new entries would only wait behind the uncommitted ones. A follower may still take over as
-    /// leader, because a new leader might be able to commit those entries.
+    /// The log is full, but most of its entries are uncommitted, so no snapshot is due. A leader appends nothing in
+    /// this state, because new entries would only wait behind the uncommitted ones. A follower in this state may still
+    /// become the leader, because as the leader it might be able to commit those entries.
     AwaitingCommit,
-    /// Only a snapshot can free space for further commands.
+    /// The log is too full for further commands until a snapshot compacts it. It still accepts the library's own
+    /// entries.
     AwaitingSnapshot,
-    /// The log has also used up the last part of the reserve, which is only for the library's own entries.
+    /// The log is too full even for the library's own entries, which may use the last part of the reserve.
     Exhausted,
     /// The committed entries alone exceed the limit and the whole reserve, so even a follower stops accepting entries.
     Overflowing,
 }
 
-/// Something that makes the log grow.
+/// An activity that adds entries to the log. `Pressure::admits` decides whether the log has space for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Work {
-    /// A leader appends commands, or an entry for a deadline.
+    /// A leader appends commands, or the empty entry that makes the state machine handle a deadline.
     Commands,
     /// A follower takes over the leadership.
     Leadership,
     /// A leader appends one of the library's own entries: to open a session, to mark a session as diverged, or to test
     /// which members can write.
     Bookkeeping,
-    /// A follower stores entries. It does so even if its uncommitted entries exceed all limits,
-    /// because it may need the next entry to commit them.
+    /// A follower stores entries from the leader. Uncommitted entries never stop this, even if they exceed all limits,
+    /// because the leader may be unable to commit them until the follower has stored one more entry.
     Replication,
 }
 
@@ -54,8 +56,9 @@ impl Pressure {
     ) -> Self {
         let limit = compaction.max_log_bytes();
         let reserve = settings.reserve_bytes(log.membership());
-        // Base the hard limit on the largest membership in the log. Removed members may have used their share of the
-        // reserve, and their entries stay in the log until the next snapshot.
+        // Compute the hard limit from the largest membership in the log, not from the current one. The reserve has one
+        // share per member. A member that was removed may have filled its share, and its entries stay in the log until
+        // the next snapshot.
         let largest_reserve = settings.reserve_bytes(log.largest_membership());
         let hard_limit = limit.saturating_add(largest_reserve + largest_reserve / 2);
         let has_shortage = free_space != FreeSpace::Enough;

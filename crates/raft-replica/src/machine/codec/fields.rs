@@ -1,7 +1,8 @@
 //! Computes a checksum for each top-level field of a state.
 //!
-//! This serializes the value itself instead of parsing its snapshot, because MessagePack encodes a struct and a map in
-//! the same way. The keys of a map are user data, which must not appear in a report as if they were field names.
+//! The fields are found by running the state's `Serialize` implementation. Parsing a snapshot would not work, because
+//! MessagePack encodes a struct and a map in the same way. The keys of a map, which are user data, would then appear in
+//! a report as if they were field names.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +25,9 @@ pub(crate) fn part_name(part: &str) -> String {
 
 /// Returns a checksum for each field of a struct, or a single one for any other value.
 pub(crate) fn checksums(state: &impl Serialize) -> Result<StateChecksums, Error> {
-    // An error normally means that the state is not a struct. Any other error is not lost, because serializing the
-    // whole state below fails in the same way.
+    // First try to serialize the state as a struct. An error normally means that the state is not a struct, so it is
+    // ignored. If the error has another cause, it occurs again when the whole state is serialized below, and is
+    // returned from there.
     if let Ok(fields) = state.serialize(Fields::default()) {
         return Ok(fields);
     }

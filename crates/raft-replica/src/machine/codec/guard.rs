@@ -14,14 +14,16 @@ use super::strict::PRIVATE_KEY_PREFIX;
 /// How deeply a state may nest. Each struct, enum, tuple, collection and `Some` is a level.
 pub(super) const MAX_STATE_DEPTH: usize = 1_024;
 
-/// A value in the state that decodes as another one, such as `Some(None)`.
+/// The location of a value in the state that would change when it is encoded and decoded. For example, `Some(None)`
+/// would come back as `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChangedValue {
-    /// The innermost named field that contains the value, or else the type of the state.
+    /// The name of the innermost struct field that contains the value. If no named field contains it, this is the name
+    /// of the state's type.
     pub within: &'static str,
 }
 
-/// What the guard noticed while it serialized a value: the parts that may decode as something else.
+/// The problems that `serialize` found in a value: parts that may decode as something different from what was encoded.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub changed: Cell<Option<ChangedValue>>,
@@ -41,7 +43,7 @@ pub(super) fn serialize<T: Serialize, S: Serializer>(
     Ok(findings)
 }
 
-/// Where a value is located within the value being encoded.
+/// The position of a nested value within the top-level value that is being encoded.
 #[derive(Clone, Copy)]
 struct Place<'a> {
     depth: usize,
@@ -70,8 +72,8 @@ impl<'a> Place<'a> {
         Ok(Self { depth: self.depth + 1, is_in_some: false, ..self })
     }
 
-    /// Handles a value that is encoded as nil. Inside a `Some`, the whole would decode as `None`, so that is recorded
-    /// as a changed value.
+    /// Handles a value that is encoded as nil, such as `None` or `()`. If the value is directly inside a `Some`, that
+    /// `Some` would decode as `None`, so this method records a `ChangedValue`.
     fn handle_nil(self) {
         if self.is_in_some {
             self.findings.changed.set(Some(ChangedValue { within: self.within }));
@@ -79,8 +81,8 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Wraps a value or a serializer, and wraps each nested value in turn, so that every value knows its depth and location
-/// (its `Place`).
+/// Pairs a value or a serializer with its `Place`, which holds its nesting depth and location. During serialization, a
+/// `Guard` wraps each nested value in another `Guard`, so the place is known at every level.
 struct Guard<'a, T> {
     inner: T,
     place: Place<'a>,
@@ -92,7 +94,7 @@ impl<T: Serialize + ?Sized> Serialize for Guard<'_, &T> {
     }
 }
 
-/// Forwards the methods for values that contain no others.
+/// Generates the `Serializer` methods for values without nested values. Each method just calls the inner serializer.
 macro_rules! forward {
     ($($method:ident($($name:ident: $type:ty),*);)*) => {$(
         fn $method(self, $($name: $type),*) -> Result<S::Ok, S::Error> {
@@ -101,7 +103,8 @@ macro_rules! forward {
     )*};
 }
 
-/// Forwards the methods that begin a compound value, one level deeper.
+/// Generates the `Serializer` methods that begin a compound value, such as a struct or a map. Each method adds one
+/// level of depth, and calls the inner serializer.
 macro_rules! begin {
     ($($method:ident($($name:ident: $type:ty),*) -> $compound:ident;)*) => {$(
         type $compound = Guard<'a, S::$compound>;

@@ -1,8 +1,12 @@
-//! A decoder that refuses unknown fields. `raft-service` shares it, but it is not part of the API.
+//! Wraps a serde deserializer, and makes it refuse unknown fields. This module is public only so that `raft-service`
+//! can use it. Applications must not rely on it.
 //!
-//! To skip the value of an unknown field, serde calls `deserialize_ignored_any`, so that method is where the check
-//! happens. Almost everything else in this file only passes the wrapper on to nested values, and forwards all calls
-//! unchanged. The crate `serde_ignored` works the same way, but copies each key, and fails on keys such as tuples.
+//! Serde skips the value of an unknown field by calling `deserialize_ignored_any`, so the wrapper `Strict` does its
+//! check in that method. Almost all other methods in this file forward the call unchanged, and wrap the nested values
+//! so that they are checked too.
+//!
+//! The crate `serde_ignored` uses the same technique. It is not used here because it copies each key, and fails on keys
+//! such as tuples.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,9 +18,10 @@ use serde::de::{
 
 /// The beginning of the keys that serde_json uses for its own purposes.
 ///
-/// With the feature `raw_value` or `arbitrary_precision`, a `serde_json::Value` treats such a key as an instruction to
-/// parse the text behind it. An object with that key therefore decodes as another value, or not at all. Any crate in a
-/// program can enable these features, so commands must never bring such a key into the state.
+/// If serde_json's feature `raw_value` or `arbitrary_precision` is enabled, a `serde_json::Value` treats such a key as
+/// an instruction to parse the string that is stored under the key. An object with that key therefore decodes as a
+/// different value, or fails to decode. Any crate in a program can enable these features, so commands must never bring
+/// such a key into the state.
 pub const PRIVATE_KEY_PREFIX: &str = "$serde_json::private::";
 
 /// What the decoder does with a field in the input that the target type does not have.
@@ -32,7 +37,7 @@ pub enum UnknownFields {
 ///
 /// # Errors
 ///
-/// Fails if the decoder does, or at an unknown field.
+/// Fails if `from` returns an error, or if the input has an unknown field that `unknown_fields` does not allow.
 pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
     unknown_fields: UnknownFields,
@@ -41,8 +46,8 @@ pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     T::deserialize(context.wrap(from))
 }
 
-/// The name that an error shows for a key that is not a plain string in the input, such as a number or a string with
-/// escapes.
+/// The placeholder that an "unknown field" error shows when the field's name cannot be borrowed from the input. That is
+/// the case if the key is a number, for example, or a string with escapes.
 const UNNAMED: &str = "?";
 
 struct Context<'de> {

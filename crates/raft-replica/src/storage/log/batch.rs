@@ -7,9 +7,9 @@
 //! | | a record with the entries. An entry replaces all earlier ones from its index on |
 //! | 1 to 16 | bytes `0xff`, up to a multiple of 16 |
 //!
-//! The checksum of the header is seeded with the member id, and the checksum of the entries is seeded with that of the
-//! header. The header of the next batch stores the checksum of the entries. The batches thus form a chain, in which a
-//! missing, stale or foreign batch is detected.
+//! The checksums link the batches into a chain. The checksum of a header is seeded with the member id, and the checksum
+//! of the entries is seeded with the checksum of their header. The next batch's header then stores the checksum of the
+//! entries. Recovery can thus detect a batch that is missing, is stale, or belongs to another member.
 //!
 //! # Torn or corrupt
 //!
@@ -46,16 +46,17 @@ const FRAME: usize = 16;
 
 const FILLER: u8 = 0xff;
 
-/// An upper bound for the record of a header, in bytes.
+/// An upper bound for the size in bytes of an encoded `BatchHeader`, including the checksum and the length that precede
+/// it.
 const MAX_HEADER: usize = 128;
 
 /// The header of a batch. Every batch repeats all the state that recovery needs, so older segments can be deleted, and
 /// recovery can begin at any segment.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct BatchHeader {
-    /// Each log begins with an empty batch whose number is 0.
+    /// The position of the batch in the log. Each log begins with an empty batch whose number is 0.
     pub number: u64,
-    /// The checksum of the batch before.
+    /// The checksum of the previous batch.
     #[serde(with = "postcard::fixint::le")]
     pub previous: u64,
     pub cluster: Option<ClusterId>,
@@ -74,7 +75,7 @@ pub(crate) struct BatchInfo {
     pub range: Range<usize>,
 }
 
-/// The entries of a batch in a file.
+/// A batch that was read from a segment file and decoded.
 #[derive(Debug)]
 pub(crate) struct StoredEntries {
     pub header: BatchHeader,
@@ -83,20 +84,22 @@ pub(crate) struct StoredEntries {
     pub size: u64,
 }
 
-/// The first 16 bytes of a batch, from which recovery can tell whether the rest was written completely. On disk, the
-/// two fields are followed by 4 bytes of their XXH3-64 checksum, all little-endian.
+/// The first 16 bytes of a batch. Recovery uses them to tell whether the rest of the batch was written completely. On
+/// disk, the two fields are followed by the first 4 bytes of their XXH3-64 checksum. All numbers are little-endian.
 #[derive(Clone, Copy, Debug)]
 struct Frame {
     /// The size of the whole batch in bytes.
     size: u64,
-    /// How many of the batch's sectors, not counting the first, were all zeros when it was written. If recovery finds
-    /// more, a power cut has torn the batch.
+    /// How many of the batch's sectors, not counting the first, contained only zeros when the batch was written. A
+    /// sector that never reached the disk also reads as zeros, so if recovery counts more such sectors, a power cut has
+    /// interrupted the write.
     zero_parts: u32,
 }
 
 impl BatchHeader {
-    /// Encodes a batch into the empty buffer `to`, and returns its checksum. The first 16 bytes, the [`Frame`], are
-    /// left blank, because they depend on the batch's offset in the segment. [`seal`] fills them in once that is known.
+    /// Encodes a batch into the empty buffer `to`, and returns the batch's checksum. The first 16 bytes, the [`Frame`],
+    /// are left blank, because they depend on the batch's offset in the segment. The caller must fill them in with
+    /// [`seal`] once it knows the offset.
     pub(crate) fn encode(&self, member: MemberId, entries: &[LogEntry], to: &mut Vec<u8>) -> u64 {
         assert!(to.is_empty(), "the batch before is not synced");
         to.resize(FRAME, 0);
@@ -108,8 +111,9 @@ impl BatchHeader {
     }
 }
 
-/// Fills in the frame of an encoded batch. The frame depends on the batch's offset in the segment, because the offset
-/// determines where the sector boundaries fall.
+/// Fills in the `Frame` at the start of an encoded batch that will be written at `offset` in its segment. The offset
+/// matters because the frame counts the batch's all-zero sectors, and the offset determines where the sector boundaries
+/// fall.
 pub(crate) fn seal(batch: &mut [u8], offset: u64, member: MemberId) {
     assert!(offset % FRAME as u64 == 0, "a frame at byte {offset} could span two sectors");
     let frame = Frame { size: batch.len() as u64, zero_parts: count_zero_parts(batch, offset) };
@@ -167,8 +171,9 @@ fn read_at_most(file: &impl File, offset: u64, length: u64) -> io::Result<Vec<u8
     file.read_range(offset, length.min(rest))
 }
 
-/// Returns whether `tail`, the bytes after the last intact batch, is unwritten space or a batch that a power cut has
-/// torn. `offset` is the position of `tail` in its segment.
+/// Returns whether the bytes after the last intact batch are harmless, which means that they are either unwritten
+/// space, or a batch whose write a power cut interrupted. `tail` contains these bytes, and `offset` is their position
+/// in the segment.
 pub(crate) fn is_torn_or_unwritten(tail: &[u8], offset: u64, member: MemberId) -> bool {
     let (first_part, _) = split_first_part(tail, offset);
     if is_zero(first_part) {
@@ -177,8 +182,8 @@ pub(crate) fn is_torn_or_unwritten(tail: &[u8], offset: u64, member: MemberId) -
     let Some(frame) = Frame::decode(tail, member) else { return false };
     let Ok(size) = usize::try_from(frame.size) else { return false };
     let Some((batch, after)) = tail.split_at_checked(size) else { return false };
-    // The log writes beyond a batch only once that batch is synced. So if any data follows, this batch was complete
-    // once, and is now corrupt.
+    // The log starts a new batch only after it has synced the previous one. If any data follows this batch, the batch
+    // must therefore have been written completely, and it is corrupt rather than torn.
     is_zero(after) && count_zero_parts(batch, offset) > frame.zero_parts
 }
 
@@ -195,7 +200,8 @@ pub(crate) fn find_headers(
     (0..used_size(bytes)).step_by(FRAME).filter_map(read)
 }
 
-/// Returns a size after which all bytes are zero. It is 0 if they all are.
+/// Returns the length of `bytes` without its trailing zeros, rounded up to whole sectors but at most `bytes.len()`.
+/// Returns 0 if all bytes are zero.
 pub(crate) fn used_size(bytes: &[u8]) -> usize {
     match bytes.chunks(SECTOR).rposition(|chunk| !is_zero(chunk)) {
         Some(last) => bytes.len().min((last + 1) * SECTOR),
@@ -213,7 +219,7 @@ impl Frame {
         bytes
     }
 
-    /// Returns the frame at the front, if it is intact.
+    /// Decodes the frame at the start of `bytes`. Returns `None` if it is incomplete or has a wrong checksum.
     fn decode(bytes: &[u8], member: MemberId) -> Option<Self> {
         let (size, rest) = bytes.split_first_chunk()?;
         let zero_parts = rest.first_chunk()?;
@@ -231,7 +237,7 @@ fn count_zero_parts(batch: &[u8], offset: u64) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
-/// Splits the bytes at an offset of a segment where their first sector ends.
+/// Splits `bytes` in two at the first sector boundary. `offset` is the position of `bytes` in the segment.
 #[expect(clippy::cast_possible_truncation, reason = "the remainder is less than a sector")]
 fn split_first_part(bytes: &[u8], offset: u64) -> (&[u8], &[u8]) {
     let available_bytes = SECTOR - (offset % SECTOR as u64) as usize;

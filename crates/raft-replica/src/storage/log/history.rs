@@ -3,9 +3,11 @@
 //!
 //! # Invariant
 //!
-//! **Only committed entries are returned.** Segments also hold entries that were overwritten later, and a follower
-//! would commit such an entry. Each entry must therefore match an id in the caller's [`Terms`], and continue the one
-//! before it. Nothing else is trusted: a missing, corrupt or outdated segment can only end the search.
+//! **Only committed entries are returned.** Segments are append-only, so they still contain uncommitted entries that a
+//! later leader replaced in the Raft log. A follower that received such an entry would wrongly treat it as committed.
+//! An entry is therefore returned only if its index and term match the committed entries that the caller describes with
+//! [`Terms`], and if it directly follows the entry returned before it. A missing, corrupt or outdated segment can thus
+//! cut a read short, but cannot produce a wrong entry.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,7 +21,8 @@ use crate::storage::files::Files;
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::recovery::Found;
 
-/// How many read positions are remembered, and so how many followers can continue reading without a new search.
+/// How many read positions `History` remembers. Up to this many followers can each continue where their last read
+/// ended, without a new search through the segments.
 const MAX_BOOKMARKS: usize = 8;
 
 /// About how many bytes of entries `ReplacedEntries` holds in memory at a time, in addition to one batch.
@@ -40,9 +43,10 @@ impl Retention {
 
     /// Returns how many bytes the history may take, given the current free space of the disk.
     ///
-    /// The limit is the free space above `reserved_bytes`, and at most `max_bytes`. The history itself reduces the free
-    /// space as it grows, so it ends up with at most half of the space that is available to it. The other half absorbs
-    /// new writes until old segments are deleted.
+    /// The limit is the free space minus `reserved_bytes`, capped at `max_bytes`. As the history grows, the free space
+    /// shrinks, so the history takes at most half of the space that it could use. For example, with 10 GB to spare, a
+    /// history of 5 GB leaves 5 GB free and has reached its limit. The free half absorbs new writes until old segments
+    /// are deleted.
     pub(in crate::storage) fn limit(self, free_bytes: Option<u64>) -> u64 {
         let spare_bytes = free_bytes.unwrap_or(u64::MAX).saturating_sub(self.reserved_bytes);
         self.max_bytes.min(spare_bytes)
@@ -75,10 +79,10 @@ impl<F: Files> History<F> {
         Self::new(MemberFiles { directory, member })
     }
 
-    /// Returns the lowest index after which all committed entries can be read without a gap. This scans the whole
-    /// history.
+    /// Returns the index after which the readable history begins: all committed entries with a higher index can be read
+    /// from the disk without a gap. This function reads all segments.
     pub(crate) fn start(&self, committed: &Terms) -> io::Result<Index> {
-        // Invariant of the loop: the segments read so far supply all entries after `start`, up to `end`.
+        // Loop invariant: the segments read so far contain every committed entry with an index in `start + 1..=end`.
         let mut start = Index::ZERO;
         let mut end = Index::ZERO;
         let mut next_segment = None;
@@ -90,9 +94,10 @@ impl<F: Files> History<F> {
             next_segment = Some(segment + 1);
             let mut offset = segment::START;
             while let Some(batch) = batch::read(&file, offset, self.files.member)? {
-                // Handle a missing segment before this one. `read` cannot continue across such a gap, and it starts in
-                // this segment only for entries after `before`. So if the earlier segments end below `before`, the
-                // entries in between cannot be read, and the readable history starts at `before`.
+                // If the previous segment file is missing, `read` cannot get here from the older segments. It can only
+                // start in this segment, which it does for the entries after `before`. If the older segments end below
+                // `before`, the entries in between are out of reach, so the readable history cannot start earlier than
+                // `before`.
                 let before = batch.header.last.index;
                 if follows_gap && before > end {
                     start = before.max(start);
@@ -113,8 +118,8 @@ impl<F: Files> History<F> {
         if end == committed.last() { Ok(start.min(end)) } else { Ok(committed.last()) }
     }
 
-    /// Returns the committed entries after the index `after`, until their total size reaches `bytes`. The result is
-    /// empty if the first of them is no longer on the disk.
+    /// Returns the committed entries that follow the index `after`, stopping once their total size reaches `bytes`. The
+    /// result is empty if the first entry after `after` is no longer on the disk.
     pub(crate) fn read(
         &mut self,
         after: Index,
@@ -123,8 +128,8 @@ impl<F: Files> History<F> {
     ) -> io::Result<Vec<LogEntry>> {
         if let Some(start) = self.take_bookmark(after) {
             let entries = self.read_from(start, committed, bytes)?;
-            // If the read found nothing, search again. The log maintenance may have deleted the bookmark's segment,
-            // while the wanted entry is in the next segment and still exists.
+            // If the bookmark led to no entries, fall back to a search. The bookmark may point to the end of a segment
+            // that has since been deleted, while the wanted entry still exists in the next segment.
             if !entries.is_empty() {
                 return Ok(entries);
             }
@@ -153,7 +158,8 @@ impl<F: Files> History<F> {
         self.bookmarks.remove(position)
     }
 
-    /// Returns where to look for the entry after an index.
+    /// Returns the start of the segment from which to scan for the entry after `index`, or `None` if no such segment is
+    /// left.
     fn find(&self, index: Index) -> io::Result<Option<Bookmark>> {
         for name in self.files.list()?.into_iter().rev() {
             let Name::Segment(segment) = name else { continue };
@@ -170,7 +176,8 @@ impl<F: Files> History<F> {
         Ok(None)
     }
 
-    /// Appends committed entries to `entries`, reading from `start` on. Returns the position of the last one.
+    /// Reads committed entries from the position `start` on, and appends them to `entries` until about `missing_bytes`
+    /// have been added. Returns the position at which the next read can continue.
     fn collect(
         &self,
         start: Bookmark,
@@ -208,14 +215,15 @@ impl<F: Files> History<F> {
     }
 }
 
-/// Iterates over the entries that a lost snapshot covered, so that a backup can use them in its place. They may not fit
-/// in memory, so they are read from the segments bit by bit. A clone reads them from the disk again.
+/// Iterates over the log entries that a lost snapshot covered, so that a backup can store these entries in place of the
+/// snapshot. The entries may not fit in memory, so the iterator reads them from the segments a few megabytes at a time.
+/// A clone of the iterator reads the entries from the disk again.
 #[derive(Clone, Debug)]
 pub(crate) struct ReplacedEntries<F: Files> {
     history: History<F>,
     /// The last entry that was read from the disk.
     last_read: LogId,
-    /// For each term among the entries that have not been read yet, the id of its last entry.
+    /// The id of the last entry of each term, for the entries that have not been read yet.
     term_ends: VecDeque<LogId>,
     buffer: VecDeque<LogEntry>,
 }
@@ -224,8 +232,8 @@ impl<F: Files> ReplacedEntries<F> {
     pub(in crate::storage) fn new(files: MemberFiles<F>, found: &Found) -> Self {
         let last_read = found.compacted();
         let mut history = History::new(files);
-        // Start at the first segment that recovery used. A search would begin with the latest segments, which may be
-        // unreadable.
+        // Add a bookmark, so that reading starts at the first segment that recovery used. Without a bookmark, `History`
+        // would search backwards from the newest segment, and the newest segments may be unreadable.
         if let Some(first) = found.segments.first() {
             let index = last_read.index;
             history.bookmarks.push_back(Bookmark {

@@ -4,8 +4,8 @@
 //!
 //! # Invariants
 //!
-//! - **The note never claims more than is on the disk.** The log reports a batch or a snapshot for the note only after
-//!   it is synced.
+//! - **The note never claims more than is on the disk.** A batch or a snapshot is recorded in the note only after it
+//!   has been synced.
 //! - **A power cut cannot tear the note.** The file is one [record] within one sector, and its size never changes.
 
 use std::io;
@@ -32,7 +32,7 @@ pub(crate) struct Note {
 }
 
 impl Note {
-    /// Returns the note in the content of a file, if it is intact.
+    /// Decodes the content of a notes file. Returns `None` if the content is corrupt.
     pub(crate) fn decode(content: &[u8], member: MemberId) -> Option<Self> {
         record::read(content.get(..FILE_SIZE)?, member.0)
     }
@@ -45,19 +45,19 @@ impl Note {
     }
 }
 
-/// Creates the file of a new member.
+/// Creates the notes file of a new member, and writes `note` to it.
 pub(crate) fn create(files: &MemberFiles<impl Files>, note: Note) -> io::Result<()> {
     let file = files.create(Name::Notes)?;
     file.write_and_sync(&note.encode(files.member), 0)
 }
 
-/// Writes notes.
+/// The open notes file of a member. The log maintenance uses it to record how far the log has been synced.
 #[derive(Debug)]
 pub(crate) struct Notes<F: Files> {
     file: F::File,
     member: MemberId,
-    /// The last note that this process synced. It starts as `None`, because the note that the previous process wrote
-    /// may have reached only the page cache, and must be written again.
+    /// The last note that this process synced, which lets `write` skip an unchanged note. It starts as `None` to force
+    /// the first write, because the note that the previous process wrote may have reached only the page cache.
     synced: Option<Note>,
 }
 

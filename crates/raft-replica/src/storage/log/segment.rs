@@ -1,13 +1,14 @@
-//! The files of the log. Their space is allocated in advance, so that writing a batch cannot fail for lack of space.
+//! The log is stored in files called *segments*. Their space is allocated in advance, so that writing a batch cannot
+//! fail for lack of space.
 //!
 //! A segment begins with a [record] that states its size. Its [batches](batch) follow from byte [`START`] on, and then
 //! zeros.
 //!
 //! # Invariant
 //!
-//! **A file with the name of a segment has its recorded size.** It gets that name only after its allocation and the
-//! record are synced, and the log never writes beyond it. Any other size therefore means corruption, and cannot be the
-//! result of a crash.
+//! **The size of a segment file always equals the size that is recorded at its start.** The file gets its final name
+//! only after it has been allocated and the size record has been synced, and the log never extends the file. A
+//! different size therefore means corruption, and cannot be the result of a crash.
 
 use std::io;
 use std::ops::Range;
@@ -19,7 +20,7 @@ use crate::storage::files::{File, Files};
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::record;
 
-/// The space for the record with the size, in bytes.
+/// The number of bytes at the start of a segment that are reserved for recording the segment's size.
 const SIZE_RECORD: usize = 32;
 
 /// The offset of the first batch.
@@ -61,7 +62,8 @@ pub(crate) struct SegmentContent {
     pub number: u64,
     /// The batches that precede the first torn or corrupt one.
     pub batches: Vec<(BatchInfo, Vec<LogEntry>)>,
-    /// The byte range after these batches. It extends far enough to cover every remaining byte that is not zero.
+    /// The byte range that follows the last of `batches`. It covers all remaining data, and leaves out the sectors of
+    /// zeros at the end of the file.
     pub tail: Range<usize>,
     /// The greatest batch number among the intact headers that were found in `tail`, if there are any.
     pub last_in_tail: Option<u64>,
@@ -104,7 +106,7 @@ impl<F: Files> Spare<F> {
         Self { files, number, segment: None }
     }
 
-    /// Returns a segment with enough space for a batch of this size.
+    /// Hands the spare segment over to the log, after making sure that it can hold a batch of `batch` bytes.
     pub(crate) fn take(&mut self, batch: u64) -> io::Result<Segment<F>> {
         self.allocate(batch)?;
         match self.segment.take() {
@@ -137,7 +139,8 @@ impl<F: Files> Spare<F> {
                 Err(self.files.displaced(&Name::Segment(self.number).of(self.files.member)))
             }
             Err(error) => {
-                // Remove whatever was allocated. If the disk is full, that space is better used for a snapshot.
+                // Remove the partly created file under both of its possible names. If the disk is full, the space is
+                // better used for a snapshot, which allows old segments to be deleted.
                 self.files.remove(Name::NewSegment)?;
                 self.files.remove(Name::Segment(self.number))?;
                 Err(error)

@@ -34,28 +34,31 @@ use crate::storage::recovery::Found;
 /// The largest capacity, in bytes, that the write buffer keeps between batches.
 const MAX_BUFFER: usize = 8 << 20;
 
-/// Only small batches are padded with zeros. A batch counts as small if at least this many of its size fit into
-/// `Files::padded_size`.
+/// Only small batches are padded with zeros. A batch counts as small if its size is at most `Files::padded_size`
+/// divided by this number.
 const MIN_BATCHES_PER_PADDING: u64 = 4;
 
-/// The log drops its segments from the page cache in steps of this many bytes, because they are rarely read again.
+/// Written data is rarely read again, so the log evicts it from the page cache each time it has written this many
+/// bytes.
 const CACHE_STEP: u64 = 2 << 20;
 
 /// The write-ahead log. It syncs each batch before it writes the next one.
 #[derive(Debug)]
 pub(crate) struct Wal<F: Files> {
     files: MemberFiles<F>,
-    /// The segment that is being written, and the end of its synced batches.
+    /// The segment that is being written. `end` is the offset at which its last synced batch ends.
     segment: Arc<Segment<F>>,
     end: u64,
     /// The offset up to which the segment has been prefilled with zeros. Batches that end before it need no padding.
     padded_end: u64,
-    /// The segments with synced batches that the log needs, the oldest first.
+    /// The segments that recovery would have to read after a restart, the oldest first. A segment is added when its
+    /// first batch has been synced.
     needed: Vec<Needed>,
     /// The header of the last batch, and the checksum of that batch.
     header: BatchHeader,
     checksum: u64,
-    /// The encoded last batch, kept until it is synced so that a failed write can be repeated. Empty otherwise.
+    /// The encoded bytes of the last batch, or an empty buffer once that batch is synced. The bytes are kept so that a
+    /// failed write can be repeated.
     unsynced: Vec<u8>,
     last: LogId,
     snapshot: LogId,
@@ -64,14 +67,16 @@ pub(crate) struct Wal<F: Files> {
 }
 
 impl<F: Files> Wal<F> {
-    /// Continues an intact log. When this returns, everything that recovery found is on the disk.
+    /// Opens the log for appending, after recovery has found it intact. When this function returns, all batches that
+    /// recovery found are durable.
     pub(crate) fn open(files: MemberFiles<F>, found: &Found) -> io::Result<Self> {
         let number = found.last_segment();
         let file = files.open(Name::Segment(number))?;
         let size = file.size()?;
         if let Err(error) = settle_end(&file, found) {
-            // The page cache may now show zeros that will never reach the disk. Drop it, so that the next start sees
-            // the torn batch and erases it again.
+            // `settle_end` may have overwritten a torn batch with zeros that are now in the page cache, but will never
+            // reach the disk. Evict the cached pages, so that the next start reads the torn batch from the disk and
+            // erases it again.
             file.drop_cache(0..size);
             return Err(error);
         }
@@ -110,10 +115,12 @@ impl<F: Files> Wal<F> {
         Arc::clone(&self.shared)
     }
 
-    /// Writes and syncs a batch, unless nothing is new. After a crash or an error, the log contains either all of the
-    /// batch or nothing.
+    /// Writes `state` and `entries` as one batch, and syncs it. Writes no new batch if there are no entries, and
+    /// `cluster` and `state` are unchanged. The batch is atomic: after a crash or an error, the log contains either all
+    /// of it or none of it.
     ///
-    /// An entry replaces everything from its index on, including entries before it in the same batch.
+    /// Each entry replaces all previously written entries with the same or a higher index, even those earlier in
+    /// `entries`.
     pub(crate) fn write(
         &mut self,
         cluster: ClusterId,
@@ -137,8 +144,8 @@ impl<F: Files> Wal<F> {
     }
 
     fn append(&mut self, header: BatchHeader, entries: &[LogEntry]) -> io::Result<()> {
-        // First finish a batch whose write failed earlier. It may have reached the disk in part or in full, and writing
-        // a different batch with the same number would fork the chain.
+        // If the previous write failed, repeat it first. That batch may have reached the disk in part or in full, so
+        // writing a different batch in its place could leave a mix of the two.
         self.flush()?;
         let is_known = header.cluster == self.header.cluster && header.state == self.header.state;
         if is_known && entries.is_empty() {
@@ -199,9 +206,11 @@ impl<F: Files> Wal<F> {
         Ok(())
     }
 
-    /// Continues the log after a durable snapshot, and releases the segments before it.
+    /// Records that a snapshot up to the entry `snapshot` is durable, and allows the segments that it covers to be
+    /// deleted.
     ///
-    /// If the log does not contain the last entry of the snapshot, it becomes empty.
+    /// If the log does not contain the entry `snapshot`, as can happen with a snapshot from the leader, recovery
+    /// discards all entries that were written so far, and continues after the snapshot.
     pub(crate) fn compact(&mut self, snapshot: LogId) {
         if snapshot.index > self.snapshot.index {
             self.snapshot = snapshot;
@@ -211,9 +220,9 @@ impl<F: Files> Wal<F> {
 
     /// Allows the log maintenance to delete the segments whose entries a durable snapshot covers.
     ///
-    /// Unlike `compact`, this does not record the snapshot in the headers of later batches, so those batches still
-    /// continue the existing log. That is needed on a full disk, when a write that was queued before the snapshot is
-    /// still waiting for the space that these segments occupy.
+    /// This is needed on a full disk, where a write that was queued before the snapshot may be waiting for the space of
+    /// these segments. `compact` cannot be called yet, because it records the snapshot in the headers of all later
+    /// batches, whereas the waiting write must still continue the log as it was before the snapshot.
     pub(crate) fn release(&mut self, snapshot: LogId) {
         let mut progress = self.shared.progress.lock();
         progress.note.snapshot = progress.note.snapshot.max(snapshot);
@@ -229,16 +238,16 @@ impl<F: Files> Wal<F> {
         self.shared.progress.lock().retention = retention;
     }
 
-    /// Durably marks the member as removed, so that the next process is a new member.
+    /// Durably records that the cluster has removed this member. After its next start, the server runs as a new member.
     pub(crate) fn retire(&mut self) -> io::Result<()> {
         // The marker is an empty file, so that it needs no data block on a full disk.
         self.files.create(Name::Retired)?;
         self.files.directory.sync()
     }
 
-    /// Allows the log maintenance to delete the files of the members that this server ran before the current one,
-    /// unless those files belong to another cluster. Call this when the promotion of the current member is committed,
-    /// because the old files can then no longer hold the last copy of an entry.
+    /// Allows the log maintenance to delete the files of this server's former members, except for files that belong to
+    /// a cluster other than `cluster`. The caller must wait until the promotion of the current member is committed.
+    /// Before that, the old files may hold the last copy of an entry.
     pub(crate) fn delete_former_files(&mut self, cluster: ClusterId) {
         self.shared.progress.lock().promoted_in = Some(cluster);
     }
@@ -246,7 +255,8 @@ impl<F: Files> Wal<F> {
 
 /// Ensures that the last batch is really on the disk, and that only zeros follow it.
 ///
-/// A power cut during this function is harmless: more sectors of the torn batch become zeros, so it still looks torn.
+/// A power cut during this function is harmless. At worst, a torn batch is only partly overwritten with zeros, and the
+/// next recovery still recognizes it as torn.
 fn settle_end(file: &impl File, found: &Found) -> io::Result<()> {
     let batch = &found.batch;
     if found.note.is_none_or(|note| note.batch < batch.header.number) {

@@ -1,4 +1,5 @@
-//! The access of one process to a simulated disk.
+//! Implements the traits `Files` and `File` for the simulated disk. Each handle belongs to one simulated process, and
+//! stops working when that process ends.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -177,8 +178,9 @@ impl File for SimulatedFile {
         let growth = (offset + bytes.len()).saturating_sub(self.content.lock().cached.len());
         let filled = self.content.lock().holes_within(offset, bytes.len());
         let growth = growth + filled.len() * PAGE;
-        // On a copy-on-write file system, an overwrite needs free space too, and a full disk may be reported either by
-        // the write or only by the later sync. Simulate both, by checking every third operation here.
+        // On a copy-on-write file system, even an overwrite needs free space. A real system may report a full disk
+        // either during the write or only during the later sync. To cover both cases, check the space for an overwrite
+        // here in every third operation, and otherwise leave that check to `sync`.
         let reserves_space = state.is_copy_on_write && state.changes % 3 == 0;
         state.check_space(if reserves_space { bytes.len() } else { growth })?;
         let mut content = self.content.lock();
@@ -223,7 +225,8 @@ impl File for SimulatedFile {
     #[cfg(feature = "redb")]
     fn truncate(&self, size: u64) -> io::Result<()> {
         let size = usize::try_from(size).map_err(io::Error::other)?;
-        // The new size may reach the disk before the earlier writes do.
+        // Apply the new size to the disk at once, before the pending writes are synced. A real file system may also
+        // persist them in this order.
         drop(self.files.change()?);
         let mut content = self.content.lock();
         content.cached.truncate(size);
@@ -259,7 +262,8 @@ impl File for SimulatedFile {
         let content = &mut *self.content.lock();
         let has_lost_pages = content.writeback_error_for.take() == Some(self.files.process);
         for (offset, bytes) in content.unsynced.drain(..) {
-            // After an error, the page cache contains bytes that the disk never gets.
+            // If the sync fails, discard the pending writes. Their bytes stay visible in the page cache but never reach
+            // the disk, as on Linux.
             if change.is_ok() {
                 write(&mut content.synced, offset, &bytes);
             }

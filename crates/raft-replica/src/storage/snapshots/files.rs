@@ -1,4 +1,4 @@
-//! The snapshots of a machine in memory, with one file for each.
+//! Stores the snapshots of a state machine in memory. Each snapshot has its own file.
 //!
 //! # Invariants
 //!
@@ -24,7 +24,7 @@ use crate::storage::salvage::Salvage;
 #[derive(Debug)]
 pub(crate) struct SnapshotFiles<F: Files> {
     files: MemberFiles<F>,
-    /// Counts the writers, so that each one gets its own file.
+    /// The number of `SnapshotWriter`s created so far. It gives each writer a unique name for its temporary file.
     writers: AtomicU64,
 }
 
@@ -49,8 +49,8 @@ impl<F: Files> SnapshotStore<F> for SnapshotFiles<F> {
         _: Depth,
         salvage: &mut Salvage,
     ) -> io::Result<FoundSnapshot> {
-        // The member has a database, which this store cannot read. Ignoring it would make an intact member look
-        // corrupt.
+        // Fail if the member has a database, which this store cannot read. If the store ignored the database, recovery
+        // would conclude that the snapshot is lost, and would treat an intact member as corrupt.
         if names.iter().any(|name| name.is_database()) {
             return Err(needs_redb());
         }
@@ -97,8 +97,9 @@ impl<F: Files> SnapshotStore<F> for SnapshotFiles<F> {
     }
 
     fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>> {
-        // Hide the kind of the error. To the caller, `NotFound` would mean that a later snapshot has replaced this one,
-        // which is harmless. But the file may also have been deleted by accident, and that must not be ignored.
+        // Change the error's kind to `Other`. The caller would take `NotFound` to mean that a later snapshot has
+        // replaced this one, and would ignore the error. But the file may also have been deleted by accident, which
+        // must be reported.
         let file = self.files.open(Name::Snapshot(id.last)).map_err(io::Error::other)?;
         Ok(Box::new(OutgoingFile { files: self.files.clone(), id, file }))
     }
@@ -139,7 +140,8 @@ impl<F: Files> Outgoing for OutgoingFile<F> {
         self.id
     }
 
-    /// Returns a part of the file, unverified. Fails with `InvalidData` if the size of the file is wrong.
+    /// Returns a range of the file without verifying its checksums. Fails with `InvalidData` if the file's size differs
+    /// from the size in the snapshot's id.
     fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
         let size = self.file.size()?;
         if size != self.id.size {
@@ -169,7 +171,8 @@ impl<F: Files> SnapshotWriter<F> {
         self.finish_with_check(|_, _| Ok(()))
     }
 
-    /// Finishes the snapshot only if it passes a check, which gets the content and the size of the file.
+    /// Works like `finish`, but first calls `check` with a reader for the written content and with the size of the
+    /// file. If `check` fails, the snapshot is discarded.
     pub(crate) fn finish_with_check(
         mut self,
         check: impl FnOnce(&mut dyn Read, u64) -> io::Result<()>,
@@ -179,8 +182,8 @@ impl<F: Files> SnapshotWriter<F> {
         let size = self.file.size();
         let mut content = SnapshotReader::open(&self.files, self.name, self.last)?;
         check(&mut content, size)?;
-        // Read whatever the check has left unread, which verifies its checksums. If the check ignored a read error, the
-        // reader returns that error again here.
+        // Read the rest of the file, so that all checksums are verified even if the check stopped early. The reader
+        // remembers errors, so this also fails if the check ignored a read error.
         io::copy(&mut content, &mut io::sink())?;
         publish(&self.files, self.name, self.last)?;
         Ok(SnapshotId::of_file(self.last, size))
@@ -213,7 +216,8 @@ impl<F: Files> Write for SnapshotWriter<F> {
 
 impl<F: Files> Drop for SnapshotWriter<F> {
     fn drop(&mut self) {
-        // If this fails, the next start removes the file. A finished file was already renamed.
+        // Remove the temporary file of an unfinished snapshot. A finished snapshot has been renamed, so it is not
+        // affected. An error can be ignored, because the next start removes temporary files too.
         let _ = self.files.remove(self.name);
     }
 }
@@ -263,11 +267,11 @@ impl<F: Files> Incoming for IncomingFile<F> {
     }
 }
 
-/// Gives a synced file the name of its snapshot, and removes older snapshots.
+/// Renames the synced temporary file `name` to the final name of the snapshot, and removes older snapshots.
 fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
     files.rename(name, Name::Snapshot(last))?;
-    // The snapshot is in force now, and the caller must learn that, so a failed cleanup is not reported as an error.
-    // The next snapshot or the next start retries the removal.
+    // Ignore errors during the cleanup. The rename has made the new snapshot durable, and an error would make the
+    // caller believe otherwise. The next snapshot or the next start retries the removal.
     let _ = files.remove_if(|other| other.is_superseded_by(last));
     Ok(())
 }

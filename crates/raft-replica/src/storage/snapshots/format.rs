@@ -1,11 +1,12 @@
-//! The file of a snapshot. Servers send it to each other as it is.
+//! The format of a snapshot file. Servers send the file to each other unchanged.
 //!
-//! It consists of blocks of [`BLOCK`] bytes. The last one is shorter, and may be empty. Each block is followed by its
-//! XXH3-64, in little-endian. The seed is the previous checksum, or the [`LogId`] for the first block.
+//! The file consists of blocks of [`BLOCK`] bytes. The last block is shorter, and may be empty. Each block is followed
+//! by its XXH3-64 checksum, in little-endian. The checksums form a chain: each one is seeded with the checksum of the
+//! previous block, and the first one with a hash of the snapshot's [`LogId`].
 //!
 //! # Invariant
 //!
-//! **A reader gets only bytes of this snapshot, and sees the end of the file only after it has read all of them.** The
+//! **A reader gets only bytes of this snapshot, and sees the end of the file only after it has read every byte.** The
 //! chain of checksums ties each block to its position and to the `LogId` in the file's name. Only a short block ends
 //! the file, so even a truncation exactly between two blocks is detected.
 
@@ -22,14 +23,14 @@ use crate::storage::names::{MemberFiles, Name};
 pub(crate) const BLOCK: usize = 256 << 10;
 const CHECKSUM: usize = 8;
 
-/// How many blocks a running server verifies at a time.
+/// How many blocks one call of `verify_part` checks. A running server verifies its snapshot in such small steps.
 const BLOCKS_PER_PART: usize = 4;
 
-/// A file is synced whenever its size reaches a multiple of this. Otherwise unsynced data would pile up, and a sync of
-/// the log could have to wait until all of it is written.
+/// A snapshot file is synced each time its size reaches a multiple of this many bytes. Otherwise unsynced data would
+/// pile up, and a sync of the Raft log could have to wait until the disk has written all that data.
 pub(crate) const SYNC_INTERVAL: u64 = 4 << 20;
 
-/// The chain of the checksums of a file.
+/// Computes the checksums of a file's blocks in order. It holds the latest checksum, which seeds the next one.
 #[derive(Debug)]
 pub(crate) struct ChecksumChain(u64);
 
@@ -45,7 +46,8 @@ impl ChecksumChain {
     }
 }
 
-/// Appends to a file. After an error, all calls fail.
+/// Appends to a file, and syncs it every `SYNC_INTERVAL` bytes. After one write or sync has failed, all later ones fail
+/// too.
 #[derive(Debug)]
 pub(crate) struct Appender<T> {
     file: T,
@@ -54,8 +56,11 @@ pub(crate) struct Appender<T> {
 }
 
 impl<T: File> Appender<T> {
-    /// Continues appending to a file. Rewrites the data since the last multiple of `SYNC_INTERVAL`, because its sync
-    /// may have failed, in which case it exists only in the page cache.
+    /// Creates an appender that continues at the end of `file`.
+    ///
+    /// The bytes after the last multiple of `SYNC_INTERVAL` are first read and written again. This is because an
+    /// earlier attempt to sync them may have failed. They would then exist only in the page cache, and a later sync
+    /// would skip them unless they are rewritten.
     pub(crate) fn new(file: T) -> io::Result<Self> {
         let end = file.size()?;
         let size = end.saturating_sub(1) / SYNC_INTERVAL * SYNC_INTERVAL;
@@ -103,7 +108,7 @@ pub(crate) struct SnapshotReader<F: Files> {
     file: F::File,
     path: PathBuf,
     size: u64,
-    /// Where the next block begins, or `None` after the last one.
+    /// The file offset of the next block to read, or `None` once the last block has been read.
     next: Option<u64>,
     checksums: ChecksumChain,
     block: Cursor<Vec<u8>>,
@@ -141,9 +146,11 @@ impl<F: Files> SnapshotReader<F> {
         Err(Corruption { path: self.path.clone(), offset: self.size.min(expected) }.into())
     }
 
-    /// Verifies some blocks from the one at `offset` on. Returns where the next one begins, or `None` at the end.
+    /// Verifies up to `BLOCKS_PER_PART` blocks, starting with the block at byte `offset`. Returns the offset at which
+    /// the next call should continue, or `None` if the end of the file was reached.
     pub(crate) fn verify_part(mut self, offset: u64) -> io::Result<Option<u64>> {
-        // The page cache would hide corruption on the disk.
+        // Evict the file from the page cache, so that the reads go to the disk. An intact cached copy would hide
+        // corruption on the disk.
         self.file.drop_cache(0..self.size);
         if let Some(before) = offset.checked_sub(CHECKSUM as u64) {
             let mut checksum = [0; CHECKSUM];

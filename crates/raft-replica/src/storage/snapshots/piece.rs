@@ -1,20 +1,22 @@
-//! Transfers and backups carry the state of a machine on disk as a sequence of pieces.
+//! The format in which snapshot transfers and backups carry an on-disk state machine. The database file is cut into
+//! byte ranges, which are called pieces.
 //!
-//! This is only their format, which a program needs to verify a backup even without the feature `redb`.
+//! This module defines only the format. It does not depend on the feature `redb`, because a program that was built
+//! without that feature must still be able to verify a backup.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::encoding::{Slice, encode};
 
-/// A byte range of a redb database file, in a sparse encoding. Only the used bytes of pages that the database refers to
-/// are stored, in `runs`. All other bytes of the range count as zeros.
+/// A byte range of a redb database file, in a sparse encoding. `runs` stores only the bytes that are in use within the
+/// database's live pages. All other bytes of the range count as zeros.
 ///
 /// If a range ends in the middle of a block, that block belongs to the next piece. Each piece therefore consists of
 /// whole blocks, wherever the sender cuts the file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Piece {
-    /// How many bytes of the file the piece stands for.
+    /// The length of the byte range, including the bytes that `runs` leaves out.
     pub length: u64,
     pub runs: Vec<Run>,
 }

@@ -12,18 +12,20 @@ use crate::status::{Condition, ConditionKind};
 pub(crate) enum ConnectivityFault {
     /// The fault concerns this peer.
     Peer(Pid, PeerFault),
-    /// This server has rejected a connection that used a key which it does not list. Anyone who can reach the port can
-    /// cause that, so the fault is reported only when it may explain a listed peer's trouble: while that peer fails the
-    /// handshake or has left.
+    /// This server has rejected a connection because it does not know the key that the other side used. Anyone who can
+    /// reach the port can cause such a rejection. The status therefore shows this fault only if a listed peer could be
+    /// the cause, that is, while a listed peer fails the handshake or has announced its shutdown.
     UnlistedKey,
     /// A peer proved its identity, but rejects this server's key.
     OwnKeyRejected,
-    /// This server has rejected a connection that used no key. Like [`UnlistedKey`](Self::UnlistedKey), this is
-    /// reported only while a listed peer fails the handshake or has left.
+    /// This server has rejected a connection because the other side used no key. Any stranger can cause such a
+    /// rejection, so the status shows this fault only while a listed peer fails the handshake or has announced its
+    /// shutdown.
     MissingKey,
     /// The server rejects a peer whose configuration specifies a different cluster name.
     ClusterName,
-    /// The server rejects a peer with this version of the transport's protocol.
+    /// This server rejects a peer that speaks an incompatible version of the transport's protocol. The value is the
+    /// peer's version.
     TransportVersion(u8),
 }
 
@@ -61,7 +63,7 @@ pub(crate) enum PeerFault {
     ForeignCluster,
     /// The peer has a different member id than the one that the log records for its pid, so it has lost its data.
     LostData,
-    /// The peer connects, but the server does not list it.
+    /// The peer connects to this server, but is not in this server's list of peers.
     NotListed,
     /// The peer asks to join, but its program is too old.
     TooOld {
@@ -111,7 +113,8 @@ impl ConnectivityFault {
 }
 
 impl PeerFault {
-    /// Returns the kind of the condition, and the part of its message that follows the name of the peer.
+    /// Returns the kind of condition that reports this fault, and the text that follows "server N" in the condition's
+    /// message.
     fn describe(self) -> (ConditionKind, String) {
         use ConditionKind as Kind;
         let (kind, predicate) = match self {

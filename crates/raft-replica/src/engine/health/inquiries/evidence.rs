@@ -17,8 +17,9 @@ use crate::status::{Capability, CheckError, ServerStatus, Status};
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    /// The entry that a healthy member must have reached, as first reported by the leader of the latest term. It stays
-    /// fixed within that term, because under load no follower would ever catch up with a moving baseline.
+    /// The entry that a member must have applied to count as healthy. The leader names this entry in its response, and
+    /// the entry stays fixed until some member reports a later term. If every response moved the baseline forward, the
+    /// followers of a busy cluster would never catch up with it.
     baseline: Option<Baseline>,
     responses: BTreeMap<MemberId, StatusResponse>,
 }
@@ -35,8 +36,9 @@ impl Evidence {
         }
     }
 
-    /// Drops the responses of members that are no longer reachable, and the responses to requests that were sent before
-    /// the inquiry reached the age `oldest`. Responses can be that old if this process was paused.
+    /// Drops the responses that may no longer be accurate. A response is dropped if its sender has become unreachable,
+    /// or if its request is too old, which can happen when this process was paused. `oldest` is the earliest acceptable
+    /// send time of a request, measured from the start of the inquiry.
     pub(super) fn drop_stale(&mut self, oldest: Duration, router: &Router) {
         self.responses
             .retain(|&id, response| response.request.sent >= oldest && router.reaches_member(id));
@@ -59,8 +61,9 @@ impl Evidence {
         })
     }
 
-    /// Checks that this server reports no problem, has the `needed` capability (for example, that it has written a
-    /// recent entry of the leader), and has the role (voter or learner) that the cluster's server list gives it.
+    /// Checks that this server is ready, which requires three things. The server reports no problem. It has the
+    /// `needed` capability, for example it has written a recent entry of the leader. And its role (voter or learner) is
+    /// the one that the cluster's server list gives it.
     pub(super) fn ready(
         &self,
         needed: Capability,
@@ -88,8 +91,8 @@ impl Evidence {
     ) -> Result<(), CheckError> {
         let Baseline { voters, is_changing, .. } =
             self.confirmed().ok_or_else(|| unconfirmed(local))?;
-        // Refuse during a membership change. The leader could take the next step before it notices that this server has
-        // stopped, and the new quorum might depend on this server.
+        // Refuse to stop during a membership change. The leader could change the set of voters before it notices that
+        // this server has stopped, and the new set might have no quorum without this server.
         if *is_changing {
             return Err(CheckError::MembershipChange);
         }
@@ -111,8 +114,9 @@ impl Evidence {
         })
     }
 
-    /// Returns the links that are not known to carry large packets. These are the pairs of responding members in which
-    /// the first member has not recently received a link probe from the second.
+    /// Returns the links that are not known to carry large packets. Members test their links by sending each other
+    /// large packets, called link probes. The result contains the pair `(a, b)` if both members have responded to the
+    /// inquiry, but `a` has not recently received a probe from `b`.
     fn unproven_links(&self) -> BTreeSet<(MemberId, MemberId)> {
         let mut links = BTreeSet::new();
         for (&member, response) in &self.responses {
@@ -131,8 +135,9 @@ impl Evidence {
         self.responses.keys().copied().collect()
     }
 
-    /// Returns the status of each server, based on the latest membership in the log. The committed membership would not
-    /// do, because a restarted server learns the commit index only from a leader.
+    /// Returns the status of each server. The servers are taken from the latest membership in the log, even if it is
+    /// uncommitted. This is because a restarted server does not know which entries are committed until it hears from a
+    /// leader, so its committed membership can be outdated.
     pub(super) fn servers(
         &self,
         me: PeerIdentity,
@@ -181,9 +186,10 @@ impl Evidence {
         }
     }
 
-    /// Returns the baseline (the entry that healthy members must have reached), but only if a quorum of the voters has
-    /// responded in the term of the leader that chose it. As with a linearizable read, that proves that no later leader
-    /// had committed anything when the inquiry began (Ongaro's thesis, §6.4).
+    /// Returns the baseline (the entry that healthy members must have reached) if it is known to come from a current
+    /// leader, and not from a deposed one. That is known once a quorum of the voters has responded with the same term
+    /// as that leader, because no later leader can then have committed anything before the inquiry began. Linearizable
+    /// reads use the same argument (Ongaro's thesis, §6.4).
     fn confirmed(&self) -> Option<&Baseline> {
         let baseline = self.baseline.as_ref()?;
         let is_in_term = |id| {
