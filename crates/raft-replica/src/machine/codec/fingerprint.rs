@@ -1,9 +1,10 @@
-//! Compares values that implement only `Serialize`.
+//! Compares two values whose type implements `Serialize`, but not necessarily `PartialEq`, by hashing each of them.
 //!
-//! Their encodings would not do, because MessagePack drops each `Some`, and a `HashMap` or a `HashSet` iterates in
-//! another order after it is decoded.
+//! Comparing the encoded bytes would give wrong results. MessagePack encodes `Some(None)` and `None` alike, which would
+//! hide a difference. And a `HashMap` or a `HashSet` iterates in another order after it is decoded, which would look like
+//! a difference.
 //!
-//! `raft-replica` and `raft-service-client` each have a copy of this file, so it must use nothing else of its crate. A test
+//! `raft-replica` and `raft-service-client` each have a copy of this file, so the file must import nothing from either crate. A test
 //! of the client checks that the copies are equal.
 
 use rmp_serde::encode::Error;
@@ -16,11 +17,13 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// A hash of everything that a value passes to a serializer, apart from the order within its sequences and maps.
 ///
-/// As a serializer, it stands for the parts that came before, and returns the hash that includes the next one.
+/// This type is also the serializer. It holds the hash of everything that was serialized so far, and each method returns
+/// a new hash that includes the method's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fingerprint(u64);
 
-/// Keeps values apart that contain the same bytes, or none.
+/// A tag that is mixed into the hash, so that values such as `None` and `Some(None)` get different hashes although they
+/// contain the same data.
 enum Mark {
     None,
     Some,
@@ -41,7 +44,7 @@ impl Fingerprint {
 
     #[inline]
     fn with_mark(self, mark: Mark) -> Self {
-        // No number takes three bytes.
+        // Repeat the tag three times. No number type is three bytes long, so a tag is never hashed like a number.
         self.with(&[mark as u8; 3])
     }
 
@@ -208,10 +211,10 @@ ordered_parts! {
     SerializeStructVariant: serialize_field(name);
 }
 
-/// Adds up the hashes of the elements of a sequence, or of the entries of a map.
+/// Hashes a sequence or a map by adding up the hashes of its elements or entries. A sum does not depend on their order.
 pub(super) struct Unordered {
     start: Fingerprint,
-    /// The hash up to the latest key of a map.
+    /// The hash of the current map entry after its key. The value of the entry continues this hash.
     key: Fingerprint,
     sum: u64,
 }
