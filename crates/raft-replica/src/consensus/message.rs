@@ -81,7 +81,7 @@ pub(crate) enum Body {
     /// Rejects a `Heartbeat` because the follower's log does not contain the heartbeat's `matched` entry, although the
     /// follower has acknowledged that entry before.
     HeartbeatRejected {
-        /// The index of the entry that the follower lacks.
+        /// The index of the heartbeat's `matched` entry, which the follower's log does not contain.
         missing: Index,
         /// The follower's last compacted entry, which tells the leader why the acknowledged entry is missing. If
         /// `start` conflicts with the leader's log, the follower has replaced its log with a snapshot from a later

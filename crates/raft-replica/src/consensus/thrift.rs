@@ -27,9 +27,10 @@ const HEDGE_COST: u32 = 200;
 /// every request to all followers.
 const MAX_DEBT: u32 = 4 * HEDGE_COST;
 
-/// Chooses the followers to which the leader sends a new request at once: those that responded fastest to an earlier
-/// request. To find them, it times one request at a time. `N` is the increasing number that identifies a request, which
-/// is a log index for writes, and a round of heartbeats for reads.
+/// Chooses the followers that get a new request immediately, namely those that responded fastest to an earlier request.
+///
+/// To find the fastest followers, this type picks one request, records the order of the responses, and then picks
+/// another request. `N` is the type of a request's number: a log index for writes, or a heartbeat round for reads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Thrift<N> {
     /// The followers that get new requests at once. `None` means that all followers do.

@@ -38,7 +38,8 @@ const RETRY_PAUSE: u32 = 10;
 /// a server in a crash loop from attracting the leadership after each restart.
 const PROBATION: u32 = 20;
 
-/// The maximum number of times that the pause before a non-urgent handover is doubled. Each attempt doubles it once.
+/// A leader pauses before a handover that is not urgent, and doubles that pause after each attempt to hand over. This
+/// constant limits the number of doublings.
 const MAX_DOUBLINGS: u32 = 7;
 
 /// How long the leadership must be stable before the pause between handover attempts returns to its initial length, in

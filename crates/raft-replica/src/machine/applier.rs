@@ -221,7 +221,8 @@ impl Applier {
         if let Some(origin) = entry.origin() {
             self.header.requests.raise_floor(origin.request_floor);
         }
-        // Time goes backwards only at the first entry of a restored cluster, if the operator has reset the time.
+        // The time of the log goes backwards only if an operator has restored a backup with `--reset-time`. Some of the
+        // remembered request ids may then lie in the future. Drop them, or they would displace the ids of new requests.
         if entry.time < self.header.time {
             self.with_requests(writer, |requests| requests.reset_time(entry.time))?;
         }

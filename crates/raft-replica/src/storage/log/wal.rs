@@ -232,8 +232,8 @@ impl<F: Files> Wal<F> {
         }
     }
 
-    /// Tells the log maintenance how much disk space it may spend on segments that the log no longer needs. They are
-    /// kept for followers that are behind.
+    /// Sets how much disk space old segments may take. The log itself no longer needs these segments, but they are kept
+    /// for followers that are behind. The maintenance thread deletes the segments that exceed this limit.
     pub(crate) fn retain(&mut self, retention: Retention) {
         self.shared.progress.lock().retention = retention;
     }
