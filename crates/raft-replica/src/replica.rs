@@ -117,7 +117,8 @@ impl<M: Machine> Replica<M> {
     /// # Errors
     ///
     /// Returns `Busy`, `NoSpace`, `Diverged`, `TooLarge`, `InvalidCommand` or `Stopped`. In all these cases, nothing
-    /// was proposed. After `Busy`, wait for the response to an earlier command before you repeat the call.
+    /// was proposed, although [`may_have_been_applied`](ProposeError::may_have_been_applied) is true for any `Stopped`.
+    /// After `Busy`, wait for the response to an earlier command before you repeat the call.
     ///
     /// Even after this call has succeeded, a command that has not left this server's queue can still fail with `Busy`
     /// or `NoSpace`. Its [`Pending`] then returns that error, and commands that were submitted later may be applied
@@ -529,7 +530,7 @@ impl<M: Machine> Replica<M> {
     /// At least one of the current members must stay. To replace all of them, call this twice.
     ///
     /// The members are part of the replicated state, so this call does not depend on the configuration files of the
-    /// other servers. Update them anyway, because a starting server uses its file to find the others.
+    /// other servers. Update them anyway, because a server that starts without data uses its file to find the others.
     ///
     /// # Errors
     ///
