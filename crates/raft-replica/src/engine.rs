@@ -294,7 +294,7 @@ impl Engine {
         self.space.tick(elapsed);
         self.leadership.tick(elapsed);
         self.proposer.tick(elapsed);
-        self.flow_control.tick(elapsed, self.applying.progress());
+        self.flow_control.tick(elapsed, self.applying.progress(), &self.raft);
         self.deadlines.tick(elapsed);
         self.divergence.tick(elapsed);
         self.problems.keep_pace_setters(&self.raft, &self.router);

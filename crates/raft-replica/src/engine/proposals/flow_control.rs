@@ -1,8 +1,8 @@
-//! Slows down new commands when the state machines of a majority cannot keep up with the leader's.
+//! Slows down new commands when the state machines of a majority cannot keep up with that of the fastest voter.
 //!
 //! An entry is committed once a majority has written it to disk, and a client gets its response once its own server has
-//! applied the entry. Neither step waits for the state machines of the other servers. So if the leader applies commands
-//! twice as fast as the followers, a bulk import through the leader leaves the followers further behind every second.
+//! applied the entry. Neither step waits for the state machines of the other servers. So if one voter applies commands
+//! twice as fast as the others, a bulk import through that voter leaves the others further behind every second.
 //! Their logs fill up, and after a failover, the new leader cannot respond to clients until it has applied its backlog.
 //!
 //! While a majority of the voters lags, the leader therefore puts new commands into a queue. This state is called a
@@ -29,8 +29,8 @@ use crate::entry::{CommandBatch, ENTRY_OVERHEAD};
 use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 
-/// A voter counts as lagging if it has not yet applied an entry that the leader applied this many election timeouts
-/// ago. The value is well below the lag at which a voter reports a problem, so the leader slows down before that
+/// A voter counts as lagging if it has not yet applied an entry that the fastest voter applied this many election
+/// timeouts ago. The value is well below the lag at which a voter reports a problem, so the leader slows down before that
 /// happens.
 const MAX_LAG: u32 = 4;
 
@@ -43,11 +43,12 @@ pub(in crate::engine) struct FlowControl {
     settings: Settings,
     /// The time since the start of the process.
     now: Duration,
-    /// Recent samples of how far this server has applied the log, oldest first, taken about once per heartbeat
-    /// interval. Old samples are dropped so that the first one shows where this server was about [`MAX_LAG`] election
-    /// timeouts ago. A voter that has not got that far yet is lagging.
-    own: VecDeque<Mark>,
-    others: BTreeMap<MemberId, MemberProgress>,
+    /// Recent samples of how far the fastest voter has applied the log, oldest first, taken about once per heartbeat
+    /// interval. Old samples are dropped so that the first one shows where the fastest voter was about [`MAX_LAG`]
+    /// election timeouts ago. A voter that has not got that far yet is lagging.
+    marks: VecDeque<Mark>,
+    /// How far each member has applied the log, including this server.
+    members: BTreeMap<MemberId, MemberProgress>,
     hold: Option<Hold>,
     queue: VecDeque<HeldCommands>,
     queued_bytes: usize,
@@ -92,8 +93,8 @@ impl FlowControl {
         Self {
             settings,
             now: Duration::ZERO,
-            own: VecDeque::new(),
-            others: BTreeMap::new(),
+            marks: VecDeque::new(),
+            members: BTreeMap::new(),
             hold: None,
             queue: VecDeque::new(),
             queued_bytes: 0,
@@ -101,17 +102,26 @@ impl FlowControl {
         }
     }
 
-    /// Advances the time by `elapsed`, and samples this server's own progress. `progress` is the last command that this
-    /// server's state machine completed.
-    pub(in crate::engine) fn tick(&mut self, elapsed: Duration, progress: Index) {
+    /// Advances the time by `elapsed`, and samples the progress of the fastest voter. `progress` is the last command that
+    /// this server's own state machine completed.
+    pub(in crate::engine) fn tick(&mut self, elapsed: Duration, progress: Index, raft: &Raft) {
         self.now += elapsed;
+        self.handle_progress(raft.id(), progress, raft);
         let interval = self.settings.heartbeat_interval();
-        if self.own.back().is_none_or(|mark| self.now - mark.at >= interval) {
-            self.own.push_back(Mark { progress, at: self.now });
+        if self.marks.back().is_none_or(|mark| self.now - mark.at >= interval) {
+            self.marks.push_back(Mark { progress: self.fastest_progress(raft), at: self.now });
         }
-        while self.own.get(1).is_some_and(|mark| self.is_old(mark)) {
-            self.own.pop_front();
+        while self.marks.get(1).is_some_and(|mark| self.is_old(mark)) {
+            self.marks.pop_front();
         }
+    }
+
+    /// Returns how far the fastest voter has applied the log. The result is capped at the commit index, so that a false
+    /// report cannot make the leader wait for entries that do not exist.
+    fn fastest_progress(&self, raft: &Raft) -> Index {
+        let voters = raft.log().membership().voters().filter_map(|id| self.members.get(&id));
+        let furthest = voters.map(|voter| voter.furthest).max();
+        furthest.unwrap_or(Index::ZERO).min(raft.commit())
     }
 
     fn is_old(&self, mark: &Mark) -> bool {
@@ -122,15 +132,15 @@ impl FlowControl {
     /// is recorded too. Lagging is a common reason for being unhealthy, so ignoring them would hide the very members
     /// that the leader should wait for.
     pub(in crate::engine) fn handle_progress(&mut self, from: MemberId, index: Index, raft: &Raft) {
-        match self.others.get_mut(&from) {
+        match self.members.get_mut(&from) {
             Some(member) if index > member.furthest => {
                 member.furthest = index;
                 member.advanced_at = Some(self.now);
             }
             Some(_) => {}
             None => {
-                self.others.insert(from, MemberProgress { furthest: index, advanced_at: None });
-                self.others.retain(|id, _| raft.log().membership().members.contains_key(id));
+                self.members.insert(from, MemberProgress { furthest: index, advanced_at: None });
+                self.members.retain(|id, _| raft.log().membership().members.contains_key(id));
             }
         }
     }
@@ -146,9 +156,9 @@ impl FlowControl {
             return;
         }
         let pace = self.pace_of_lagging_majority(raft.log().membership(), router);
-        self.hold = pace.map(|pace| {
-            let release_at = self.hold.map_or(pace, |hold| hold.release_at);
-            Hold { pace, release_at }
+        self.hold = pace.map(|pace| match self.hold {
+            Some(hold) => hold.with_pace(pace),
+            None => Hold { pace, release_at: pace },
         });
     }
 
@@ -156,9 +166,9 @@ impl FlowControl {
     /// The result is the highest applied index within that majority. For example, if three of five voters lag and have
     /// applied up to 10, 20 and 30, the result is 30.
     fn pace_of_lagging_majority(&self, membership: &Membership, router: &Router) -> Option<Index> {
-        let expected = self.own.front().filter(|mark| self.is_old(mark))?.progress;
+        let expected = self.marks.front().filter(|mark| self.is_old(mark))?.progress;
         let progress_if_lagging = |id: MemberId| {
-            let member = self.others.get(&id)?;
+            let member = self.members.get(&id)?;
             let is_advancing = self.now - member.advanced_at? < self.settings.peer_timeout();
             let lags = member.furthest < expected && is_advancing && router.reaches_member(id);
             lags.then_some(member.furthest)
@@ -223,6 +233,17 @@ impl FlowControl {
         if let Some(hold) = &mut self.hold {
             hold.release_at = hold.release_at + indexes;
         }
+    }
+}
+
+impl Hold {
+    /// Returns this hold with a new pace.
+    ///
+    /// The pace falls when a voter that is further behind begins to count as lagging. The threshold then falls by the
+    /// same amount. Otherwise all commands would wait until the new majority has caught up with the previous one.
+    fn with_pace(self, pace: Index) -> Self {
+        let setback = self.pace.0.saturating_sub(pace.0);
+        Self { pace, release_at: self.release_at.saturating_sub(setback) }
     }
 }
 

@@ -51,8 +51,8 @@ fn assert_not_held(cluster: &mut Scenario) {
     cluster.assert_available(&[ONE], seconds(1), millis(50));
 }
 
-/// The guarantees say: "If the leader applies commands faster than the others, it slows commands down to the pace of a
-/// majority", so that a failover takes only a few seconds longer.
+/// The guarantees say: "If one voter applies commands faster than the others, the leader slows commands down to the
+/// pace of a majority", so that a failover takes only a few seconds longer.
 #[test]
 fn an_import_through_a_fast_leader_runs_at_the_pace_of_the_majority() {
     let mut cluster = with_fast_server(ONE);
@@ -69,15 +69,39 @@ fn an_import_through_a_fast_leader_runs_at_the_pace_of_the_majority() {
     assert!(gap < seconds(5), "the failover takes {gap:?}");
 }
 
+/// Seed 2343 of the simulation found that only a fast leader was slowed down.
 #[test]
-fn a_fast_follower_takes_over_and_then_keeps_the_pace_of_the_majority() {
-    let mut cluster = with_fast_server(THREE);
-    import(&mut cluster, &[THREE, THREE], seconds(60));
-    assert_eq!(cluster.leader(), Some(THREE));
+fn an_import_through_a_fast_follower_keeps_the_pace_of_the_majority_too() {
+    for duration in [seconds(10), seconds(60)] {
+        let mut cluster = with_fast_server(THREE);
+        import(&mut cluster, &[THREE, THREE], duration);
+        assert!(cluster.raised(ONE, Kind::ApplyLagging).is_empty());
+        assert_eq!(cluster.leader(), Some(ONE));
 
-    cluster.kill(THREE);
-    let gap = cluster.write(TWO, [0]);
-    assert!(gap < seconds(5), "the failover takes {gap:?}");
+        cluster.kill(THREE);
+        let gap = cluster.write(TWO, [0]);
+        assert!(gap < seconds(4), "the others need {gap:?} to answer");
+    }
+}
+
+/// Seed 2119 of the simulation found that commands then waited until the slower majority had caught up with the first.
+#[test]
+fn commands_keep_flowing_when_a_slower_majority_begins_to_set_the_pace() {
+    let mut cluster = Scenario::new(5);
+    cluster.server(TWO).command_delay = millis(100);
+    for pid in [THREE, FOUR, FIVE] {
+        cluster.server(pid).command_delay = millis(300);
+    }
+    // The lagging majority first consists of the servers 2, 3 and 4, and a second later of 3, 4 and 5.
+    cluster.server(FOUR).blocked_until = cluster.now() + seconds(30);
+    cluster.server(FIVE).blocked_until = cluster.now() + seconds(31);
+    cluster.write(ONE, 0..600);
+    cluster.run(seconds(33));
+
+    for id in 600..610 {
+        let wait = cluster.write(ONE, [id]);
+        assert!(wait < seconds(2), "a command waits for {wait:?}");
+    }
 }
 
 #[test]

@@ -67,7 +67,7 @@ impl StateMachine for Import {
     }
 }
 
-/// "If the leader applies commands faster than the others, it slows commands down to the pace of a majority."
+/// "If one voter applies commands faster than the others, the leader slows commands down to the pace of a majority."
 ///
 /// Without that, the followers would end over 600 commands behind. A lag of 2 s is 50 commands.
 #[test]
