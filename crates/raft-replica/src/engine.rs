@@ -409,8 +409,12 @@ impl Engine {
         let membership = self.raft.log().membership();
         let sessions = self.applying.sessions();
         self.faults.handle_packet(&packet, self.router.cluster(), membership, sessions);
-        if let Some(packet) = self.router.admit(Neighbor { pid, keys }, packet, &self.raft) {
-            self.dispatch(pid, packet);
+        let sender = packet.from.pid;
+        let cluster = packet.cluster;
+        match self.router.admit(Neighbor { pid, keys }, packet, &self.raft) {
+            Some(packet) => self.dispatch(pid, packet),
+            None if sender == self.router.pid() => {}
+            None => self.members.handle_unadmitted(sender, cluster, &self.raft),
         }
     }
 

@@ -187,6 +187,15 @@ impl Members {
         }
     }
 
+    /// Handles the sender of a packet that the router did not admit. If that sender belongs to another cluster, the roll
+    /// call must know, because any packet proves as well as a response does that the other cluster exists.
+    pub(super) fn handle_unadmitted(&mut self, from: Pid, cluster: Option<ClusterId>, raft: &Raft) {
+        let own = raft.log().membership();
+        if cluster.is_some_and(|cluster| cluster != own.cluster) {
+            self.roll_call.handle_answer(from, cluster, own);
+        }
+    }
+
     /// Responds to a join request. `cluster` is the cluster that the sender belongs to, if any.
     pub(super) fn handle_join_request(
         &mut self,

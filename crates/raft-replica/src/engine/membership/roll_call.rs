@@ -68,8 +68,8 @@ impl RollCall {
         }
     }
 
-    /// Records a join request or a join response as an answer to the roll call. `cluster` is the cluster that the
-    /// sender belongs to, if any.
+    /// Records an answer to the roll call: a join request, a join response, or any packet from another cluster.
+    /// `cluster` is the cluster that the sender belongs to, if any.
     pub(super) fn handle_answer(
         &mut self,
         from: Pid,

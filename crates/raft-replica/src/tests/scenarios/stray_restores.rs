@@ -61,6 +61,18 @@ fn a_wiped_server_does_not_join_a_stray_restore() {
     });
 }
 
+/// Seed 4066 of the simulation found that the stray server ignored all packets of the real cluster, except for responses.
+#[test]
+fn a_stray_restore_heeds_the_real_cluster_even_if_its_questions_are_lost() {
+    let mut cluster = with_stray_restore(1);
+    cluster.observer = Some(Box::new(|_, from, packets| {
+        packets.retain(|(_, packet)| from != THREE || packet.to != ONE);
+    }));
+    cluster.wipe(TWO);
+    cluster.start(TWO);
+    assert_stays_alone(&mut cluster, THREE);
+}
+
 #[test]
 fn an_empty_server_that_leaves_a_stray_restore_answers_only_from_its_next_cluster() {
     let mut cluster = Scenario::with_small_log(5);
