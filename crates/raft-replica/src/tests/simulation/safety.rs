@@ -234,14 +234,15 @@ impl Safety {
     }
 
     /// A follower may store a full log of committed commands, and the full log of its leader behind it. It learns the size of
-    /// the committed ones only at the end of a turn, so it may also take a whole window that arrives within one turn.
+    /// the committed ones only at the end of a turn, so on top of both it may take a whole window that arrives within one
+    /// turn.
     fn check_size(&self, log: &Log, settings: &Settings) {
         let snapshot = 1_000 + 20 * self.committed.len() + self.ballast_bytes;
         let interval = settings.snapshot_after_bytes.max(snapshot / 4);
         let packet = settings.raft.max_append_bytes + MAX_PADDING + ENTRY_OVERHEAD;
         let reserve = settings.reserve_bytes(log.largest_membership()) * 3 / 2;
         let full_log = 2 * interval + 2 * settings.trailing_bytes + snapshot + packet + reserve;
-        let limit = (2 * full_log).max(full_log + settings.raft.max_inflight_bytes);
+        let limit = 2 * full_log + settings.raft.max_inflight_bytes;
         if log.size() > limit {
             let entries = log.entries_from(log.start().index.max(self.inherited) + 1);
             let commands = entries.filter(|entry| matches!(entry.payload, Payload::Command(_)));
