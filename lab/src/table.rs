@@ -74,16 +74,15 @@ impl Table {
         self.samples.is_empty()
     }
 
-    /// Replaces these columns with the baseline, which gets the samples of the one with the best median in each row.
-    pub fn keep_fastest_as_baseline(&mut self, candidates: &[&str]) {
-        let baseline = self.baseline.expect("the table has a baseline");
+    /// Replaces the candidates with one column, which gets the samples of the candidate with the best median in each row.
+    pub fn keep_fastest(&mut self, candidates: &[&str], column: &str) {
         let mut fastest = HashMap::new();
         for row in self.rows() {
             fastest.insert(row.to_owned(), self.fastest(row, candidates));
         }
         for recorded in &mut self.samples {
             if fastest[&recorded.row] == Some(recorded.column.as_str()) {
-                recorded.column = baseline.to_owned();
+                recorded.column = column.to_owned();
             }
         }
         self.samples.retain(|recorded| !candidates.contains(&recorded.column.as_str()));
@@ -222,7 +221,7 @@ mod tests {
                 table.record("time", column, Sample::Time(Duration::from_secs(value)));
             }
         }
-        table.keep_fastest_as_baseline(&["low", "high"]);
+        table.keep_fastest(&["low", "high"], "theirs");
         assert_eq!(table.columns(), ["ours", "theirs"]);
         assert_eq!(table.ratios(), [("rate", 0.5), ("time", 0.5)]);
     }

@@ -1,14 +1,18 @@
-//! Compares `raft-cluster` with raw libzmq under the same traffic.
+//! Compares `raft-cluster` with raw libzmq, zenoh and message-io under the same traffic.
 //!
 //! The contenders take many short turns, in random order. Each turn is a new process, because the state of the
 //! allocator changes the results. All servers run in that process, and use TCP on loopback. Receivers check each
 //! message, and the library must receive all acknowledgements in the end. Connecting does not count.
 
 mod contender;
+mod endpoint;
+mod libzmq;
+#[cfg(feature = "rivals")]
+mod rivals;
 mod shared;
 mod traffic;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::Parser;
@@ -16,10 +20,11 @@ use lab::plot;
 use lab::table::{Sample, Table};
 use lab::worker::{self, Worker};
 
-use contender::{Contender, Layout};
+use contender::Contender;
+use endpoint::Layout;
 use traffic::Traffic;
 
-/// Compares raft-cluster with raw libzmq.
+/// Compares raft-cluster with raw libzmq. The feature `rivals` adds zenoh and message-io.
 #[derive(Parser)]
 struct Args {
     /// Measure only the rows whose name contains this text
@@ -42,7 +47,6 @@ struct Args {
 struct Row {
     name: String,
     traffic: Traffic,
-    contenders: &'static [Contender],
 }
 
 fn main() -> Result<()> {
@@ -58,13 +62,14 @@ fn main() -> Result<()> {
     let [throughput, latency] = tables;
     if !throughput.is_empty() {
         let table = measure(&throughput, &args)?;
-        println!("{table}");
+        println!("Deliveries per second:\n\n{table}");
         if let Some(path) = &args.plot {
-            draw(path, &table)?;
+            let title = "raft-cluster without keys: times as fast as raw libzmq";
+            plot::draw_ratios(path, title, &table.ratios())?;
         }
     }
     if !latency.is_empty() {
-        println!("{}", measure(&latency, &args)?);
+        println!("Latency and CPU time:\n\n{}", measure(&latency, &args)?);
     }
     Ok(())
 }
@@ -73,8 +78,8 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
     let mut table = Table::with_baseline(Contender::Libzmq.name());
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
-        for Row { name, traffic, contenders } in rows {
-            let mut contenders = contenders.to_vec();
+        for Row { name, traffic } in rows {
+            let mut contenders = contenders(*traffic);
             // The first round decides the order of the columns.
             if round > 1 {
                 fastrand::shuffle(&mut contenders);
@@ -82,28 +87,27 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
             for contender in contenders {
                 let mut worker = Worker::spawn(&(traffic, contender, args.seconds))?;
                 for (figure, sample) in worker.receive::<Vec<(String, Sample)>>()? {
-                    table.record(&format!("{name}: {figure}"), contender.name(), sample);
+                    let row = match traffic {
+                        Traffic::Flood(_) => name.clone(),
+                        Traffic::Paced { .. } | Traffic::PingPong => format!("{name}: {figure}"),
+                    };
+                    table.record(&row, contender.name(), sample);
                 }
             }
         }
     }
+    #[cfg(feature = "rivals")]
+    {
+        println!("All settings of the rivals:\n\n{table}");
+        rivals::keep_fastest_settings(&mut table);
+    }
     Ok(table)
 }
 
-fn draw(path: &Path, throughput: &Table) -> Result<()> {
-    let mut ratios = throughput.ratios();
-    // Every row of this table has the same unit, so the labels leave it out.
-    for (row, _) in &mut ratios {
-        *row = row.trim_end_matches(": deliveries per second");
-    }
-    plot::draw_ratios(path, "raft-cluster without keys: times as fast as raw libzmq", &ratios)
-}
-
 fn throughput_rows() -> Vec<Row> {
-    let contenders = &[Contender::Library, Contender::WithKeys, Contender::Libzmq];
     let row = |name: &str, servers, senders, message_bytes| {
         let traffic = Traffic::Flood(Layout { servers, senders, message_bytes });
-        Row { name: name.to_owned(), traffic, contenders }
+        Row { name: name.to_owned(), traffic }
     };
     vec![
         row("broadcast to 4 peers, 8 B", 5, 1, 8),
@@ -111,26 +115,41 @@ fn throughput_rows() -> Vec<Row> {
         row("broadcast to 4 peers, 1 KiB", 5, 1, 1 << 10),
         row("broadcast to 4 peers, 64 KiB", 5, 1, 64 << 10),
         row("broadcast to 4 peers, 1 MiB", 5, 1, 1 << 20),
-        // With keys, 33 servers in one process need about a thousand handshakes for each turn.
-        Row {
-            contenders: &[Contender::Library, Contender::Libzmq],
-            ..row("broadcast to 32 peers, 64 B", 33, 1, 64)
-        },
+        row("broadcast to 32 peers, 64 B", 33, 1, 64),
         row("all five broadcast, 64 B", 5, 5, 64),
         row("one to one, 64 B", 2, 1, 64),
     ]
 }
 
 fn latency_rows() -> Vec<Row> {
-    let contenders =
-        &[Contender::Library, Contender::Sleep, Contender::WithKeys, Contender::Libzmq];
     let paced = [1_000, 20_000, 200_000].map(|per_second| Row {
         name: format!("{per_second} round trips per second"),
         traffic: Traffic::Paced { per_second },
-        contenders,
     });
     let name = "one round trip after the other".to_owned();
     let mut rows = Vec::from(paced);
-    rows.push(Row { name, traffic: Traffic::PingPong, contenders });
+    rows.push(Row { name, traffic: Traffic::PingPong });
     rows
+}
+
+/// Returns the contenders in the order of their columns.
+fn contenders(traffic: Traffic) -> Vec<Contender> {
+    let mut contenders = match traffic {
+        // With keys, 33 servers in one process need about a thousand handshakes for each turn.
+        Traffic::Flood(Layout { servers: 33.., .. }) => vec![Contender::Library],
+        Traffic::Flood(_) => vec![Contender::Library, Contender::WithKeys],
+        Traffic::Paced { .. } | Traffic::PingPong => vec![
+            Contender::Library,
+            Contender::Sleep,
+            Contender::WithKeys,
+            Contender::LibzmqBehindThreads,
+        ],
+    };
+    #[cfg(feature = "rivals")]
+    contenders.extend(rivals::settings_for(traffic).iter().copied().map(Contender::Rival));
+    contenders.push(match traffic {
+        Traffic::Flood(_) | Traffic::Paced { .. } => Contender::Libzmq,
+        Traffic::PingPong => Contender::LibzmqPair,
+    });
+    contenders
 }

@@ -1,15 +1,17 @@
 //! The patterns of traffic. They run in a worker, where a panic of any thread ends the process.
 
-use std::sync::Barrier;
-use std::thread;
+use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
+use std::{mem, thread};
 
 use anyhow::{Result, ensure};
 use lab::table::{Sample, percentile};
 use nix::time::{ClockId, clock_gettime};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::contender::{Contender, Endpoint, Layout, Received, libzmq_pair};
+use crate::contender::Contender;
+use crate::endpoint::{Endpoint, Layout, Received};
 
 const PAIR: Layout = Layout { servers: 2, senders: 2, message_bytes: 64 };
 
@@ -29,7 +31,6 @@ impl Traffic {
     pub fn measure(self, contender: Contender, seconds: f64) -> Result<Figures> {
         let mut endpoints = match self {
             Self::Flood(layout) => contender.connect(layout)?,
-            Self::PingPong if contender == Contender::Libzmq => libzmq_pair(PAIR)?,
             Self::PingPong | Self::Paced { .. } => contender.connect(PAIR)?,
         };
         let figures = match self {
@@ -56,14 +57,18 @@ fn measure_flood(endpoints: &mut [Endpoint], layout: Layout, seconds: f64) -> Fi
     let links = (layout.senders * (layout.servers - 1)) as f64;
     // Waits for the connections.
     flood(endpoints, layout, 1);
-    let mut deliveries_per_second = |expected: f64, seconds: f64| {
-        let count = (expected * seconds / links).ceil();
-        count * links / flood(endpoints, layout, count as u64).as_secs_f64()
-    };
-    // The warm-up tells how many messages fill the time.
-    let guess = 1.0 / (100e-9 + 0.3e-9 * layout.message_bytes as f64);
-    let estimate = deliveries_per_second(guess, seconds / 4.0);
-    vec![("deliveries per second", Sample::PerSecond(deliveries_per_second(estimate, seconds)))]
+    // The warm-up tells how many messages fill the time. It starts small, because the contenders' rates differ a
+    // hundredfold. Its last flood is long enough that a pause, such as a delayed acknowledgement of TCP, does not dominate.
+    let mut count = 4;
+    let mut elapsed = flood(endpoints, layout, count).as_secs_f64();
+    while elapsed < 0.4 * seconds {
+        let growth = f64::min(0.5 * seconds / elapsed, 16.0);
+        count = (count as f64 * growth).ceil() as u64;
+        elapsed = flood(endpoints, layout, count).as_secs_f64();
+    }
+    let count = (count as f64 * seconds / elapsed).ceil();
+    let elapsed = flood(endpoints, layout, count as u64).as_secs_f64();
+    vec![("deliveries per second", Sample::PerSecond(count * links / elapsed))]
 }
 
 fn measure_paced(endpoints: &mut [Endpoint], per_second: u32, seconds: f64) -> Result<Figures> {
@@ -87,20 +92,24 @@ fn latencies(mut times: Vec<Duration>) -> Figures {
 fn flood(endpoints: &mut [Endpoint], layout: Layout, count: u64) -> Duration {
     let start = &Barrier::new(layout.servers + layout.senders + 1);
     let started = thread::scope(|scope| {
-        for (at, Endpoint { send, receive, .. }) in endpoints.iter_mut().enumerate() {
+        for (at, Endpoint { outbox, inbox, .. }) in endpoints.iter_mut().enumerate() {
             let is_sender = at < layout.senders;
+            let peers_that_send = layout.senders as u64 - u64::from(is_sender);
+            let mut next = vec![0; layout.senders];
+            let receive_all = inbox.expect(count * peers_that_send, move |received| {
+                let Received { sender, number, bytes } = received;
+                assert!(sender != at && next[sender] < count);
+                assert!(number.is_none_or(|number| number == next[sender]));
+                assert_eq!(bytes, layout.message_bytes);
+                next[sender] += 1;
+            });
             scope.spawn(move || {
-                let mut next = vec![0; layout.senders];
                 start.wait();
-                for _ in 0..count * (layout.senders as u64 - u64::from(is_sender)) {
-                    let Received { sender, number, bytes } = receive().unwrap();
-                    assert!(number.is_none_or(|number| number == next[sender]));
-                    assert_eq!(bytes, layout.message_bytes);
-                    next[sender] += 1;
-                }
+                receive_all();
             });
             if is_sender {
                 scope.spawn(move || {
+                    let mut send = outbox.lock();
                     start.wait();
                     for number in 0..count {
                         send(number).unwrap();
@@ -116,48 +125,62 @@ fn flood(endpoints: &mut [Endpoint], layout: Layout, count: u64) -> Duration {
 
 /// Returns the latencies. Each begins when its message was due, so it includes delays of the sender.
 fn paced(endpoints: &mut [Endpoint], interval: Duration, count: u32) -> Vec<Duration> {
-    let [Endpoint { send, receive, .. }, peer] = endpoints else { panic!("not a pair") };
+    let [Endpoint { outbox, inbox, .. }, peer] = endpoints else { panic!("not a pair") };
+    let latencies = Arc::new(Mutex::new(Vec::with_capacity(count as usize)));
     let start = Instant::now();
-    let schedule = || (0..count).map(|number| (u64::from(number), start + interval * number));
+    let due = move |number: u32| start + interval * number;
+    let receive_all = inbox.expect(count.into(), {
+        let latencies = Arc::clone(&latencies);
+        move |received| {
+            let mut latencies = latencies.lock();
+            let number = latencies.len() as u32;
+            check(&received, number.into());
+            latencies.push(due(number).elapsed());
+        }
+    });
     thread::scope(|scope| {
-        scope.spawn(|| echo(peer, count.into()));
+        scope.spawn(echo(peer, count.into()));
         scope.spawn(|| {
-            for (number, due) in schedule() {
-                thread::sleep(due.saturating_duration_since(Instant::now()));
-                send(number).unwrap();
+            let mut send = outbox.lock();
+            for number in 0..count {
+                thread::sleep(due(number).saturating_duration_since(Instant::now()));
+                send(number.into()).unwrap();
             }
         });
-        let latency = |(number, due): (u64, Instant)| {
-            check(receive(), number);
-            due.elapsed()
-        };
-        schedule().map(latency).collect()
-    })
+        receive_all();
+    });
+    mem::take(&mut latencies.lock())
 }
 
+/// Returns the latencies of a thread that sends a request, and then waits for the response.
 fn ping_pong(endpoints: &mut [Endpoint], count: u64) -> Vec<Duration> {
-    let [Endpoint { send, receive, .. }, peer] = endpoints else { panic!("not a pair") };
+    let [Endpoint { outbox, inbox, .. }, peer] = endpoints else { panic!("not a pair") };
+    let mut send = outbox.lock();
     thread::scope(|scope| {
-        scope.spawn(|| echo(peer, count));
+        scope.spawn(echo(peer, count));
         let latency = |number| {
+            let receive = inbox.expect(1, move |received| check(&received, number));
             let sent = Instant::now();
             send(number).unwrap();
-            check(receive(), number);
+            receive();
             sent.elapsed()
         };
         (0..count).map(latency).collect()
     })
 }
 
-fn echo(Endpoint { send, receive, .. }: &mut Endpoint, count: u64) {
-    for number in 0..count {
-        check(receive(), number);
-        send(number).unwrap();
-    }
+/// Prepares to respond to `count` messages, and returns a function that blocks until that is done.
+fn echo(endpoint: &mut Endpoint, count: u64) -> impl FnOnce() + Send {
+    let outbox = Arc::clone(&endpoint.outbox);
+    let mut number = 0;
+    endpoint.inbox.expect(count, move |received| {
+        check(&received, number);
+        outbox.lock()(number).unwrap();
+        number += 1;
+    })
 }
 
-fn check(received: Result<Received>, expected: u64) {
-    let Received { number, bytes, .. } = received.unwrap();
-    assert!(number.is_none_or(|number| number == expected));
-    assert_eq!(bytes, PAIR.message_bytes);
+fn check(received: &Received, expected: u64) {
+    assert!(received.number.is_none_or(|number| number == expected));
+    assert_eq!(received.bytes, PAIR.message_bytes);
 }

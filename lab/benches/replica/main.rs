@@ -22,6 +22,7 @@ use cluster::Cluster;
 use load::Load;
 use server::{Library, Options, Tuning};
 
+const BASELINE: &str = "openraft";
 const SMALL_BYTES: usize = 16;
 const LARGE_BYTES: usize = 64 << 10;
 const WARM_UP: Duration = Duration::from_millis(200);
@@ -69,9 +70,8 @@ enum Part {
 impl Part {
     fn default_rounds(self) -> usize {
         match self {
-            Self::Small => 25,
             Self::Large | Self::Failover | Self::Wan | Self::Memory => 5,
-            Self::Followers | Self::Zones => 15,
+            Self::Small | Self::Followers | Self::Zones => 15,
         }
     }
 
@@ -100,15 +100,24 @@ fn main() -> Result<()> {
         return server::run(&setup);
     }
     let args = Args::parse();
-    let mut table = Table::with_baseline("openraft");
+    let mut table = Table::with_baseline(BASELINE);
+    let settings = openraft_contenders();
     for part in &args.parts {
         let rounds = args.rounds.unwrap_or(part.default_rounds());
         let duration = Duration::try_from_secs_f64(args.seconds.unwrap_or(part.default_seconds()))?;
         let options = args.options;
         match part {
-            Part::Small => compare(&mut table, rounds, |it| small_commands(it, duration))?,
-            Part::Large => compare(&mut table, rounds, |it| large_commands(it, duration))?,
-            Part::Failover => compare(&mut table, rounds, failover)?,
+            Part::Small => {
+                compare(&mut table, &settings, rounds, |it| small_commands(it, duration))?
+            }
+            Part::Large => {
+                compare(&mut table, &settings, rounds, |it| large_commands(it, duration))?
+            }
+            Part::Failover => {
+                // Without load the settings make no difference, and the best of four would only be the luckiest.
+                let defaults = settings.get(..1).unwrap_or_default();
+                compare(&mut table, defaults, rounds, failover)?;
+            }
             Part::Wan => println!("{}", wan::measure(rounds, options, duration)?),
             Part::Followers => {
                 println!("{}", followers::measure_on_loopback(rounds, options, duration)?);
@@ -119,10 +128,10 @@ fn main() -> Result<()> {
             }
         }
     }
-    let settings: Vec<_> = openraft_contenders().iter().map(|it| it.name).collect();
     if !table.is_empty() && !settings.is_empty() {
         println!("All settings of openraft:\n\n{table}");
-        table.keep_fastest_as_baseline(&settings);
+        let names: Vec<_> = settings.iter().map(|it| it.name).collect();
+        table.keep_fastest(&names, BASELINE);
     }
     if !table.is_empty() {
         println!("{table}");
@@ -137,10 +146,11 @@ fn main() -> Result<()> {
 /// Gives each contender one turn per round. The first round decides the order of the columns, and the others are shuffled.
 fn compare(
     table: &mut Table,
+    openraft: &[Contender],
     rounds: usize,
     turn: impl Fn(Contender) -> Result<Figures>,
 ) -> Result<()> {
-    let mut contenders = contenders();
+    let mut contenders = contenders(openraft);
     for round in 1..=rounds {
         eprintln!("round {round} of {rounds}");
         for &contender in &contenders {
@@ -153,11 +163,11 @@ fn compare(
     Ok(())
 }
 
-fn contenders() -> Vec<Contender> {
+fn contenders(openraft: &[Contender]) -> Vec<Contender> {
     let ours = |name, options| Contender { name, library: Library::RaftReplica, options };
     let mut contenders =
         vec![ours("no keys", Options::default()), ours("keys", Options { keys: true })];
-    contenders.extend(openraft_contenders());
+    contenders.extend(openraft);
     contenders
 }
 

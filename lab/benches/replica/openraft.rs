@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use futures_util::TryStreamExt;
 use lab::servers::Servers;
+use openraft::raft::WriteOption;
 use openraft::{Config, ReadPolicy, SnapshotPolicy};
 use raft_replica::Bytes;
 use serde::{Deserialize, Serialize};
@@ -24,12 +25,12 @@ use log::Log;
 use machine::Counter;
 use network::Network;
 
-/// No setting is the best for every load, so each takes its own turns.
+/// No setting is the best for every load, so each takes its own turns. The first one leaves openraft's defaults alone.
 pub const SETTINGS: [(&str, Concurrency); 4] = [
-    ("1 worker, 1 batch", Concurrency { workers: 1, batches: 1 }),
-    ("1 worker, 2 batches", Concurrency { workers: 1, batches: 2 }),
-    ("2 workers, 1 batch", Concurrency { workers: 2, batches: 1 }),
-    ("2 workers, 2 batches", Concurrency { workers: 2, batches: 2 }),
+    ("1 worker, 1 batch", Concurrency { workers: 1, batches: 1, is_eager: false }),
+    ("1 worker, 1 batch, eager", Concurrency { workers: 1, batches: 1, is_eager: true }),
+    ("1 worker, 2 batches, eager", Concurrency { workers: 1, batches: 2, is_eager: true }),
+    ("2 workers, 2 batches, eager", Concurrency { workers: 2, batches: 2, is_eager: true }),
 ];
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -38,6 +39,8 @@ pub struct Concurrency {
     workers: usize,
     /// How many tasks share the outstanding commands. Each passes its part to one call of `client_write_many`.
     batches: usize,
+    /// Whether the leader replicates entries as soon as it has appended them, at the price of smaller batches.
+    is_eager: bool,
 }
 
 openraft::declare_raft_types!(pub Types: D = Command, R = (), Node = ());
@@ -84,7 +87,8 @@ impl Server {
         pid: u32,
         directory: &Path,
     ) -> Result<Self> {
-        let Concurrency { workers, batches } = concurrency;
+        let Concurrency { workers, batches, is_eager } = concurrency;
+        let config = Config { broadcast_submitted_on_append: Some(is_eager), ..config };
         let runtime =
             runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build()?;
         let log = Log::create(directory)?;
@@ -141,7 +145,7 @@ async fn write_batches(
     while Instant::now() < end {
         let started = Instant::now();
         let batch: Vec<_> = (0..size).map(|_| Command(Bytes::copy_from_slice(&command))).collect();
-        let mut responses = raft.client_write_many(batch).await?;
+        let mut responses = raft.client_write_many(batch, WriteOption::default()).await?;
         while let Some(response) = responses.try_next().await? {
             response?;
             latencies.push(started.elapsed());

@@ -8,10 +8,10 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2, stream_append_sequential};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse, VoteRequest,
     VoteResponse,
 };
-use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, VoteOf};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -31,6 +31,38 @@ enum Request {
     Stream,
 }
 
+/// An [`AppendResult`] on the wire. openraft leaves its encoding to the network.
+#[derive(Serialize, Deserialize)]
+enum Appended {
+    Matched(Option<LogIdOf<Types>>),
+    Conflict { log_id: LogIdOf<Types>, hint: Option<Vec<LogIdOf<Types>>> },
+    HigherVote(VoteOf<Types>),
+}
+
+impl From<AppendResult<Types>> for Appended {
+    fn from(result: AppendResult<Types>) -> Self {
+        match result {
+            Ok(matched) => Self::Matched(matched),
+            Err(AppendError::Conflict { log_id, hint }) => {
+                Self::Conflict { log_id, hint: hint.map(|hint| hint.log_ids) }
+            }
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl From<Appended> for AppendResult<Types> {
+    fn from(appended: Appended) -> Self {
+        match appended {
+            Appended::Matched(matched) => Ok(matched),
+            Appended::Conflict { log_id, hint } => {
+                Err(AppendError::Conflict { log_id, hint: hint.map(ConflictHint::new) })
+            }
+            Appended::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        }
+    }
+}
+
 pub async fn listen(listener: TcpListener, raft: Raft) {
     loop {
         let (stream, _) = listener.accept().await.unwrap();
@@ -43,7 +75,10 @@ async fn answer(socket: TcpStream, raft: Raft) -> anyhow::Result<()> {
     let (mut reader, mut writer) = split(socket)?;
     loop {
         match reader.receive().await? {
-            Request::Append(request) => writer.send(raft.append_entries(request).await?).await?,
+            Request::Append(request) => {
+                let result = raft.append_entries(request).await?;
+                writer.send(Appended::from(result)).await?
+            }
             Request::Vote(request) => writer.send(raft.vote(request).await?).await?,
             Request::Snapshot(vote, meta, snapshot) => {
                 let snapshot = Snapshot { meta, snapshot };
@@ -56,7 +91,7 @@ async fn answer(socket: TcpStream, raft: Raft) -> anyhow::Result<()> {
         stream::unfold(reader, |mut reader| async { Some((reader.receive().await.ok()?, reader)) });
     let mut results = raft.stream_append(requests).boxed();
     while let Some(result) = results.next().await {
-        writer.send(result?).await?;
+        writer.send(Appended::from(result?)).await?;
     }
     Ok(())
 }
@@ -107,15 +142,16 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         request: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<Types>> {
-        Ok(self.call(Request::Append(request)).await?)
+    ) -> Rpc<AppendResult<Types>> {
+        let appended: Appended = self.call(Request::Append(request)).await?;
+        Ok(appended.into())
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<Types>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + Send + Unpin + 'static,
     {
@@ -140,7 +176,11 @@ impl RaftNetworkV2<Types> for Peer {
             let results = stream::unfold((reader, expected, task), |mut state| async move {
                 let (reader, expected, _task) = &mut state;
                 expected.recv().await?;
-                Some((reader.receive().await.map_err(|error| unreachable(error).into()), state))
+                let result = match reader.receive::<Appended>().await {
+                    Ok(appended) => Ok(appended.into()),
+                    Err(error) => Err(unreachable(error).into()),
+                };
+                Some((result, state))
             });
             Ok(Box::pin(results) as BoxStream<'s, _>)
         })
