@@ -56,10 +56,11 @@ pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
 pub use snapshots::Compacted;
+#[cfg(any(feature = "redb", feature = "testing"))]
+pub(crate) use snapshots::PendingTrim;
 pub(crate) use snapshots::files::SnapshotFiles;
 pub(crate) use snapshots::{
-    Incoming, Outgoing, PendingTrim, Pieces, RequestRows, SharedStore, SnapshotContent, Verified,
-    piece,
+    Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified, piece,
 };
 
 /// Returns the cluster id that was most recently written to the member's files.
