@@ -269,6 +269,7 @@ impl Engine {
     /// clock that can jump.
     pub(crate) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
         let reading = self.clock.tick(elapsed, wall_clock, self.raft.log());
+        let reading = self.clock.announced(reading, &self.raft);
         self.calls.tick(elapsed);
         self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);

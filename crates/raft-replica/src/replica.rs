@@ -274,7 +274,7 @@ impl<M: Machine> Replica<M> {
     /// command or a [`barrier`](Self::barrier), because a server that is cut off or just started may be far behind.
     ///
     /// The estimate is at least the time of the last entry. Between entries it advances, but not beyond this server's
-    /// wall clock or the clocks of the other servers, so it is a lower bound for the time of the next entry.
+    /// wall clock or the time that the leader has reached, so it is a lower bound for the time of the next entry.
     pub fn cluster_time_local(&self) -> SystemTime {
         Timestamp(self.running().shared.cluster_time.load(Ordering::Relaxed)).to_system_time()
     }

@@ -161,18 +161,34 @@ impl Clock {
     /// Timestamps never decrease, so the timestamp of the last entry is always a valid bound, but in an idle cluster it
     /// can be weeks old. This function returns a later time if both this server's wall clock and its estimate of the
     /// log time have reached that time. The estimate alone is not enough, because it drifts with the monotonic clock.
-    /// Both local values could be ahead, so if other servers have sent fresh clock readings, at least one of those
-    /// servers must have reached that time as well.
+    /// Both local values could be ahead, so the leader, which hears a quorum, must have reached that time as well.
     pub(super) fn lower_bound(&self, raft: &Raft) -> Timestamp {
         let wall = self.samples.get(&self.own).map_or(Timestamp(0), |own| own.reading.wall);
-        let others = self.samples.iter().filter(|(id, _)| **id != self.own);
-        let current =
-            others.filter(|(_, sample)| !sample.freshness.has_expired()).map(|(_, sample)| {
-                let age = self.tolerance - sample.freshness.remaining();
-                sample.reading.latest().after(age)
-            });
-        let confirmed = current.max().unwrap_or(wall);
-        self.now().min(wall).min(confirmed).max(raft.log().last_time())
+        self.now().min(wall).min(self.leaders_time(raft)).max(raft.log().last_time())
+    }
+
+    /// Returns the time that the leader would give an entry now, or zero if this server has not heard a leader recently.
+    fn leaders_time(&self, raft: &Raft) -> Timestamp {
+        if raft.is_leader() {
+            return self.entry_time(raft.log().membership());
+        }
+        match raft.leader().and_then(|leader| self.samples.get(&leader)) {
+            Some(Sample { reading, freshness }) if !freshness.has_expired() => {
+                let age = self.tolerance - freshness.remaining();
+                reading.log.after(age)
+            }
+            _ => Timestamp(0),
+        }
+    }
+
+    /// Returns the reading that this server sends to the others. A leader's estimate of the log time can run ahead of
+    /// what a quorum allows, so a leader reports no later time than it would give an entry. Followers rely on that in
+    /// `lower_bound`.
+    pub(super) fn announced(&self, own: ClockReading, raft: &Raft) -> ClockReading {
+        if !raft.is_leader() {
+            return own;
+        }
+        ClockReading { log: own.log.min(self.entry_time(raft.log().membership())), ..own }
     }
 
     /// Remembers how far the log time is ahead of the wall clocks now. `lead` keeps returning this value until the

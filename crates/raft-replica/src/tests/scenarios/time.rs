@@ -155,6 +155,29 @@ fn a_lead_shrinks_by_a_tenth_of_the_time_that_passes() {
     }
 }
 
+/// Seed 7015 of the simulation found that two servers with wrong clocks confirmed each other's estimate. Their estimates
+/// run at full speed, while the time of the log runs a tenth slower.
+#[test]
+fn the_estimate_of_a_minority_with_wrong_clocks_stays_behind_the_next_entry() {
+    let mut cluster = Scenario::new(5);
+    for server in cluster.servers.values_mut() {
+        server.clock_offset = EPOCH + DAY;
+    }
+    cluster.run(millis(200));
+    cluster.write(ONE, [0]);
+    for pid in [THREE, FOUR, FIVE] {
+        cluster.server(pid).clock_offset = EPOCH;
+    }
+    cluster.run(seconds(60));
+
+    let estimates = [ONE, TWO].map(|pid| cluster.time(pid).since_epoch());
+    cluster.write(ONE, [1]);
+    let next = cluster.raft(ONE).unwrap().log().last_time().since_epoch();
+    for estimate in estimates {
+        assert!(estimate.abs_diff(next) < millis(200), "{estimate:?} instead of {next:?}");
+    }
+}
+
 #[test]
 fn a_lead_ends_by_itself_and_its_warning_with_it() {
     let mut cluster = with_lead(seconds(8));
