@@ -91,17 +91,24 @@ fn limit_enlarged_disks(cluster: &Journals, members: &[Pid], free_bytes: usize) 
 }
 
 /// Helps the followers that a deletion cannot reach. They used up the reserve of their logs while a quorum had space,
-/// or fell behind and lack the space for a second database.
+/// fell behind and lack the space for a second database, or keep stopping because their database cannot grow.
 pub(super) fn relieve_exhausted_followers(cluster: &mut Journals) {
     for pid in cluster.pids() {
         let Some(status) = cluster.status(pid) else { continue };
         let drops_entries = cluster.problem_kind(pid) == Some(ConditionKind::LogFull);
         let drops_database = status.has(ConditionKind::NoSpaceForTransfer)
             && status.has(ConditionKind::TransferFailed);
-        if drops_entries || drops_database {
+        if drops_entries || drops_database || stops_behind_a_quorum(cluster, pid) {
             relieve(cluster, pid);
         }
     }
+}
+
+/// Returns whether a server has stopped for lack of space, and a quorum has since committed entries without it.
+fn stops_behind_a_quorum(cluster: &Journals, pid: Pid) -> bool {
+    let Some(Exit::MachineFailed(cause)) = cluster.servers[&pid].exits.last() else { return false };
+    let (Some(leader), Some(raft)) = (cluster.leader(), cluster.raft(pid)) else { return false };
+    cause.contains("no storage space") && cluster.committed(leader) > raft.log().last().index
 }
 
 fn relieve(cluster: &mut Journals, pid: Pid) {
