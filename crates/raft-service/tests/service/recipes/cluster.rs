@@ -26,6 +26,9 @@ pub struct Cluster {
     servers: harness::Cluster,
     /// The file to which the workers append their mails.
     inbox: &'static str,
+    /// A backup from before the first command. A database on such a small disk takes a checkpoint every few seconds, so a
+    /// later backup contains all commands only if it continues this one.
+    base: Vec<u8>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -46,10 +49,16 @@ impl Cluster {
             isolated.env("RECIPE", recipe).env("WEBHOOK_SECRET", WEBHOOK_SECRET);
             wrap(isolated, &site.server_command(example("recipes"), pid, &[]))
         });
-        let mut cluster = Self { servers, inbox };
+        let mut cluster = Self { servers, inbox, base: Vec::new() };
         cluster.start_receiver();
-        cluster.servers.start_all().unwrap();
+        cluster.start_servers();
         cluster
+    }
+
+    fn start_servers(&mut self) {
+        self.servers.start_all().unwrap();
+        self.base.clear();
+        self.admin(1).backup(&mut self.base).unwrap();
     }
 
     /// Returns the urls of the servers that run.
@@ -136,11 +145,11 @@ impl Cluster {
 
     /// Restores the state just after the first command that contains this text. The receiver forgets its mails.
     ///
-    /// Call this before you fill the disks, since that causes a snapshot, which replaces the command.
+    /// Call this before you fill the disks, since the servers then delete the history of their logs.
     pub fn rewind_to(&mut self, text: &str) {
         let mut file = Vec::new();
         let survivor = self.servers.running()[0];
-        self.admin(survivor).backup(&mut file).unwrap();
+        self.admin(survivor).backup_with_base(&self.base[..], &mut file).unwrap();
         self.servers.kill_all().unwrap();
         self.servers.site().write("received", "");
 
@@ -153,7 +162,7 @@ impl Cluster {
         let restore =
             options.prepare(&file[..], &directory, &self.servers.site().config(), Pid::new(1));
         restore.unwrap().commit().unwrap();
-        self.servers.start_all().unwrap();
+        self.start_servers();
     }
 
     fn link_inbox_to(&self, target: &str) {
