@@ -67,10 +67,10 @@ pub fn fill(bytes: usize) {
     for keys in keys.chunks(VALUES_PER_REQUEST) {
         let mut words = vec!["MSET"];
         words.extend(keys.iter().flat_map(|key| [key.as_str(), &value]));
-        // The cluster is busy whenever its snapshots cannot keep up, which is likely in a debug build.
+        // A request is refused or times out whenever the snapshots cannot keep up, which is likely in a debug build.
+        // Storing the same values again is harmless.
         let store = || client.request(&words).unwrap();
-        let reply = poll("the end of an overload", store, |reply| !reply.contains("overloaded"));
-        assert_eq!(reply, "+OK");
+        poll("the end of an overload", store, |reply| reply == "+OK");
     }
 }
 
