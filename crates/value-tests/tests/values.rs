@@ -204,7 +204,7 @@ fn a_private_key_of_serde_json_is_refused_in_both_formats() {
             let sample = Sample::Json(json!({"list": [{key: text}]}));
             let response =
                 post("/v1/command", serde_json::to_vec(&sample).unwrap()).send(&server.url);
-            assert_eq!(response.problem(), "400 malformed", "{sample:?}");
+            assert_eq!(response.problem(), "400 malformed no", "{sample:?}");
             let result = client.propose(&sample);
             assert!(matches!(result, Err(ProposeError::NotApplied(_))), "{sample:?}: {result:?}");
         }
