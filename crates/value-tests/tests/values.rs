@@ -70,13 +70,16 @@ const UNCHANGED: &[&str] = &[
     r#"{"DenyUnknownFields": {}}"#,
     r#"{"Tag": {"kind": "Order", $ORDER}}"#,
     r#"{"TagAndContent": {"content": {$ORDER}, "kind": "Order"}}"#,
-    r#"{"Untagged": [1, 1.0, "10.1.2.3", "one", {$ORDER}]}"#,
+    r#"{"Untagged": [1, "10.1.2.3", "one", {$ORDER}]}"#,
     r#"{"Flatten": {$ORDER, "floor": 3, "owner": null}}"#,
     r#"{"Patch": {"city": null}}"#,
     r#"{"FlatPatch": {"city": "Harbour"}}"#,
     r#"{"SparsePatch": {}}"#,
     r#"{"SparsePatch": {"city": null}}"#,
 ];
+
+/// With `arbitrary_precision`, serde_json itself cannot decode a float within an untagged enum.
+const UNTAGGED_FLOAT: &str = r#"{"Untagged": [1, 1.0]}"#;
 
 /// These arrive unchanged too, but the log stores their numbers as bytes.
 const BEYOND_64_BITS: &[&str] = &[
@@ -98,6 +101,17 @@ const REFUSED: &[(&str, &str)] = &[
     (r#"{"Patch": {}}"#, "decodes as another value"),
     (r#"{"FlatPatch": {}}"#, "decodes as another value"),
 ];
+
+/// Returns the rows that arrive unchanged with the current features of serde_json.
+fn unchanged() -> Vec<&'static str> {
+    let number: serde_json::Number = "1.10".parse().unwrap();
+    let has_arbitrary_precision = number.to_string() == "1.10";
+    let mut rows = UNCHANGED.to_vec();
+    if !has_arbitrary_precision {
+        rows.push(UNTAGGED_FLOAT);
+    }
+    rows
+}
 
 fn body(row: &str) -> String {
     row.replace("$ORDER", ORDER).replace("$ID", ID)
@@ -128,7 +142,7 @@ fn each_value_survives_http_the_log_and_a_snapshot() {
     let [server] = site.start_service(SERVICE, [1], &[]);
     let client = Client::new([&server.url]).unwrap();
     let mut sent = Vec::new();
-    for row in [UNCHANGED, BEYOND_64_BITS].concat() {
+    for row in [&unchanged(), BEYOND_64_BITS].concat() {
         let sample = parse(&body(row));
         let response = post("/v1/command", body(row)).send(&server.url);
         assert_eq!(response.status, 200, "{row}: {response:?}");
@@ -160,12 +174,12 @@ fn raftctl_prints_each_value_as_a_client_sends_it() {
 
     let site = Site::with_clients(1);
     let [server] = site.start_service(SERVICE, [1], &[]);
-    for row in UNCHANGED {
+    for row in unchanged() {
         post("/v1/command", body(row)).send(&server.url).ok();
     }
     let log = raftctl(&site, &["log"]);
-    assert_eq!(log.lines().count(), UNCHANGED.len());
-    for (line, row) in log.lines().zip(UNCHANGED) {
+    assert_eq!(log.lines().count(), unchanged().len());
+    for (line, row) in log.lines().zip(unchanged()) {
         assert_eq!(line.contains(ID), body(row).contains(ID), "{line}");
         let Line { command } = serde_json::from_str(line).unwrap();
         let response = post("/v1/command", command.get()).send(&server.url);
@@ -221,7 +235,7 @@ fn openapi_describes_each_variant_under_its_encoded_name() {
     let [server] = site.start_service(SERVICE, [1], &[]);
     let document = get("/v1/openapi.json").send(&server.url).ok();
     let schemas = document["components"]["schemas"].as_object().unwrap();
-    for row in UNCHANGED {
+    for row in unchanged() {
         let encoded = serde_json::to_value(parse(&body(row))).unwrap();
         let variant = encoded.as_object().unwrap().keys().next().unwrap();
         let is_described = schemas.values().any(|schema| schema["required"][0] == **variant);
