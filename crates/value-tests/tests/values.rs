@@ -102,12 +102,15 @@ const REFUSED: &[(&str, &str)] = &[
     (r#"{"FlatPatch": {}}"#, "decodes as another value"),
 ];
 
+fn has_arbitrary_precision() -> bool {
+    let number: serde_json::Number = "1.10".parse().unwrap();
+    number.to_string() == "1.10"
+}
+
 /// Returns the rows that arrive unchanged with the current features of serde_json.
 fn unchanged() -> Vec<&'static str> {
-    let number: serde_json::Number = "1.10".parse().unwrap();
-    let has_arbitrary_precision = number.to_string() == "1.10";
     let mut rows = UNCHANGED.to_vec();
-    if !has_arbitrary_precision {
+    if !has_arbitrary_precision() {
         rows.push(UNTAGGED_FLOAT);
     }
     rows
@@ -181,6 +184,11 @@ fn raftctl_prints_each_value_as_a_client_sends_it() {
     assert_eq!(log.lines().count(), unchanged().len());
     for (line, row) in log.lines().zip(unchanged()) {
         assert_eq!(line.contains(ID), body(row).contains(ID), "{line}");
+        // The book names this exception: with that feature, the log stores each number of a `Value` as a map.
+        if has_arbitrary_precision() && line.contains("$serde_json::private::Number") {
+            assert!(row.starts_with(r#"{"Json""#) || row.starts_with(r#"{"Flatten""#), "{line}");
+            continue;
+        }
         let Line { command } = serde_json::from_str(line).unwrap();
         let response = post("/v1/command", command.get()).send(&server.url);
         assert_eq!(response.status, 200, "{line}: {response:?}");
