@@ -11,11 +11,11 @@ use crate::error::Error;
 /// How deeply the arrays and maps of a response may nest. Decoding is recursive, and must not overflow the stack.
 const MAX_DEPTH: usize = 128;
 
-/// Encodes a value in MessagePack. Fields are encoded by name, so a later version of the service can add some.
+/// Encodes a value in MessagePack. Fields are encoded by name, so that a later version of the service can add fields.
 /// Like the service, this uses serde's human-readable form, in which a UUID is text.
 ///
-/// Refuses a value that would decode as another one, such as `Some(None)`. The service only sees the changed value, so it
-/// cannot notice that.
+/// Fails if the value would decode as a different value. For example, `Some(None)` would decode as `None`. The client
+/// has to check this, because the service sees only the decoded value and cannot notice the change.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
     serialize_unchanged(value).map_err(Error::Encode)
 }
@@ -45,10 +45,11 @@ fn deserialize<T: DeserializeOwned>(body: &[u8]) -> Result<T, rmp_serde::decode:
     T::deserialize(&mut from)
 }
 
-/// Walks the value without its type, because the decoder does not count the depth of enums.
+/// Fails if the body nests deeper than `MAX_DEPTH`. This is a separate pass that treats the body as plain arrays and
+/// maps, because the depth limit of `rmp_serde` does not count nested enums when it decodes a typed value.
 fn check_depth(body: &[u8]) -> Result<(), rmp_serde::decode::Error> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(body);
-    // This limit is exclusive.
+    // `rmp_serde` fails as soon as the depth reaches its limit, so add one to allow exactly `MAX_DEPTH` levels.
     deserializer.set_max_depth(MAX_DEPTH + 1);
     IgnoredAny::deserialize(&mut deserializer)?;
     Ok(())
@@ -80,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_client_and_the_replica_refuse_the_same_values() {
-        let ours = include_str!("../../raft-replica/src/machine/codec/fingerprint.rs");
+        let ours = include_str!("encoding/fingerprint.rs");
         let theirs = include_str!("../../raft-replica/src/machine/codec/fingerprint.rs");
         assert!(ours == theirs, "the two copies of fingerprint.rs differ");
     }
