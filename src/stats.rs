@@ -312,7 +312,8 @@ pub(crate) enum ConnectionFailure {
 }
 
 impl ConnectionFailure {
-    /// Returns whether no server listens at the peer's address.
+    /// Returns whether the peer's machine answered, but did not accept the connection: either nothing listens at the
+    /// address, or the handshake with the listener failed.
     pub(crate) fn is_refusal(self) -> bool {
         matches!(self, Self::Refused | Self::Handshake | Self::OwnKeyRejected)
     }

@@ -4,12 +4,12 @@
 //! [`Outlet`] to each peer. The input thread receives through one [`Inlet`]. The output thread
 //! wakes the input thread through a [`Waker`].
 //!
-//! Between machines, `zmq` carries the frames of a cluster without keys, and `sockets` those of a
-//! cluster with keys. [`memory`] carries frames between servers of one process, and simulates the
-//! faults of a network.
+//! There are three transports. Between machines, a cluster without keys uses `zmq`, and a cluster with keys uses
+//! `sockets`, which speaks TLS. [`memory`] carries frames between servers of one process, and simulates the faults of a
+//! network.
 //!
-//! A transport may lose, duplicate and reorder frames, and the link corrects that. Only
-//! [`Inlet::wait`] may block.
+//! A transport may lose, duplicate and reorder frames. The link layer above it repairs these faults. Of the methods in
+//! this interface, only [`Inlet::wait`] may block.
 
 mod allocator;
 mod connector;
@@ -42,49 +42,53 @@ use crate::link::frame::Frame;
 use crate::link::wire::DecodeError;
 use crate::stats::ConnectionFailure;
 
-/// The transport of a server that listens on its url.
+/// The handles that a transport returns once it listens on a server's url. The server's threads send and receive
+/// through them.
 pub(crate) struct Binding {
     pub(crate) dialer: Box<dyn Dialer>,
     pub(crate) inlet: Box<dyn Inlet>,
-    /// Wakes the inlet.
+    /// Wakes the input thread while it waits on `inlet`.
     pub(crate) waker: Box<dyn Waker>,
-    /// Receives a signal when a connection to a peer changes.
+    /// Receives a signal when an outlet needs to be polled, for example because a connection attempt has finished. The
+    /// output thread waits on this channel.
     pub(crate) notified: Receiver<()>,
 }
 
-/// Opens connections to peers, when the server starts and when its configuration changes.
+/// Creates the outlet for each peer, when the server starts and when its configuration changes.
 pub(crate) trait Dialer: Send + Sync {
-    /// Returns an outlet to a peer at this url. It does not connect yet.
+    /// Returns an outlet to the peer at `url`. The outlet does not connect until its `connect` method is called.
     fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet>;
 }
 
 /// Connects to one peer, and sends frames to it. The [`Connector`] decides when to connect.
 pub(crate) trait Outlet: Send {
-    /// Closes the connection, if there is one, and starts to make another. [`poll`](Self::poll)
-    /// returns the result.
+    /// Closes the current connection, if there is one, and starts a new connection attempt. [`poll`](Self::poll) later
+    /// returns the result of the attempt.
     fn connect(&mut self, timeouts: Timeouts);
 
-    /// Returns the next change of the connection.
+    /// Returns the next change in the state of the connection, if there is one.
     fn poll(&mut self, now: Duration) -> Option<ConnectionEvent>;
 
-    /// Returns when to [poll](Self::poll) again. Other changes wake the output thread.
+    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the outlet needs to be polled
+    /// earlier, the transport wakes the output thread.
     fn poll_timeout(&self) -> Option<Duration> {
         None
     }
 
-    /// Sends a frame, which may get lost. Fails if the connection is lost.
+    /// Sends a frame, without any guarantee of delivery. Fails if there is no working connection.
     fn send(&mut self, frame: Frame) -> io::Result<()>;
 
-    /// Notes that the last connection did not lead to the peer. If the peer has several addresses,
-    /// the next attempt begins with another one.
+    /// Records that the last connection was established but never reached the peer, for example because another program
+    /// listens at that address. If the peer has several addresses, the next attempt begins with another one.
     fn skip_address(&mut self) {}
 
-    /// Sets the keys of the cluster. Returns whether a new connection is necessary.
+    /// Replaces the keys of the cluster. Returns whether the caller must reconnect in order to use the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) -> bool {
         false
     }
 
-    /// Returns how long the system may take to repair a connection on which frames get lost.
+    /// Returns how long the operating system may need to repair a stalled connection, for example by switching to
+    /// smaller packets. The connector waits at least this long before it replaces a silent connection.
     fn repair_time(&self) -> Duration {
         Duration::ZERO
     }
@@ -100,11 +104,11 @@ pub(crate) enum ConnectionEvent {
     Made,
     /// The other side or the operating system closed the connection.
     Lost,
-    /// There is no connection, or it does not lead to the peer.
+    /// The connection attempt failed, or the connection turned out not to reach the peer.
     Failed(ConnectionFailure),
 }
 
-/// Receives the frames of all peers. After an error, the inlet can receive nothing more.
+/// Receives the frames of all peers. Every error is fatal: the inlet cannot receive anything afterwards.
 pub(crate) trait Inlet: Send {
     /// Returns the next frame, or `None` if none is waiting.
     fn receive(&mut self) -> io::Result<Option<Received>>;
@@ -123,12 +127,13 @@ pub(crate) trait Inlet: Send {
     /// only after [`receive`](Self::receive) and [`poll_rejection`](Self::poll_rejection) have returned `None`.
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()>;
 
-    /// Sets the keys of the cluster. From now on, the inlet returns no frame that was sent with
-    /// another key.
+    /// Replaces the keys of the cluster. From now on, the inlet returns only frames from connections that were
+    /// authenticated with one of the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) {}
 
-    /// Call this instead of [`wait`](Self::wait) after a turn if the thread does not wait. Otherwise
-    /// the inlet misses the events of its sockets.
+    /// Checks for socket events, or arranges for the next turn to do so, without blocking. After each turn of its loop,
+    /// the input thread must call either this method or [`wait`](Self::wait). If it called neither, the inlet would
+    /// miss the events of its sockets.
     fn rearm(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -136,7 +141,7 @@ pub(crate) trait Inlet: Send {
 
 /// Ends the [wait](Inlet::wait) of an inlet from another thread.
 pub(crate) trait Waker: Send {
-    /// Ends the current wait, or else the next one.
+    /// Ends the current wait. If the inlet is not waiting, its next wait returns at once.
     fn wake(&self);
 }
 

@@ -10,14 +10,14 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
-/// The shortest time between two attempts to connect. Each failure doubles it.
+/// The initial backoff between two connection attempts, before jitter is applied. Each failure doubles the backoff.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 
-/// The longest time between two attempts.
+/// The upper limit of the backoff between two connection attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// How often the timeout of a silent connection doubles at most. A connection that is broken for
-/// good must not stay long.
+/// The maximum number of times that the silence timeout is doubled. The limit ensures that a permanently broken
+/// connection is still replaced fairly soon.
 const MAX_DOUBLINGS: u32 = 2;
 
 /// Keeps a connection to one peer.
@@ -31,25 +31,29 @@ const MAX_DOUBLINGS: u32 = 2;
 pub(crate) struct Connector {
     outlet: Box<dyn Outlet>,
     state: State,
-    /// How long the peer may confirm nothing before its connection is replaced.
+    /// How long a connection may be silent before it is replaced. A connection is silent while there is no sign that
+    /// this server's frames reach the peer.
     silence_timeout: Duration,
-    /// How long it took to make the connection. The peer may need as long for its own one, and can
-    /// confirm nothing before.
+    /// How long it took to establish the current connection. The silence timeout starts this much later, because the
+    /// peer sends its acknowledgements over a connection of its own, which may take just as long to establish.
     setup_time: Duration,
     reconnect_grace: Duration,
-    /// How many attempts and connections in a row did not reach the peer.
+    /// The number of consecutive attempts and connections that failed to reach the peer. It determines the backoff.
     failures: u32,
-    /// How many connections in a row the peer never confirmed. Each doubles the timeout: the link may just be slow, and
-    /// then a new connection only sends the same frames again.
+    /// The number of consecutive connections that timed out without any acknowledgement from the peer. Each of them
+    /// doubles the silence timeout. This is because the network may just be slow, in which case reconnecting does not
+    /// help and only causes the same frames to be sent again.
     silent: u32,
-    /// The time limits of the next attempt. Each unanswered attempt doubles them, until the peer
-    /// confirms a connection.
+    /// The time limits for the next attempt. They double after each attempt that times out, and are reset once a
+    /// connection is confirmed to reach the peer.
     timeouts: Timeouts,
-    /// Whether the other side closed the last connection. Only then do refusals indicate a crash.
+    /// Whether the other side closed the last connection. A closed connection followed by refused attempts indicates
+    /// that the peer has crashed. Refused attempts alone do not.
     was_closed: bool,
-    /// When the peer began to refuse connections, if it had closed one before.
+    /// The time since which the peer has been refusing connections. This is tracked only after the other side has
+    /// closed a connection (see `was_closed`).
     refuses_since: Option<Duration>,
-    /// The state of a random number generator.
+    /// The state of the random number generator that adds jitter to the backoff.
     random: u64,
 }
 
@@ -69,8 +73,8 @@ enum State {
 }
 
 impl Connector {
-    /// Connects as soon as it is [polled](Self::poll). The seed spreads the attempts of servers that
-    /// fail at the same time.
+    /// Creates a connector that makes its first attempt as soon as it is [polled](Self::poll). `seed` determines the
+    /// jitter of the backoff, which keeps servers that fail at the same time from retrying in lockstep.
     pub(crate) fn new(outlet: Box<dyn Outlet>, limits: &Limits, seed: u64, now: Duration) -> Self {
         let silence_timeout = (limits.heartbeat * 3).max(limits.peer_timeout * 3 / 5);
         Self {
@@ -92,8 +96,10 @@ impl Connector {
         matches!(self.state, State::Connected { .. })
     }
 
-    /// Connects if that is due, and returns the next change of the connection. `confirmed_at` is
-    /// the last sign that a connection works: the peer heard this server, or began to be heard.
+    /// Starts a connection attempt if one is due, and returns the next change in the state of the connection.
+    ///
+    /// `confirmed_at` is the latest time at which there was evidence that the peer is reachable: either the peer
+    /// received a frame from this server, or this server started to receive frames from the peer.
     pub(crate) fn poll(
         &mut self,
         confirmed_at: Duration,
@@ -101,8 +107,9 @@ impl Connector {
     ) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
-            // A peer that just connected to this server can be reached, too. The last attempt may still wait for DNS.
-            // The peer may also have moved, so its old address gets little time.
+            // The peer has shown a sign of life since the last attempt began, so it is probably reachable now. Start a
+            // new attempt at once, even if the last one is still running, because that one may be stuck waiting for
+            // DNS. Use the shortest timeouts: the peer may have moved, and the attempt tries its old address first.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {
@@ -141,14 +148,15 @@ impl Connector {
             }
             (ConnectionEvent::Lost, State::Connected { since }) => {
                 self.was_closed = true;
-                // Other programs accept connections and close them, too.
+                // The connection was closed before the peer confirmed anything. An unrelated program may have accepted
+                // and closed it, so count this as a failed attempt, and try another address.
                 if confirmed_at <= since {
                     self.outlet.skip_address();
                     return Some(self.fail(ConnectionFailure::Handshake, since, now));
                 }
                 self.state = State::Waiting { tried: now, until: now };
             }
-            // This is a late event of the last connection. There may be another one.
+            // This event belongs to an earlier connection. Ignore it, and check for a further event.
             _ => return self.poll(confirmed_at, now),
         }
         Some(event)
@@ -162,7 +170,8 @@ impl Connector {
         self.state = State::Trying { since: now };
     }
 
-    /// Plans the next attempt. The last one began at `since`.
+    /// Records a failure, schedules the next attempt, and returns the event to report. The backoff is measured from
+    /// `since`, the time at which the failed attempt or connection began.
     fn fail(
         &mut self,
         cause: ConnectionFailure,
@@ -172,7 +181,8 @@ impl Connector {
         if cause == ConnectionFailure::Unanswered {
             self.timeouts = self.timeouts.doubled();
         }
-        // Other failures say nothing about the peer, so the time starts again.
+        // Only an unbroken series of refusals indicates a crash. Any other failure, such as a timeout, does not show
+        // whether the peer is running, so restart the measurement.
         if self.refuses_since.is_some() && !cause.is_refusal() {
             self.refuses_since = Some(now);
         }
@@ -191,7 +201,8 @@ impl Connector {
     fn next_backoff(&mut self) -> Duration {
         let doubled = MIN_BACKOFF.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
-        // The generator of Knuth's MMIX. Its first bits are the best ones.
+        // This is the linear congruential generator of Knuth's MMIX. Its high bits are the most random, so the top
+        // three are used to scale the backoff by a factor between 8/16 and 15/16.
         self.random = self
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -199,18 +210,20 @@ impl Connector {
         doubled.min(MAX_BACKOFF) * (8 + (self.random >> 61) as u32) / 16
     }
 
-    /// Returns when to replace a connection if `confirmed_at` remains the last sign that it works.
+    /// Returns the time at which the connection that was established at `since` counts as silent and is replaced,
+    /// assuming that no confirmation newer than `confirmed_at` arrives.
     fn silent_at(&self, since: Duration, confirmed_at: Duration) -> Duration {
         confirmed_at.max(since + self.setup_time)
             + self.silence_timeout * (1 << self.silent.min(MAX_DOUBLINGS))
     }
 
-    /// Returns how long the peer has refused connections since it closed the last one.
+    /// Returns how long the peer has been refusing connections, or `None` unless the peer closed the last connection.
+    /// The failure detector uses this to recognize a crash without waiting for the peer timeout.
     pub(crate) fn refuses_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.refuses_since?))
     }
 
-    /// Returns when to [poll](Self::poll) again if nothing happens before.
+    /// Returns the time at which the caller must call [`poll`](Self::poll) again, at the latest.
     pub(crate) fn poll_timeout(&self, confirmed_at: Duration) -> Option<Duration> {
         let due = match self.state {
             State::Waiting { until, .. } => Some(until),
@@ -220,12 +233,12 @@ impl Connector {
         [due, self.outlet.poll_timeout()].into_iter().flatten().min()
     }
 
-    /// Sends a frame, which may get lost. Fails if there is no connection.
+    /// Sends a frame, without any guarantee of delivery. Fails if there is no connection.
     pub(crate) fn send(&mut self, frame: Frame) -> io::Result<()> {
         self.outlet.send(frame)
     }
 
-    /// Connects to another address.
+    /// Closes the current outlet and switches to `outlet`, which leads to the peer's new url. The next poll connects.
     pub(crate) fn reroute(&mut self, outlet: Box<dyn Outlet>, now: Duration) {
         let previous = std::mem::replace(&mut self.outlet, outlet);
         previous.close(Duration::ZERO);
@@ -247,13 +260,15 @@ impl Connector {
         self.state = State::Waiting { tried: now, until: now };
     }
 
-    /// Notes that this process did not run for `pause`, which does not count.
+    /// Records that this process was suspended for `pause`. The start time of the current attempt or connection is
+    /// moved forward by that amount, so that the pause does not count as silence of the peer.
     pub(crate) fn handle_pause(&mut self, pause: Duration, now: Duration) {
         let (State::Waiting { tried: since, .. }
         | State::Trying { since }
         | State::Connected { since }) = &mut self.state;
         *since += pause;
-        // The peer may have accepted connections during the pause, so the time starts again.
+        // This server made no attempts during the pause, so it cannot know that the peer kept refusing connections.
+        // Restart the measurement.
         if self.refuses_since.is_some() {
             self.refuses_since = Some(now);
         }

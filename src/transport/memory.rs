@@ -1,8 +1,8 @@
 //! The transport within one process. Frames pass through channels.
 //!
-//! With the feature `testing`, servers run over the [`network`] in real time. The simulation runs them
-//! over the same network in virtual time. The model and the unit tests hold the
-//! other ends of the channels themselves, and decide which frames arrive.
+//! It has three kinds of users. With the feature `testing`, servers run over the simulated [`network`] in real time.
+//! The simulation runs servers over the same network in virtual time. The model checker and the unit tests use no
+//! network: they hold the other ends of the channels themselves, and decide which frames arrive.
 
 #[cfg(feature = "testing")]
 pub(crate) mod attachment;
@@ -19,22 +19,23 @@ use crate::link::frame::Frame;
 use crate::link::wire;
 use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Timeouts, Waker};
 
-/// Something that a server passes to the network for one peer.
+/// A frame or a connection request that an outlet passes to the network.
 #[derive(Clone, Debug)]
 pub(crate) enum Sent {
     Frame(Frame),
-    /// The server makes a new connection. Undelivered frames are lost.
+    /// The server asks for a new connection to the peer. Frames that are still in flight on the old connection may be
+    /// lost.
     Connect,
 }
 
 /// Sends frames to one peer.
 pub(crate) struct MemoryOutlet {
-    /// Passes them to the network. Returns an error if the network ended.
+    /// Passes a frame or a connection request to the network. Returns an error if the network no longer exists.
     send: Box<dyn FnMut(Sent) -> io::Result<()> + Send>,
     events: Receiver<ConnectionEvent>,
 }
 
-/// The network's end of the connection of an outlet.
+/// The handle through which the network reports connection events to the outlet that owns the connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     events: Sender<ConnectionEvent>,
@@ -42,7 +43,7 @@ pub(crate) struct Owner {
     notify: Sender<()>,
 }
 
-/// The network's end of an outlet.
+/// The channel on which a test receives everything that an outlet sends.
 #[cfg(test)]
 pub(crate) type Departures = Receiver<Sent>;
 
@@ -62,8 +63,8 @@ impl MemoryOutlet {
         (Self::over(send, events), departures)
     }
 
-    /// Creates an outlet that sends into a channel. The simulation decides what happens to the
-    /// connection.
+    /// Creates an outlet that sends into a channel. The simulation decides whether connection attempts succeed and when
+    /// connections break, and reports this through `events`.
     #[cfg(test)]
     pub(crate) fn simulated(events: Receiver<ConnectionEvent>) -> (Self, Departures) {
         let (sender, departures) = unbounded();
@@ -80,13 +81,14 @@ impl MemoryOutlet {
 }
 
 impl Owner {
-    /// Also returns where the outlet receives the events. `notify` wakes its thread.
+    /// Creates the handle, together with the channel on which the outlet receives the reported events. `notify` wakes
+    /// the output thread after each event.
     pub(crate) fn new(notify: Sender<()>) -> (Self, Receiver<ConnectionEvent>) {
         let (events, receiver) = unbounded();
         (Self { events, notify }, receiver)
     }
 
-    /// Reports an event of the connection. The server may have ended.
+    /// Reports a connection event to the outlet, and wakes the output thread. Does nothing if the server has stopped.
     pub(crate) fn report(&self, event: ConnectionEvent) {
         let _ = self.events.send(event);
         let _ = self.notify.try_send(());
@@ -96,9 +98,9 @@ impl Owner {
 impl Outlet for MemoryOutlet {
     /// Ignores the time limits, because connections within a process take no time.
     fn connect(&mut self, _timeouts: Timeouts) {
-        // The events of the last connection no longer matter.
+        // Discard the pending events, which belong to the previous connection.
         while self.events.try_recv().is_ok() {}
-        // A network that ended delivers nothing anyway.
+        // Sending fails only if the network no longer exists, in which case there is nothing to connect to.
         let _ = (self.send)(Sent::Connect);
     }
 
@@ -106,14 +108,15 @@ impl Outlet for MemoryOutlet {
         self.events.try_recv().ok()
     }
 
-    /// Encodes and decodes the frame, so that the bytes are tested too.
+    /// Passes the frame to the network. The frame is first encoded and decoded again, so that tests also exercise the
+    /// wire format.
     fn send(&mut self, frame: Frame) -> io::Result<()> {
         let header = wire::encode_header(&frame.header, &frame.payload);
         let frame = wire::decode(&header, frame.payload.body).map_err(io::Error::other)?;
         (self.send)(Sent::Frame(frame))
     }
 
-    /// Frames in flight still arrive.
+    /// Drops the outlet. Frames that are already in flight still arrive.
     fn close(self: Box<Self>, _linger: Duration) {}
 }
 
@@ -121,11 +124,11 @@ impl Outlet for MemoryOutlet {
 pub(crate) struct MemoryInlet {
     arrivals: Receiver<Received>,
     wake_ups: Receiver<()>,
-    /// Dropped together with the inlet.
+    /// A guard that releases the server's address in the network when the inlet is dropped.
     _address: Option<Box<dyn Send>>,
 }
 
-/// The network's end of an inlet.
+/// The handle through which the network delivers frames to an inlet.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrivals {
     frames: Sender<Received>,
@@ -149,7 +152,8 @@ impl MemoryInlet {
         (inlet, MemoryWaker(waker), network)
     }
 
-    /// Keeps the address at which the server listens, and drops it with the inlet.
+    /// Stores `address`, a guard that keeps the server's address registered in the network. The address is released
+    /// when the inlet is dropped.
     #[cfg(feature = "testing")]
     pub(crate) fn listening_at(self, address: impl Send + 'static) -> Self {
         Self { _address: Some(Box::new(address)), ..self }
@@ -157,7 +161,7 @@ impl MemoryInlet {
 }
 
 impl Arrivals {
-    /// Delivers a frame. The frame is lost if the server ended.
+    /// Delivers a frame to the inlet. The frame is discarded if the server has stopped.
     pub(crate) fn put(&self, frame: Frame) {
         let _ = self.frames.send(Received { frame: Ok(frame), authenticated: None });
     }
@@ -168,13 +172,13 @@ impl Arrivals {
         self.frames.len()
     }
 
-    /// Clears the wake-up signal, as a wait of the inlet does.
+    /// Clears the pending wake-up signal, as `Inlet::wait` would.
     #[cfg(test)]
     pub(crate) fn take_wake_up(&self) {
         let _ = self.wake_ups.try_recv();
     }
 
-    /// Returns whether a wait of the inlet would end at once.
+    /// Returns whether `Inlet::wait` would return at once, because a frame or a wake-up signal is pending.
     #[cfg(test)]
     pub(crate) fn is_ready(&self) -> bool {
         !self.frames.is_empty() || !self.wake_ups.is_empty()

@@ -1,4 +1,4 @@
-//! The parts that both transports for real networks use: libzmq, and TLS on plain sockets.
+//! Code shared by the two transports for real networks: the libzmq transport and the TLS transport.
 
 mod attempt;
 pub(super) mod bind;

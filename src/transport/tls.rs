@@ -25,13 +25,15 @@ use rustls::{CommonState, ConnectionCommon};
 
 use crate::key::PublicKey;
 
-/// The only byte of application data from the acceptor.
+/// The byte with which the acceptor tells a client that the client's key was accepted. The acceptor sends no other
+/// application data.
 const CONFIRMATION: u8 = b'+';
 
-/// Passes the first of these bytes to rustls, and removes them from the slice.
+/// Passes as many of `bytes` to rustls as it accepts in one read, and lets rustls process them. Advances `bytes` past
+/// the consumed part.
 fn feed<Side>(tls: &mut ConnectionCommon<Side>, bytes: &mut &[u8]) -> io::Result<()> {
     if tls.read_tls(bytes)? == 0 {
-        // These bytes follow a `close_notify`.
+        // rustls accepts no more bytes once the other side has closed the TLS session with `close_notify`.
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     tls.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -65,12 +67,14 @@ fn take_output<Side>(tls: &mut ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
     while tls.wants_write() {
         tls.write_tls(&mut bytes)?;
     }
-    // The limit for waiting bytes does not count spare capacity.
+    // The result may be queued, and the queue's memory limit counts only the vector's length. Free the spare capacity,
+    // which would go uncounted.
     bytes.shrink_to_fit();
     Ok(bytes)
 }
 
-/// Returns the key of the other side, after the handshake proves it.
+/// Returns the public key of the other side. Returns `None` until the handshake is complete, because only a complete
+/// handshake proves that the other side holds the matching secret key.
 fn proven_key(tls: &CommonState) -> Option<PublicKey> {
     if tls.is_handshaking() {
         return None;

@@ -51,14 +51,16 @@ pub(crate) fn listen(endpoint: &str, limits: Limits) -> io::Result<Binding> {
 }
 
 struct ZmqDialer {
-    /// The reference count of each context shows how many peers use it.
+    /// The libzmq contexts that have been created so far. Each peer's outlet holds a reference to its context, so the
+    /// reference count shows roughly how many peers use a context.
     contexts: Mutex<Vec<Arc<zmq::Context>>>,
     launcher: Launcher,
     max_held: usize,
 }
 
 impl ZmqDialer {
-    /// Returns a context with space for the sockets of another peer.
+    /// Returns a context that has capacity for the sockets of one more peer. Creates a new context if all existing ones
+    /// are full.
     fn context(&self) -> Arc<zmq::Context> {
         let mut contexts = self.contexts.lock().unwrap_or_else(PoisonError::into_inner);
         let free = contexts.iter().find(|context| Arc::strong_count(context) <= PEERS_PER_CONTEXT);

@@ -1,4 +1,5 @@
-//! Formats the log as JSON. The feature `json` of `tracing-subscriber` would add a crate to the build of every service.
+//! Formats the log as lines of JSON. We do not use the `json` feature of `tracing-subscriber`, because it would add
+//! another crate to the build of every service.
 
 use std::fmt;
 
@@ -11,11 +12,12 @@ use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, FormattedFields};
 use tracing_subscriber::registry::LookupSpan;
 
-/// Writes each event as one object, with its fields, `timestamp`, `level`, `target` and the fields of its `span`.
+/// Writes each event as one JSON object. The object has the keys `timestamp`, `level` and `target`, the event's own
+/// fields, and a nested object `span` with the fields of the enclosing span, if there is one.
 pub(crate) struct JsonLines;
 
-/// The members of an object as JSON text, each after a comma. The request log writes a line for each request, so this
-/// builds no tree of values.
+/// Collects the members of a JSON object as text of the form `,"name":value`. Writing the text directly is cheaper than
+/// building a `serde_json::Value`, which matters because a service may log a line for every request.
 struct Members {
     text: Vec<u8>,
     result: fmt::Result,

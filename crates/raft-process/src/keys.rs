@@ -1,4 +1,4 @@
-//! The rule that protects the port for peers.
+//! Refuses to run a server without keys if other machines can reach its port for peers.
 
 use std::net::SocketAddr;
 
@@ -33,7 +33,8 @@ pub(crate) fn require_keys(config: &Config, pid: Pid) -> Result<(), MissingKeys>
     Ok(())
 }
 
-/// A server with any other host name than `localhost` listens on all addresses, so this needs no lookup.
+/// Returns whether only this machine can reach a server at `url`. No DNS lookup is needed, because a server whose url
+/// has any host name other than `localhost` listens on all addresses, wherever that name points.
 fn is_local_url(url: &str) -> bool {
     match url.strip_prefix("tcp://") {
         Some(address) => {

@@ -12,7 +12,8 @@ use crate::keys::{MissingKeys, require_keys};
 /// The options common to all servers with a replica. A program flattens them into its own parser.
 #[derive(Clone, Debug, clap::Args)]
 #[command(about = None, long_about = None)]
-// clap names a group after its struct, and a user's struct may have the same name.
+// Set the id explicitly. By default, clap names the argument group after the struct, which would collide with a user's
+// struct that is also called `ServerOptions`.
 #[group(id = "raft-process")]
 pub struct ServerOptions {
     /// The server to run: its `mypid` in the configuration

@@ -1,5 +1,5 @@
-//! Writes to stdout and stderr from threads of their own, because a write to a full pipe blocks until its reader
-//! continues.
+//! Writes to stdout and stderr from dedicated threads. A write to a full pipe blocks until the other end reads from it,
+//! and that must not stall the threads of a server.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -10,16 +10,19 @@ use std::{iter, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-/// How many lines may wait for a stream. Further lines are dropped.
+/// How many lines can be queued for one stream. While the queue is full, new lines are dropped.
 const CAPACITY: usize = 4_096;
 
-/// How many lines may wait before details are dropped. A log of each request must leave space for warnings.
+/// The queue length from which lines at the levels `DEBUG` and `TRACE` are dropped. It is below `CAPACITY`, so that
+/// verbose output, such as a line for each request, leaves space for warnings.
 const DETAIL_CAPACITY: usize = 3_072;
 
-/// The most bytes that a pipe takes atomically. Larger writes could mix with the lines of another process.
+/// The maximum size of a batch of lines, which is the most that a pipe writes atomically. A larger write could be
+/// interleaved with the output of another process.
 const BATCH_BYTES: usize = 4_096;
 
-/// For how long lines gather after a write. Otherwise each line of a busy log would cost a wake-up and a system call.
+/// How long the thread sleeps after a write, so that new lines accumulate into a batch. Otherwise each line of a busy
+/// log would cost a wake-up and a system call.
 const BATCH_TIME: Duration = Duration::from_millis(20);
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -40,16 +43,16 @@ pub struct Printer {
     name: &'static str,
     write: fn(&[u8]) -> io::Result<()>,
     queue: OnceLock<Sender<Job>>,
-    /// The lines that were dropped since the last report.
+    /// How many lines have been dropped since the last warning about dropped lines.
     dropped: AtomicU64,
 }
 
-/// Writes lines that a slow stream drops before the others.
+/// A writer for low-priority lines. If the stream is slow, these lines are dropped before ordinary ones are.
 pub(crate) struct Details<'a>(&'a Printer);
 
 enum Job {
     Print(Vec<u8>),
-    /// The thread drops this sender after it prints all earlier lines.
+    /// Asks the printing thread to drop this sender once it has written all earlier lines, which wakes `drain`.
     Drain(Sender<()>),
 }
 
@@ -66,7 +69,8 @@ impl Printer {
     pub fn start(&'static self) -> io::Result<()> {
         let (queue, jobs) = bounded(CAPACITY);
         thread::Builder::new().name(self.name.to_owned()).spawn(move || self.run(&jobs))?;
-        // After an earlier start, this drops the new queue, which ends the new thread.
+        // If the printer has already been started, `set` fails and the new sender is dropped, which ends the thread
+        // that was just spawned.
         let _ = self.queue.set(queue);
         Ok(())
     }
@@ -91,7 +95,8 @@ impl Printer {
         }
     }
 
-    /// Queues a line, unless `capacity` lines are waiting.
+    /// Queues a line, or drops it if at least `capacity` lines are already queued. If the thread has not been started,
+    /// writes the line directly.
     fn submit(&self, mut line: Vec<u8>, capacity: usize) {
         let Some(queue) = self.queue.get() else { return self.write_out(&mut line) };
         if queue.len() >= capacity || queue.try_send(Job::Print(line)).is_err() {
@@ -126,13 +131,14 @@ impl Printer {
     }
 
     fn write_out(&self, lines: &mut Vec<u8>) {
-        // A closed stream or a full disk must not stop a server, and there is nowhere to report it.
+        // Ignore errors. A closed stream or a full disk must not stop a server, and there is nowhere to report them.
         let _ = (self.write)(lines);
         lines.clear();
     }
 }
 
-/// Prints or drops the bytes of each write as a whole. `tracing` formats an event before it writes it.
+/// Treats the bytes of each `write` call as one unit, which is either printed or dropped. Log lines are therefore never
+/// cut, because `tracing` formats a whole event before it writes the event in one call.
 impl Write for &Printer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.submit(bytes.to_vec(), CAPACITY);

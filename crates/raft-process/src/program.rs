@@ -32,7 +32,7 @@ pub fn main<A: clap::Parser, E: Into<BoxError>>(run: impl FnOnce(A) -> Result<()
         }
         Err(help) => help.exit(),
     });
-    // The error follows the log if both streams go to the same place.
+    // Drain the log first, so that the error is printed after it if stdout and stderr go to the same place.
     STDOUT.drain();
     let code = result.unwrap_or_else(|error| {
         STDERR.print(format_args!("error: {error}"));
@@ -65,7 +65,7 @@ pub fn print_panics() {
             report = format!("{report}\n{backtrace}");
         }
         STDERR.print(report);
-        // The process may end as soon as this hook returns.
+        // Wait for the report to be written, because the process may end as soon as this hook returns.
         STDERR.drain();
     }));
 }
@@ -119,7 +119,7 @@ impl LogOptions {
             LogFormat::Text => layer.boxed(),
             LogFormat::Json => layer.fmt_fields(JsonLines).event_format(JsonLines).boxed(),
         };
-        // This fails only if there is a subscriber already.
+        // This fails only if the program has already installed a subscriber, which then stays in place.
         let _ = registry().with(filter).with(layer).try_init();
         Ok(())
     }

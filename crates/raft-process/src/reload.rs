@@ -13,11 +13,12 @@ use signal_hook::{SigId, flag};
 
 use crate::{BoxError, describe};
 
-/// How often the files are read. File notifications would miss some updates, because tools replace
-/// symbolic links and whole volumes.
+/// How often the files are read. We poll because notifications such as inotify would miss updates by tools that replace
+/// a symbolic link or a whole volume.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How many polls in a row may skip files that keep changing. A revocation must not wait for a quiet moment.
+/// How many polls in a row may ignore new content because the files are still changing. The limit ensures that an
+/// update, such as the revocation of a token, takes effect even if the files never stop changing.
 const MAX_SKIPPED_POLLS: u32 = 3;
 
 /// The files from which a value is loaded. `Display` names them for the log, such as `the tokens in /etc/tokens`.
@@ -47,7 +48,8 @@ pub trait Source: Display {
 /// The last accepted content of some files. A [`Watcher`] updates it.
 pub struct Reloadable<S: Source> {
     source: S,
-    /// Readers and the writer only copy or swap the pointer, so a poisoned lock still holds a complete value.
+    /// The value in use. Lock poisoning can be ignored, because the lock is held only to clone or replace the `Arc`, so
+    /// it always contains a complete value.
     current: RwLock<Arc<S::Value>>,
 }
 
@@ -125,7 +127,8 @@ impl<S: Source> Watcher<S> {
         }
         self.skipped_polls = 0;
 
-        // A poll logs only changes, but the sender of a signal always gets an answer.
+        // After a poll, log only if something has changed. After SIGHUP, always log the outcome, because the operator
+        // who sent the signal is waiting for it.
         let is_asked = trigger == Trigger::Signal;
         let is_changed = read != Ok(self.current());
         let refusal = read.and_then(|new| self.accept(new)).err();
@@ -159,7 +162,8 @@ impl<S: Source> Watcher<S> {
     }
 }
 
-/// A thread that reloads files. It does nothing else, because a file system can hang. Dropping this ends the thread.
+/// A thread that reloads files. Reloading has a thread of its own, because a file system can hang. Dropping this value
+/// ends the thread.
 #[derive(Debug)]
 pub struct Reloader(SigId);
 
@@ -190,7 +194,8 @@ impl Reloader {
 
 impl Drop for Reloader {
     fn drop(&mut self) {
-        // This closes the socket of the handler. SIGHUP does not get its default action back.
+        // Unregistering the handler closes its end of the socket pair, which ends the thread. It does not restore the
+        // default action of SIGHUP, so the signal still does not end the process.
         unregister(self.0);
     }
 }
@@ -201,7 +206,8 @@ impl Drop for Reloader {
 ///
 /// If the handler cannot be installed.
 pub fn survive_sighup() -> io::Result<()> {
-    // Nothing reads this flag. Unlike an ignored signal, a handler is not passed on to child processes.
+    // Install a handler that sets a flag which nothing reads. Ignoring the signal would also work, but child processes
+    // would inherit that setting, whereas they do not inherit a handler.
     flag::register(SIGHUP, Arc::default())?;
     Ok(())
 }

@@ -189,9 +189,10 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 
 /// Returns the commands that follow the snapshot of a backup. It reads the backup as it goes, and holds one batch at a time.
 ///
-/// The list includes retries and refused commands. To tell their [outcome](LoggedCommand::outcome), this function replays
-/// the table of request ids. A machine on disk keeps that table in its database, which is therefore copied to a file in the
-/// [temporary directory](std::env::temp_dir). The outcomes may be wrong after a command that deletes this table.
+/// The list includes retries and refused commands. To determine each command's [outcome](LoggedCommand::outcome), this
+/// function replays the table of request ids. A machine on disk keeps that table in its database, so the database is
+/// copied to a file in the [temporary directory](std::env::temp_dir). If a command deletes the table of request ids,
+/// the outcomes of later commands may be wrong.
 ///
 /// The backup of a stopped server may end with commands that were never committed. They get the outcome that they would
 /// have after a restore.

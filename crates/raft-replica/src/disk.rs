@@ -9,8 +9,8 @@
 //! | [`tree`] | walks the pages of a checkpoint, to verify and to copy them |
 //! | [`volume`] | adds checksums and frozen views to a plain file |
 //!
-//! A running server reaches its database only through `Host` and `SnapshotStore`. Only tests go deeper: the
-//! `DiskSimulation` in `testing`, and the fuzz targets through `internals`.
+//! A running server accesses its database only through the traits `Host` and `SnapshotStore`. Only test code uses the
+//! lower modules directly: `DiskSimulation` in `testing` does, and so do the fuzz targets, through `internals`.
 
 mod adapter;
 mod checkpoints;

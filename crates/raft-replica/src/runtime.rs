@@ -70,10 +70,10 @@ use self::workers::{
 use crate::engine::output::{ApplyJob, JobResult, LogJob, ReadJob, SnapshotJob};
 use crate::storage::{Directory, Files, LogMaintenance};
 
-/// The pause before the log tries a delayed write again.
+/// How long the log thread waits before it retries a write that failed temporarily, for example on a full disk.
 pub(crate) const WRITE_RETRY: Duration = Duration::from_millis(500);
 
-/// The running threads. Dropping this shuts them down.
+/// The running threads of a replica. Dropping this value shuts the threads down.
 #[derive(Debug)]
 pub(crate) struct Threads {
     pid: Pid,
@@ -111,11 +111,13 @@ impl Threads {
             reader: read_sender,
         };
         let lanes = Arc::clone(network.lanes());
-        // The log thread holds the sender, so the log maintenance learns of its end.
+        // Nothing is ever sent on this channel. The log thread owns the sender, so the channel disconnects when that
+        // thread ends, which tells the maintenance thread to finish too.
         let (logging, log_ended) = bounded::<()>(0);
         let engine = EngineThread::new(engine, network, inputs, jobs, apply.progress());
 
-        // A captured state passes through the engine, which drops it if the server stops.
+        // The engine thread needs a large stack because a copy of the state passes through it on the way to the
+        // snapshot thread. If the server stops at that moment, the engine drops the copy, which can recurse deeply.
         threads.spawn_with(large_stack_thread(), "engine", engine, EngineThread::run)?;
         threads.spawn("log", (log, logging), move |(log, _), shared| {
             write_log(log, &log_jobs, &lanes, shared)
@@ -146,10 +148,10 @@ impl Threads {
         &self.shared
     }
 
-    /// Starts a thread. The server stops when any thread ends.
+    /// Starts a thread that calls `run` with `state`. The server stops when any of its threads ends.
     ///
-    /// `state` is dropped only after the stop is recorded, so the cause is known before another
-    /// thread sees a channel disconnect.
+    /// The thread records why it ended before it drops `state`. Dropping `state` may disconnect channels and so end
+    /// other threads, and by then the original cause must already be recorded.
     pub(crate) fn spawn<S: Send + 'static>(
         &mut self,
         name: &'static str,
@@ -184,7 +186,8 @@ impl Threads {
 }
 
 impl Drop for Threads {
-    /// Waits until all threads end. Leaves blocked ones behind, and names them.
+    /// Shuts the server down, and waits for all threads to end. Threads that are still blocked after the shutdown
+    /// timeout are left running, and their names are recorded in a `Failure::Blocked`.
     fn drop(&mut self) {
         self.shared.control.shutdown();
         if !self.running.wait(self.shutdown_timeout) {
@@ -195,7 +198,8 @@ impl Drop for Threads {
     }
 }
 
-/// Blocks until a job arrives. `recv` would first yield several times, which takes milliseconds on a busy machine.
+/// Blocks until a job arrives. This uses `Select` because a plain `recv` yields the CPU several times before it sleeps,
+/// which takes milliseconds on a busy machine.
 fn next_job<T>(jobs: &Receiver<T>) -> Result<T, RecvError> {
     let mut select = Select::new();
     select.recv(jobs);
@@ -223,7 +227,8 @@ fn apply_entries<F: Files>(
             shared.commands.blame(command);
         }
         let ApplyResult { report, outcomes } = result?;
-        // This comes first, so that no caller gets a response or ends a barrier, and then sees an earlier index.
+        // Publish the applied index before waking any caller. Otherwise a caller could get its response, or return from
+        // a barrier, and then read an applied index that is older than its own entry.
         if let JobResult::Applied(applied) = &report {
             shared.changes.handle_applied(applied.index);
         }
@@ -264,7 +269,7 @@ fn read_files<F: Files>(reader: &mut ReadWorker<F>, jobs: &Receiver<ReadJob>, sh
     }
 }
 
-/// Writes the log, and sends the packets that waited for each write.
+/// Runs the log thread. After each write, it sends the packets that had to wait until the write was durable.
 fn write_log<F: Files>(
     log: &mut LogWorker<F>,
     jobs: &Receiver<LogJob>,
@@ -282,7 +287,7 @@ fn write_log<F: Files>(
         let begun = Instant::now();
         let Some(LogResult { report, packets }) = log.run()? else { continue };
         for (to, packet) in packets {
-            // If the packet is dropped, the peer asks again.
+            // The packet may be dropped. That is safe, because the peer repeats a request that gets no response.
             lanes.send(to, &packet);
         }
         let is_delayed = matches!(report, JobResult::WriteDelayed(_));
@@ -300,7 +305,7 @@ fn write_log<F: Files>(
     }
 }
 
-/// Runs the log maintenance regularly, and once more after the last write.
+/// Runs the log maintenance at regular intervals, and one last time after the log thread has ended.
 fn maintain_log<F: Files>(
     maintenance: &mut LogMaintenance<F>,
     log_ended: &Receiver<()>,

@@ -1,4 +1,6 @@
-//! Turns a call into attempts. All input and output goes through a [`Transport`].
+//! Carries out a call, such as a command or a query, by sending it to one server after another until it succeeds, fails
+//! for good, or times out. Each of these HTTP requests is called an attempt. All input and output goes through a
+//! [`Transport`].
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +21,8 @@ use crate::timeouts::{self, CallTimer, ResponseTimes};
 use crate::transport::{Attempt, Reply, Request, Success, Timeouts, Timing, Transport};
 use crate::url::Url;
 
-/// The longest pause after a round in which all servers failed. It adds to the time of a failover.
+/// The longest pause before a call tries again after all servers have failed. It is short, because the pause can delay
+/// the client's recovery from a failover by this much.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// For how long a server holds a long poll.
@@ -28,7 +31,7 @@ const LONG_POLL_WAIT: Duration = Duration::from_secs(10);
 /// The state that the clones of a client share. No lock is held during an attempt.
 pub(crate) struct Caller<T> {
     transport: T,
-    /// Not empty.
+    /// The urls of the servers. There is at least one.
     urls: Vec<Url>,
     timeout: Duration,
     addresses: AddressCache,
@@ -90,7 +93,8 @@ impl<T: Transport> Caller<T> {
         self.retry(&Request::Query { body }, self.deadline(), |_| {})
     }
 
-    /// Waits at one server until the digest of the answer changes, or the wait ends. Makes only one attempt.
+    /// Sends a long poll, which the server holds until the digest of the answer differs from `unless`, or until
+    /// `LONG_POLL_WAIT` has passed. This makes a single attempt at one server, and does not retry.
     pub(crate) fn long_poll(&self, body: &[u8], unless: &str) -> Reply {
         let request = Request::LongPoll { body, unless, wait: LONG_POLL_WAIT };
         let timeouts = timeouts::for_long_poll(&request, LONG_POLL_WAIT, self.timeout);
@@ -130,7 +134,8 @@ impl<T: Transport> Caller<T> {
         reading.estimate(self.transport.now()).map(RequestId::at)
     }
 
-    /// Tries all endpoints in rounds, until there is a result or the deadline passes. `observe` sees every reply.
+    /// Sends the request until it succeeds, fails permanently, or the deadline passes. Each round tries every endpoint
+    /// once, and a short pause separates the rounds. `observe` is called with the reply of every attempt.
     fn retry(
         &self,
         request: &Request<'_>,
@@ -150,7 +155,8 @@ impl<T: Transport> Caller<T> {
                     return Err(Error::Untrusted { failures: self.failures(reasons) });
                 }
                 self.addresses.handle_outage(&self.transport);
-                // A new address may end the outage, so the pause ends with a lookup.
+                // Pause before the next round. The pause ends early if a DNS lookup finishes, because the lookup may
+                // have found the address of a working server.
                 self.transport.await_lookup(backoff.next_pause().min(time_left));
                 timer.finish_round();
                 tried.clear();
@@ -173,7 +179,8 @@ impl<T: Transport> Caller<T> {
                     reason
                 }
             };
-            // If the deadline cut this attempt short, the reason of an earlier one is more informative.
+            // If the call's deadline cut this attempt short, keep the reason for which an earlier attempt at this
+            // endpoint failed. That reason tells the user more than a timeout does.
             if self.time_until(deadline).is_some() || !reasons.contains_key(&endpoint) {
                 reasons.insert(endpoint, reason);
             }
@@ -181,7 +188,8 @@ impl<T: Transport> Caller<T> {
         Err(Error::TimedOut { failures: self.failures(reasons) })
     }
 
-    /// Returns false while a name is still unresolved, since its server may work.
+    /// Returns whether `endpoints` contains an address for every url. This is false while a host name is still
+    /// unresolved, and a call must not conclude that all servers are untrusted before it has tried that host.
     fn covers_all_urls(&self, endpoints: &[Endpoint]) -> bool {
         (0..self.urls.len()).all(|url| endpoints.iter().any(|endpoint| endpoint.url == url))
     }
@@ -203,7 +211,8 @@ impl<T: Transport> Caller<T> {
                 if let (Some(time), Timing::Responded(delay)) =
                     (success.cluster_time, attempt.timing)
                 {
-                    // The time is in the header, and downloading a large body can take long after that.
+                    // The cluster's time arrived with the headers, and a large body may have taken long to download
+                    // after that. Add the download time, so that the reading is current.
                     let download = now.saturating_sub(started + delay);
                     let received = self.transport.now();
                     let reading = ClockReading { cluster_time: time + download, received };
@@ -235,7 +244,8 @@ impl<T: Transport> Caller<T> {
         failures
     }
 
-    /// Finds a url among those of the client. It never uses another one, since each request contains the token.
+    /// Returns the index of this url among the urls that the client was configured with. The client ignores a leader at
+    /// any other url, because every request carries the token, which must not be sent to an unknown host.
     fn index_of(&self, url: &str) -> Option<usize> {
         let url = url.trim_end_matches('/');
         self.urls.iter().position(|known| known.as_str() == url)

@@ -287,7 +287,7 @@ impl<Answer: DeserializeOwned> Iterator for Watch<Answer> {
 
 impl<Answer: DeserializeOwned> FusedIterator for Watch<Answer> {}
 
-// A derived implementation would require the same of the four types.
+// `Clone` is implemented by hand, because deriving it would require the four type parameters to be `Clone` too.
 impl<Command, Response, Query, Answer> Clone for Client<Command, Response, Query, Answer> {
     fn clone(&self) -> Self {
         Self { caller: Arc::clone(&self.caller), commands: PhantomData, queries: PhantomData }
@@ -338,14 +338,15 @@ fn parse_roots(
         }
         for certificate in certificates {
             roots.push(Certificate::from_der(&certificate).to_owned());
-            // ureq would silently skip a certificate that rustls cannot parse.
+            // Check that rustls can parse the certificate, by adding it to a throwaway store. `ureq` would silently
+            // skip an invalid certificate instead of reporting an error.
             RootCertStore::empty().add(certificate)?;
         }
     }
     Ok(roots)
 }
 
-/// Reads the system's root certificates. An unreadable file is an error only if no other file provides one.
+/// Reads the system's root certificates. Unreadable files are ignored, as long as at least one certificate is found.
 fn system_roots() -> Result<Vec<Certificate<'static>>, BuildError> {
     let mut found = rustls_native_certs::load_native_certs();
     if found.certs.is_empty() {

@@ -51,7 +51,8 @@ pub struct Problem {
     pub code: String,
     /// A human-readable explanation of the error.
     pub detail: String,
-    // This is private, since it says nothing about earlier attempts.
+    // The server's statement on whether this one attempt was applied. The field is private because it could mislead
+    // applications: an earlier attempt of the same command may have been applied even if this one was not.
     this_attempt_applied: Option<String>,
 }
 
@@ -73,7 +74,8 @@ impl Problem {
 
     /// Returns whether the same request may soon succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        // An id that is ahead of the cluster's time becomes valid once that time catches up.
+        // `wrong_clock` means that the timestamp in the request id is too far ahead of the cluster's time. That error
+        // is transient, because the id becomes valid once the cluster's time catches up.
         matches!(self.status, 408 | 429 | 502..=504) || self.is_wrong_clock()
     }
 

@@ -28,7 +28,7 @@ pub struct RequestId(Uuid);
 pub struct InvalidRequestId;
 
 impl RequestId {
-    /// Returns a random id with this time since 1970.
+    /// Returns a random id whose timestamp is `time`, measured since 1970.
     pub(crate) fn at(time: Duration) -> Self {
         let timestamp = Timestamp::from_unix(NoContext, time.as_secs(), time.subsec_nanos());
         Self(Uuid::new_v7(timestamp))
@@ -45,7 +45,7 @@ impl TryFrom<Uuid> for RequestId {
     type Error = InvalidRequestId;
 
     fn try_from(uuid: Uuid) -> Result<Self, InvalidRequestId> {
-        // The service applies the same rule.
+        // Accept only a UUIDv7, as the service does.
         match (uuid.get_variant(), uuid.get_version()) {
             (Variant::RFC4122, Some(Version::SortRand)) => Ok(Self(uuid)),
             _ => Err(InvalidRequestId),

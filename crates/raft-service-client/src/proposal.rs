@@ -36,21 +36,24 @@ impl ProposeError {
     }
 }
 
-/// All attempts with one id. Once an id is assigned to a command, only this type creates its errors.
+/// Tracks whether any attempt to send a command may have taken effect. Once a command has an id, its `ProposeError` is
+/// always created by `fail`, which chooses between `NotApplied` and `Unknown`.
 ///
-/// `is_ambiguous` is never cleared, because a refusal says nothing about an earlier attempt.
+/// `is_ambiguous` is set as soon as one attempt may have taken effect. It is never cleared, because an earlier attempt
+/// may have been applied even if a later attempt is refused.
 pub(crate) struct Proposal {
     id: RequestId,
     is_ambiguous: bool,
 }
 
 impl Proposal {
-    /// Begins with an id that no other call knows.
+    /// Starts tracking a command with a newly created id, which cannot have been sent before.
     pub(crate) fn fresh(id: RequestId) -> Self {
         Self { id, is_ambiguous: false }
     }
 
-    /// Begins with an id that another call or process may have sent.
+    /// Starts tracking a command whose id another call or process may already have sent. The command may therefore have
+    /// been applied, whatever happens to the attempts of this call.
     pub(crate) fn resumed(id: RequestId) -> Self {
         Self { id, is_ambiguous: true }
     }
@@ -63,7 +66,8 @@ impl Proposal {
         let had_no_effect = match reply {
             Reply::NotSent(_) | Reply::Untrusted(_) => true,
             Reply::Problem(problem) => problem.rules_out_effect(),
-            // The call can still fail after a success, when it decodes the response.
+            // A success must be recorded too. The call can still fail if it cannot decode the response, and that error
+            // must not claim that the command was not applied.
             Reply::Success(_) | Reply::Lost(_) => false,
         };
         if !had_no_effect {

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use crate::addresses::Endpoint;
 
-/// For how long after a failure the client does not follow hints to that endpoint.
+/// After an attempt at an endpoint has failed, the client ignores responses that name this endpoint as the leader for
+/// this long.
 ///
-/// The leader may be reachable for the other servers, and not for this client. Each call would then wait for it first.
+/// The other servers may be able to reach the leader while this client cannot. If the client kept following their
+/// hints, every call would first waste a timeout on the leader.
 const DISTRUST: Duration = Duration::from_secs(10);
 
 /// The state of the endpoints, as observed by all calls of a client.
@@ -23,13 +25,15 @@ impl Routing {
         let untried = endpoints.iter().copied().filter(|endpoint| !tried.contains(endpoint));
         untried.min_by_key(|endpoint| {
             let is_preferred = self.preferred == Some(*endpoint);
-            // Two addresses of one name often belong to the same server, such as those for IPv4 and IPv6.
+            // Prefer urls at which fewer addresses have failed in this round. Two addresses of one host name often
+            // belong to the same server, such as its IPv4 and IPv6 addresses, so they are likely to fail together.
             let failures_at_url = tried.iter().filter(|other| other.url == endpoint.url).count();
             (!is_preferred, failures_at_url, self.last_failure(*endpoint))
         })
     }
 
-    /// Prefers the leader that the server named, or else the server itself.
+    /// Chooses the endpoint that the next call tries first. This is the leader that the response named, unless the
+    /// leader has failed recently or is unknown. In those cases it is the endpoint that has just responded.
     pub(crate) fn handle_success(
         &mut self,
         endpoint: Endpoint,
@@ -57,7 +61,8 @@ impl Routing {
         }
     }
 
-    /// Returns the endpoint of this url with the longest time since a failure, unless even that one is distrusted.
+    /// Returns the endpoint of this url that has gone longest without a failure. Returns `None` if all endpoints of the
+    /// url have failed within the last `DISTRUST`.
     fn trusted_endpoint(
         &self,
         url: usize,

@@ -1,13 +1,14 @@
 //! Learns how long an attempt should wait for its response.
 //!
-//! A short timeout leaves a frozen server quickly, but it repeats slow requests, and each repetition adds to the load
-//! that made them slow. TCP's retransmission timer (RFC 6298) faces the same choice. This module takes its minimum of
-//! 1 s and Karn's algorithm from there, and deviates in two points:
+//! With a short timeout, the client quickly moves on from a frozen server. But it also retries requests that are merely
+//! slow, and each retry adds to the load that made them slow. TCP's retransmission timer (RFC 6298) faces the same
+//! trade-off. This module adopts TCP's minimum timeout of 1 s, and Karn's algorithm, which keeps a raised timeout until
+//! a request succeeds without timing out. It deviates from TCP in two points:
 //!
 //! - The estimate is the slowest recent response, not a smoothed mean and variance. A client may receive thousands of
 //!   responses per second, so a moving average would forget a slow one within milliseconds.
-//! - The first timeout backs off to the time within which a working server responds, instead of merely doubling. A
-//!   call therefore rarely abandons a working server twice.
+//! - After an attempt times out, the timeout does not merely double. It rises to at least 6 s, the time within which a
+//!   working server responds. A call therefore rarely gives up on a working server twice.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +18,20 @@ use crate::transport::{Attempt, Reply, Request, Timeouts, Timing};
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(16);
 
-/// A working server responds within 5 s of receiving a request, if only with 503. The exception is a proposed command
-/// that waits behind unusually slow ones, which the further doubling covers.
+/// The time within which a working server is expected to respond. A server responds within 5 s of receiving a request,
+/// even if the response is only a 503.
+///
+/// The exception is a command that was proposed behind unusually slow commands. The client handles that case by
+/// doubling its timeout each time an attempt times out again.
 const WORKING_SERVER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// Slow responses suggest a slow link, on which connecting also takes longer, but only up to this time.
+/// The connect timeout grows with the response timeout, because slow responses suggest a slow link, on which connecting
+/// takes longer too. This constant caps that growth. The connect timeout goes higher only after attempts to connect
+/// have actually timed out.
 const MAX_INFERRED_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// A response time counts for at least this long.
+/// The length of a measurement window. A slow response keeps the timeout raised for at least this long.
 const WINDOW: Duration = Duration::from_secs(30);
 
 /// The slowest upload that the timeouts allow for.
@@ -40,20 +46,23 @@ pub(crate) struct ResponseTimes {
 /// The timeouts of one call.
 pub(crate) struct CallTimer {
     class: Class,
-    /// The time for the body at the minimum rate. A body that left the process may still wait in the buffers of the
-    /// network, where its progress is invisible.
+    /// How long the request body takes to upload at `MIN_BYTES_PER_SECOND`. The response timeout has to allow for this
+    /// time, because a body that was written to the socket may still sit in network buffers, where the client cannot
+    /// see its progress.
     upload: Duration,
-    /// Zero until an attempt of this call times out.
+    /// The raised response timeout for the remaining attempts of this call. It is zero until an attempt times out.
     backed_off: Duration,
     connect: Duration,
     has_connect_timed_out: bool,
 }
 
-/// Requests whose response times are comparable. Fast queries say nothing about a large command, for example.
+/// A group of requests with comparable response times. Each class has its own estimate, because fast queries, for
+/// example, say nothing about how long a large command will take.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Class {
     kind: Kind,
-    /// The binary logarithm of the upload time in seconds. It is `None` for all bodies below 16 KiB.
+    /// Groups the bodies by size, in powers of two: 0 means 16 to 32 KiB, 1 means 32 to 64 KiB, and so on. It is `None`
+    /// for all bodies below 16 KiB.
     size: Option<u32>,
 }
 
@@ -64,14 +73,15 @@ enum Kind {
     Query,
 }
 
-/// The slowest response in each of two consecutive windows.
+/// Tracks the slowest response time of one class of requests, in the current window and in the previous window.
 ///
-/// Only a response starts a new window, so an idle client forgets nothing.
+/// A new window starts only when a response arrives, so a client keeps its estimate while it is idle.
 struct Estimate {
     window_start: Duration,
     slowest: Duration,
     slowest_before: Duration,
-    /// The timeout after the last expiry, until a call succeeds without one.
+    /// The raised timeout that was chosen when an attempt last timed out. Later calls use it too. It is reset to zero
+    /// when a call succeeds without any of its attempts timing out.
     backed_off: Duration,
 }
 
@@ -105,7 +115,7 @@ impl CallTimer {
         Timeouts { connect, response, total: time_left }
     }
 
-    /// Learns from an attempt that had these timeouts.
+    /// Updates the estimates with the outcome of an attempt. `timeouts` are the timeouts that the attempt used.
     pub(crate) fn record(
         &mut self,
         times: &mut ResponseTimes,
@@ -117,8 +127,10 @@ impl CallTimer {
         match attempt.timing {
             Timing::Responded(response_time) => {
                 estimate.add_sample(response_time, now);
-                // Karn's problem: a retry may be fast only because the abandoned attempt did the work. Such a sample
-                // cannot lower a maximum, but it must not end the back-off. Neither must a quick refusal.
+                // Reset the raised timeout only if this call succeeded without ever timing out (Karn's algorithm). A
+                // retry may be fast only because the attempt that timed out has already done the work, and a quick
+                // refusal does not show how long the work takes either. Adding such a short sample above is harmless,
+                // because the estimate is a maximum.
                 if self.backed_off.is_zero() && matches!(attempt.reply, Reply::Success(_)) {
                     estimate.backed_off = Duration::ZERO;
                 }
@@ -132,9 +144,11 @@ impl CallTimer {
         }
     }
 
-    /// Allows more time for connecting in the next round, if this one needed it.
+    /// Ends a round, in which the call has tried each address once. Doubles the connect timeout for the next round if
+    /// an attempt to connect has timed out in this round.
     ///
-    /// Within a round the timeout stays short, because a name may resolve to many addresses that drop all packets.
+    /// The timeout does not grow within a round. A host name may resolve to many addresses that drop all packets, and
+    /// the call should get past them quickly.
     pub(crate) fn finish_round(&mut self) {
         if self.has_connect_timed_out {
             self.connect = MAX_CONNECT_TIMEOUT.min(self.connect * 2);
@@ -143,7 +157,8 @@ impl CallTimer {
     }
 
     fn estimate<'a>(&self, times: &'a mut ResponseTimes, now: Duration) -> &'a mut Estimate {
-        // Large bodies begin with a generous timeout, until their responses show that the link is fast.
+        // A new estimate assumes that the upload runs at the minimum rate. Requests with large bodies therefore start
+        // with a generous timeout, which shrinks once their responses show that the link is fast.
         times.estimates.entry(self.class).or_insert(Estimate {
             window_start: now,
             slowest: self.upload,
@@ -171,14 +186,15 @@ impl Estimate {
 
 /// Returns the timeouts for a long poll that the server holds for `wait`.
 ///
-/// They are fixed, since its response time depends on when the answer changes. A large answer may then take `transfer`.
+/// These timeouts are not learned, because the response time of a long poll depends on when the answer changes, and not
+/// on the speed of the server. `transfer` is the additional time that is allowed for downloading a large answer.
 pub(crate) fn for_long_poll(request: &Request<'_>, wait: Duration, transfer: Duration) -> Timeouts {
     let response = upload_time(request) + wait + WORKING_SERVER_TIMEOUT;
     let total = response.saturating_add(transfer);
     Timeouts { connect: MAX_INFERRED_CONNECT_TIMEOUT, response, total }
 }
 
-/// Returns the whole seconds that the body needs at the minimum rate.
+/// Returns how long the request body takes to upload at `MIN_BYTES_PER_SECOND`, rounded down to whole seconds.
 fn upload_time(request: &Request<'_>) -> Duration {
     Duration::from_secs((request.body().len() / MIN_BYTES_PER_SECOND) as u64)
 }

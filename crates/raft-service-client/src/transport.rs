@@ -1,4 +1,4 @@
-//! The boundary between the decisions of the client, and the network and the clocks.
+//! Separates the client's logic from the network and the clocks, so that tests can simulate both.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,7 +8,8 @@ use crate::error::Problem;
 use crate::id::RequestId;
 use crate::url::Url;
 
-/// The network and the clocks. The tests implement it in virtual time.
+/// Gives the client access to the network and the clocks. `Http` is the real implementation, and the tests have one
+/// that runs in virtual time.
 pub(crate) trait Transport {
     /// Sends the request to one address of the url, at most once.
     fn send(
@@ -39,17 +40,18 @@ pub(crate) trait Transport {
 pub(crate) type LookupResult = Result<Vec<SocketAddr>, String>;
 
 pub(crate) struct FinishedLookup {
-    /// The index with which the lookup was started.
+    /// The index of the url that was looked up, as passed to `start_lookup`.
     pub url: usize,
     pub result: LookupResult,
 }
 
-/// The limits of one attempt. Only `total` ends a transfer that makes progress.
+/// The timeouts of one attempt. As long as a transfer keeps making progress, only `total` can end it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
-    /// For a new connection, including its TLS handshake.
+    /// The time allowed for opening a new connection, including the TLS handshake.
     pub connect: Duration,
-    /// For each pause in the upload, and from its end until the response begins.
+    /// The time allowed between the end of the upload and the start of the response. It also limits each pause during
+    /// the upload.
     pub response: Duration,
     pub total: Duration,
 }
@@ -74,7 +76,7 @@ pub(crate) enum Request<'a> {
     Query {
         body: &'a [u8],
     },
-    /// A query that waits until the digest of its answer changes.
+    /// A query that the server holds until the digest of the answer differs from `unless`, or until `wait` has passed.
     LongPoll {
         body: &'a [u8],
         unless: &'a str,
@@ -102,9 +104,10 @@ pub(crate) enum Timing {
     /// The response began this long after the start of the attempt.
     Responded(Duration),
     ConnectTimedOut,
-    /// Another timeout expired.
+    /// A timeout other than the connect timeout expired.
     TimedOut,
-    /// The attempt failed for a reason that says nothing about time.
+    /// The attempt failed without a timeout, for example because the connection was refused. Such a failure says
+    /// nothing about how long responses take.
     Failed,
 }
 
@@ -115,7 +118,7 @@ pub(crate) enum Reply {
     Problem(Problem),
     /// The body never left this process, for the given reason.
     NotSent(String),
-    /// The same, because the client refused the server's certificate.
+    /// The body never left this process, because the client refused the server's certificate.
     Untrusted(String),
     /// The request may have arrived, but no response came from the service. A proxy may have responded instead.
     Lost(String),
@@ -125,7 +128,7 @@ pub(crate) enum Reply {
 pub(crate) struct Success {
     /// The cluster's time since 1970.
     pub cluster_time: Option<Duration>,
-    /// Empty if a long poll ended without a change.
+    /// The body of the response. It is empty if a long poll ended without a change of the answer.
     pub body: Vec<u8>,
     /// The digest of an answer.
     pub digest: Option<String>,

@@ -4,7 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use ureq::http::Uri;
 
-/// Leaves room for the path and the parameters of a request. `ureq` panics if they make a url too long.
+/// The maximum length of a server's url. `ureq` panics if a url is too long, so this limit leaves space for the path
+/// and the parameters that each request appends.
 const MAX_BYTES: usize = 2048;
 
 #[derive(Clone, Debug)]
@@ -30,7 +31,8 @@ impl Url {
             _ => return None,
         };
         let authority = uri.authority()?;
-        // `Uri` treats an invalid port like a missing one, which would send the token to the default port.
+        // Parse the port here, because `Uri` treats an invalid port like a missing one. A typo in the port would
+        // otherwise make the client send its token to the default port.
         let port = match authority.as_str().strip_prefix(authority.host())? {
             "" if is_https => 443,
             "" => 80,

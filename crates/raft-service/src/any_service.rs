@@ -30,7 +30,8 @@ pub trait AnyService:
     type Answer: Serialize;
 }
 
-/// Calls the methods that the user implements.
+/// Forwards to the methods that the user implements in `Service` or `DiskService`, so that the rest of this crate can
+/// call both kinds of service in the same way.
 pub(crate) trait Methods<Query, Answer>: Machine {
     fn query(view: &Self::View, query: &Query) -> Result<Answer, Failure>;
 
@@ -82,7 +83,7 @@ mod on_disk {
     impl<D: DiskService> Methods<D::Query, D::Answer> for OnDisk<D> {
         fn query(tx: &ReadTransaction, query: &D::Query) -> Result<D::Answer, Failure> {
             D::query(tx, query).map_err(|error| {
-                // The error can name a file, so it goes only to the log.
+                // The error may reveal a file path, so it is logged and the client gets only a generic message.
                 tracing::warn!("a query cannot read the database: {error}");
                 let detail = "this server cannot read its database, and its log says why; try another server";
                 Failure::new(Code::Unavailable, detail)

@@ -1,4 +1,5 @@
-//! The HTTP API. It bounds what a request can cost; the [`listener`](crate::listener) bounds the connections.
+//! The HTTP API. This module limits the memory and the time that requests can use, while the
+//! [`listener`](crate::listener) limits the connections.
 
 mod access;
 mod admission;
@@ -104,12 +105,13 @@ struct Shared {
     openapi: Option<Bytes>,
 }
 
-/// One path of an API, with the series that each request would otherwise look up.
+/// Serves one path of an API. It keeps the metrics of that path at hand, so that a request does not have to look them
+/// up by their labels.
 struct Route {
     api: Api,
     endpoint: Endpoint,
     successes: Counter,
-    /// Only calls are timed.
+    /// The latency histogram. It exists only for the paths in `Endpoint::CALLS`: commands, queries and ids.
     latency_seconds: Option<Histogram>,
 }
 
@@ -170,12 +172,13 @@ impl Api {
         self.shared.handlers.stop.request();
     }
 
-    /// Returns the routes for all other paths. They are left out if the program adds its own routes.
+    /// Returns the route for `/`, and a fallback that answers unknown paths with 404. The server uses them only if the
+    /// program adds no routes of its own.
     pub(crate) fn remaining_routes(&self) -> Router {
         self.routes(&[Endpoint::Root]).fallback(not_found)
     }
 
-    /// Returns the probes and the metrics, open to anyone.
+    /// Returns the routes for the separate monitoring port: the probes and the metrics. They require no token.
     pub(crate) fn monitoring_router(&self) -> Router {
         let open = Self { shared: Arc::clone(&self.shared), access: Arc::new(Access::Anyone) };
         open.routes(&Endpoint::MONITORING).merge(open.routes(&[Endpoint::Root]))
@@ -221,7 +224,8 @@ impl Route {
         let Shared { handlers, public_urls, origins, metrics, log, .. } = &*self.api.shared;
         let endpoint = self.endpoint;
         let mut line = log.begin(endpoint, &request);
-        // A watch waits on purpose, so its time would hide that of the other queries.
+        // Watches are left out of the latency histogram. They wait on purpose, so their long durations would hide the
+        // latency of the plain queries.
         let is_watch = matches!(request::watch(request.uri()), Ok(Some(_)));
         let origin = origins.find(request.headers());
         let is_call = Endpoint::CALLS.contains(&endpoint);
@@ -258,9 +262,11 @@ impl Route {
                 .headers_mut()
                 .insert(RAFT_TIME, response::unix_millis(handlers.cluster_time()));
         }
-        // A client that knows only the address of a load balancer needs a new connection to reach another server.
+        // Close the connection if the client should move to another server. A client behind a load balancer can reach
+        // another server only by opening a new connection.
         let should_move = failure == Some(Code::Unavailable) || handlers.drain.is_requested();
-        // A connection cannot continue after an unread body. A proxy must know that before it sends the next request.
+        // Also close the connection if the request body was not read to its end, because the connection cannot be
+        // reused in that case. The header warns a proxy not to send its next request on this connection.
         let has_unread_body = !request.body().is_end_stream();
         if should_move || has_unread_body {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

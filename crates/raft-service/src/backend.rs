@@ -1,4 +1,4 @@
-//! Hides the user's types from the HTTP layer.
+//! Hides the user's types behind a trait object, so that the HTTP layer does not have to be generic.
 
 use std::future::poll_fn;
 use std::panic::{self, AssertUnwindSafe};
@@ -22,10 +22,12 @@ use crate::digest::Digest;
 use crate::failure::{Applied, Code, Failure};
 use crate::format::{Format, Payload, unencodable};
 
-/// A replica whose commands, queries and results are bytes. No method panics.
+/// A replica that takes its commands and queries as encoded bytes, and returns encoded results. The methods catch
+/// panics in the user's code, and return them as failures.
 ///
-/// [`submit`](Self::submit), its future, and the methods that take a query run the user's code.
-/// They and [`ready`](Self::ready) must not run on a worker of the async runtime.
+/// Some calls may block, so they must not run on a thread of the async runtime. These are [`ready`](Self::ready) and
+/// all calls that run the user's code: [`submit`](Self::submit), polling the future that `submit` returns, and the
+/// methods that take a query.
 pub(crate) trait Backend: Send + Sync {
     /// Decodes, checks and proposes a command.
     fn submit(
@@ -35,13 +37,14 @@ pub(crate) trait Backend: Send + Sync {
         command: &Payload,
     ) -> Result<Submitted, Failure>;
 
-    /// Checks that a caller may ask a query. This is a separate step, because watchers share an evaluation.
+    /// Checks that a caller may ask a query. This is separate from `evaluate`, because a query that many clients watch
+    /// is evaluated once for all of them, whereas each client must be authorized individually.
     fn authorize(&self, caller: &Caller, query: &Payload) -> Result<(), Failure>;
 
-    /// Answers a query from this server's copy.
+    /// Answers a query from this server's local state, without checking permissions.
     fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure>;
 
-    /// Authorizes and evaluates a plain query, and decodes it only once.
+    /// Combines `authorize` and `evaluate` for a query that is not a watch, so that the query is decoded only once.
     fn answer(&self, caller: &Caller, query: &Payload) -> Result<Evaluation, Failure>;
 
     fn ready(&self) -> Result<(), CheckError>;
@@ -54,7 +57,8 @@ pub(crate) trait Backend: Send + Sync {
 
     fn changed_since(&self, position: LogPosition) -> PendingRead;
 
-    /// Returns this server's estimate, which is current after a command or a barrier.
+    /// Returns this server's estimate of the cluster's time. The estimate may be far behind, unless a command or a read
+    /// barrier has just completed on this server.
     fn cluster_time(&self) -> SystemTime;
 
     fn subscribe(&self) -> Receiver<Event>;
@@ -66,7 +70,7 @@ pub(crate) trait Backend: Send + Sync {
     fn shutdown(&self) -> ExitReport;
 }
 
-/// The future response to a command, in the format of that command.
+/// A future that resolves to the response to a command. The response is encoded in the same format as the command.
 pub(crate) type Submitted =
     Pin<Box<dyn Future<Output = Result<Committed<Vec<u8>>, Failure>> + Send>>;
 
@@ -74,7 +78,8 @@ pub(crate) type Submitted =
 #[derive(Debug)]
 pub(crate) struct Committed<T> {
     pub response: T,
-    /// The `Entry::index`, unless this server took the response from a snapshot.
+    /// The log index of the command. It is `None` if this server did not apply the command itself, but found the
+    /// response in a snapshot.
     pub index: Option<u64>,
 }
 
@@ -85,14 +90,16 @@ pub(crate) struct Evaluation {
     pub bytes: Vec<u8>,
 }
 
-/// The request that a command came from. The log of the cluster does not record callers.
+/// Identifies the request that submitted a command, for the error message in case `apply` fails. The server must
+/// remember this itself, because the Raft log does not record callers.
 struct Origin {
     caller: Caller,
     id: Option<RequestId>,
 }
 
 impl Origin {
-    /// Names the caller of a command that stopped the server, so that the operator can revoke its token.
+    /// Logs who sent the command at which `apply` failed and stopped the server, so that the operator can revoke that
+    /// caller's token.
     fn log_failure(&self, index: u64) {
         tracing::error!(
             caller = self.caller.name(),
@@ -203,7 +210,8 @@ fn encode_response<R: Serialize + DeserializeOwned>(
     origin: Origin,
 ) -> impl Future<Output = Result<Committed<Vec<u8>>, Failure>> + Send {
     poll_fn(move |cx| {
-        // The user's code runs only once there is a response: the poll decodes it.
+        // Both polling `pending`, which decodes the response, and encoding the response run the user's code. That code
+        // only runs once a response exists, so any failure in it is reported below as `Applied::Yes`.
         let step = catch_panic(|| match Pin::new(&mut pending).poll(cx) {
             Poll::Pending => Ok(Poll::Pending),
             Poll::Ready(Err(error)) => {
@@ -231,7 +239,8 @@ fn encode_answer(answer: &impl Serialize, format: Format) -> Result<Evaluation, 
     Ok(Evaluation { digest, bytes })
 }
 
-/// Runs the user's code. It cannot modify the state, so a panic leaves nothing half changed.
+/// Runs the user's code, and converts a panic into a `Failure`. The server can safely continue after the panic, because
+/// none of the code that is passed here can modify the replicated state.
 fn catch_panic<T>(run: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
         Err(Failure::new(

@@ -40,10 +40,10 @@ enum Identity {
 }
 
 impl Caller {
-    /// The caller of a server without tokens.
+    /// The caller of every request on a server that runs without tokens.
     pub(crate) const ANYONE: Self = Self(Identity::Anyone);
 
-    /// The caller with an unnamed token.
+    /// The caller of a request whose token has no name.
     pub(crate) const UNNAMED: Self = Self(Identity::Unnamed);
 
     /// Returns the caller whose token has this name, for example to test your rules.

@@ -1,4 +1,5 @@
-//! Keeps the certificate and the tokens up to date with their files, and reports their state.
+//! Reloads the certificate and the tokens when their files change, and reports problems with them in the metrics and
+//! the log.
 
 use raft_process::{Reloader, Source, Trigger, Watcher};
 use rustls::pki_types::UnixTime;
@@ -12,7 +13,8 @@ use crate::metrics::Metrics;
 pub(crate) struct Credentials {
     certificate: Option<Watcher<CertificateFiles>>,
     tokens: Option<TokenWatcher>,
-    /// Why clients reject the certificate in use, as it was last logged.
+    /// The reason why the current certificate is invalid, or `None` if it is valid. It is stored so that the same
+    /// reason is not logged again at every check.
     invalidity: Option<String>,
 }
 
@@ -26,7 +28,8 @@ impl Credentials {
         Self { certificate, tokens, invalidity: None }
     }
 
-    /// Follows the files until the reloader is dropped.
+    /// Starts a thread that reloads the files when they change. The thread runs until the returned `Reloader` is
+    /// dropped.
     pub(crate) fn follow(mut self, metrics: Metrics) -> Result<Reloader, Error> {
         self.report(&metrics);
         let reloader = Reloader::start(move |trigger| {

@@ -1,4 +1,4 @@
-//! The error of a program, for its operator.
+//! The error that is reported to the operator when a server cannot start or continue.
 
 use std::error::Error as StdError;
 use std::fmt;

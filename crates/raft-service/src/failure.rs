@@ -1,4 +1,4 @@
-//! The error of a request, for its client.
+//! The errors that the server reports to a client whose request has failed.
 
 use std::fmt::Display;
 
@@ -6,7 +6,8 @@ use axum::http::StatusCode;
 use raft_replica::ProposeError;
 use serde::Serialize;
 
-/// The most characters of a detail. The errors of decoders quote their input.
+/// The maximum length of `Failure::detail`, in characters. A limit is needed because a decoder's error message may
+/// quote a large part of the request.
 const MAX_DETAIL: usize = 512;
 
 /// Why a request failed.
@@ -17,7 +18,7 @@ pub(crate) struct Failure {
     pub applied: Applied,
 }
 
-/// The kind of a failure. Programs depend on the names and the statuses.
+/// The kind of a failure. Client programs depend on the name and the HTTP status of each code, so neither may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     Malformed,
@@ -41,7 +42,8 @@ pub(crate) enum Code {
     NoSpace,
 }
 
-/// Whether this attempt applied its command. It says nothing about earlier attempts.
+/// Whether the failed request caused its command to be applied. If the request was a retry, an earlier attempt may have
+/// applied the command even if the value is `No`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Applied {
@@ -51,7 +53,7 @@ pub(crate) enum Applied {
 }
 
 impl Failure {
-    /// Returns a failure of a request that proposed nothing.
+    /// Creates a failure that tells the client that no command was applied. Use the method `applied` to override that.
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
         let detail = detail.to_string().chars().take(MAX_DETAIL).collect();
         Self { code, detail, applied: Applied::No }

@@ -1,6 +1,7 @@
 //! The encodings of bodies: JSON, and MessagePack with the names of fields and variants.
 //!
-//! Both use serde's human-readable form, so a UUID or an address is text.
+//! Both formats use serde's human-readable representation, so a value such as a UUID or an IP address is encoded as a
+//! string.
 
 mod finite;
 mod screening;
@@ -56,8 +57,8 @@ impl Format {
 }
 
 impl Payload {
-    /// Decodes one value that fills the whole body. It must pass the [screening], and contain neither unknown fields
-    /// nor non-finite numbers.
+    /// Decodes the body as a single value. Fails if the body does not pass the [screening], or if it contains trailing
+    /// bytes, unknown fields or non-finite numbers.
     pub(crate) fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
         let value = self.decode_any_numbers()?;
         if !finite::has_only_finite_numbers(&value) {

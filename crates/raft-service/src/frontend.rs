@@ -1,4 +1,4 @@
-//! The private async runtime of a server, with its listeners and its signals.
+//! Runs a server's HTTP listeners and signal handlers on a tokio runtime that belongs to that server.
 
 use std::net::TcpListener;
 use std::num::NonZero;
@@ -23,12 +23,13 @@ use crate::worker::Workers;
 const MAX_CONNECTIONS: u32 = 11_264;
 const MAX_MONITORING_CONNECTIONS: u32 = 64;
 
-/// The file descriptors that clients must leave to the replica and to the address for monitoring.
+/// The number of file descriptors that client connections may not use, so that enough remain for the replica and for
+/// the monitoring listener.
 const RESERVED_FILES: u32 = 512;
 
-/// How long a stopping server waits for its workers, for the requests that it already received, and for clients that
-/// read their responses. With the default drain, this fits into the 30 s after which systemd and Kubernetes kill a
-/// server.
+/// How long a stopping server waits for its workers to return, for pending requests to finish, and for clients to read
+/// their responses. Together with the default `--drain` of 5 s, this stays below the 30 s after which Kubernetes, or
+/// systemd with the unit file from `raftctl`, kills the process.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Frontend {
@@ -36,19 +37,19 @@ pub(crate) struct Frontend {
     monitoring: Option<Listener>,
     terminate: Signal,
     interrupt: Signal,
-    /// Only a server of `--local` stops at SIGHUP.
+    /// Receives SIGHUP if that signal should stop the server, which is only the case with `--local`.
     hangup: Option<Signal>,
     runtime: Runtime,
 }
 
 impl Frontend {
-    /// Starts the runtime, and from now on catches the signals.
+    /// Starts the runtime, and installs the handlers for SIGTERM and SIGINT.
     pub(crate) fn new(
         socket: TcpListener,
         certificate: Option<Certificate>,
         monitoring_socket: Option<TcpListener>,
     ) -> Result<Self, Error> {
-        // The replica and the user's code need cores too.
+        // Use only about half of the cores for HTTP, because the replica and the user's code need the rest.
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(cores.div_ceil(2).min(8))
@@ -70,7 +71,7 @@ impl Frontend {
         Ok(Self { clients, monitoring, terminate, interrupt, hangup: None, runtime })
     }
 
-    /// Treats SIGHUP like SIGINT, so that the server ends with its terminal.
+    /// Treats SIGHUP like SIGINT, so that the server stops when its terminal is closed.
     pub(crate) fn stop_at_hangup(&mut self) -> Result<(), Error> {
         let _context = self.runtime.enter();
         self.hangup = Some(signal(SignalKind::hangup()).context("cannot handle SIGHUP")?);
@@ -81,8 +82,10 @@ impl Frontend {
         self.clients.url()
     }
 
-    /// Serves until a signal arrives, the replica stops or a worker panics, and after SIGTERM for the time of the
-    /// `drain`. Then it answers the requests that it already received, and waits for the workers.
+    /// Serves clients until a signal arrives, the replica stops, or a worker panics. After SIGTERM, the server keeps
+    /// serving for the duration of `drain`.
+    ///
+    /// Before it returns, this function waits up to `FINISH_TIMEOUT` for pending requests and for the workers.
     pub(crate) fn serve(mut self, api: &Api, router: Router, workers: &Workers, drain: Duration) {
         self.runtime.block_on(async {
             let stop = Stop::default();
@@ -122,12 +125,13 @@ impl Frontend {
                 tracing::warn!("the server stops although one of its workers has not returned");
             }
         });
-        // A route of the user's own may still run a blocking task.
+        // Do not wait for the runtime's threads, because a user-defined route may still be running a blocking task.
         self.runtime.shutdown_background();
     }
 }
 
-/// Raises the soft limit of open files as far as needed and allowed. Returns how many connections then fit.
+/// Raises the soft limit of open files to what `MAX_CONNECTIONS` requires, as far as the hard limit allows. Returns the
+/// number of client connections that fit within the resulting limit.
 fn connection_limit() -> u32 {
     let needed = u64::from(MAX_CONNECTIONS + RESERVED_FILES);
     let limit = getrlimit(Resource::Nofile);

@@ -1,4 +1,4 @@
-//! Opens the decoder to `fuzz/`. This is not part of the API.
+//! Exposes the decoder for request bodies to the fuzz targets in `fuzz/`. This module is not part of the public API.
 
 use bytes::Bytes;
 use serde::Serialize;

@@ -1,4 +1,5 @@
-//! Accepts connections, and bounds their number, memory and time. It works with any router.
+//! Accepts HTTP connections and passes their requests to any axum router. The listener limits the number of
+//! connections, the memory that they use, and the time that a client may take to send or to read.
 
 mod certificate;
 mod connection;
@@ -29,13 +30,15 @@ use crate::error::{Context, Error};
 use crate::metrics::Metrics;
 use crate::stop::Stop;
 
-/// How many connections wait for `accept`. After a failover, all clients of another server arrive at once.
+/// The maximum number of connections that the kernel queues until they are accepted. The number is large because the
+/// clients of a failed server all reconnect at once.
 const BACKLOG: u32 = 4_096;
 
 /// How often the deadlines of the connections are checked.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after a failed `accept`. A lack of file descriptors would otherwise cause a busy loop.
+/// The pause after a failed `accept`. Without it, a process that has run out of file descriptors would retry in a busy
+/// loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) struct Listener {
@@ -45,7 +48,8 @@ pub(crate) struct Listener {
     max_connections: u32,
 }
 
-/// The other end of a request's connection, as an extension of that request. Behind a proxy, this is the proxy.
+/// The remote address of the connection on which a request arrived. The listener attaches it to each request as an
+/// extension. If the client connects through a proxy, this is the proxy's address.
 #[derive(Clone, Copy)]
 pub(crate) struct ClientAddress(pub SocketAddr);
 
@@ -53,12 +57,12 @@ pub(crate) struct ClientAddress(pub SocketAddr);
 struct Connections {
     protocol: Arc<Protocol>,
     table: Arc<Mutex<Table>>,
-    /// Each open socket holds one of these.
+    /// Limits the number of connections. Each open socket holds one permit.
     permits: Arc<Semaphore>,
 }
 
 impl Listener {
-    /// Prepares a socket for plain HTTP. This must run in the context of a runtime.
+    /// Creates a listener that serves plain HTTP on the socket. The caller must have entered a tokio runtime.
     pub(crate) fn new(socket: net::TcpListener, max_connections: u32) -> Result<Self, Error> {
         let failed = "cannot listen for clients";
         let socket = register(socket).context(failed)?;
@@ -78,10 +82,11 @@ impl Listener {
         format!("{scheme}://{}", self.address)
     }
 
-    /// Serves until the stop. Then it answers the requests in progress, and returns when all connections are closed.
+    /// Serves clients until `stop` is requested. After that, it finishes the requests in progress, and returns once all
+    /// connections are closed.
     pub(crate) async fn serve(self, router: Router, metrics: Metrics, stop: Stop) {
         let table = Table::new(metrics.clone());
-        // Otherwise axum builds the service of a route anew for each request.
+        // `with_state` makes axum build the service for each route once, here, instead of once per request.
         let router = router.with_state(());
         let protocol = Protocol { tls: self.tls, router, metrics, stop: stop.clone() };
         let connections = Connections {
@@ -118,10 +123,11 @@ impl Listener {
 }
 
 impl Connections {
-    /// Accepts the connections that wait, and closes the listener. That would reset them, although their requests may
-    /// be complete.
+    /// Accepts the connections that are still in the kernel's backlog, and then closes the listening socket. Closing
+    /// the socket first would reset those connections, although their clients may already have sent complete requests.
     async fn add_backlog(&self, listener: TcpListener) -> io::Result<()> {
-        // Only the kernel knows whether the backlog is empty. tokio may not have seen the latest connections.
+        // Bypass tokio and ask the kernel directly. tokio relies on readiness events, so it may consider the backlog
+        // empty although a connection has just arrived.
         let listener = listener.into_std()?;
         for _ in 0..BACKLOG {
             let (socket, address) = match listener.accept() {
@@ -157,7 +163,8 @@ impl Connections {
     }
 }
 
-/// Hands a socket to the runtime. It listens a second time, since the standard library cannot choose the backlog.
+/// Registers a listening socket with the tokio runtime. This calls `listen` on the socket again in order to set the
+/// size of the backlog, which the standard library has no option for.
 fn register(socket: net::TcpListener) -> io::Result<TcpListener> {
     socket.set_nonblocking(true)?;
     let descriptor = OwnedFd::from(socket);

@@ -22,7 +22,7 @@ use crate::replay;
 use crate::sample::samples;
 use crate::server::{Extensions, Server};
 
-/// Server 1 prefers the port after this one, and so on.
+/// Server N listens on port `BASE_PORT + N`. If that port is taken, the server uses any free port.
 const BASE_PORT: u16 = 8080;
 
 /// The options of `--local`.
@@ -51,7 +51,8 @@ pub(crate) struct LocalOptions {
     replay_backup: Option<PathBuf>,
 }
 
-/// Runs until a signal arrives or a server fails, and then deletes the data.
+/// Runs the cluster of `--local` in a temporary directory until a signal arrives or a server fails, and then deletes
+/// the directory. With `--replay-report`, this replays a backup and returns without serving clients.
 pub(crate) fn run<S: AnyService>(
     options: &LocalOptions,
     new_state: impl Fn() -> S,
@@ -71,10 +72,12 @@ pub(crate) fn run<S: AnyService>(
     }
     if let Some(backup) = &options.from {
         restore(backup, options.before, &plan[0].replica)?;
-        // A worker would deliver the outbox of the real cluster again.
+        // Run no workers on a restored backup. They would repeat side effects of the real cluster, such as sending the
+        // mails that were in its outbox when the backup was taken.
         extensions.workers.clear();
     }
-    // A page must reach all servers, even if the browser loaded it from `localhost` instead of the `public_url`.
+    // Each server's `public_url` uses `127.0.0.1`, and a browser treats `localhost` as a different origin. Allow the
+    // `localhost` origins as well, so that a web page loaded under either name can call all servers.
     for settings in &plan {
         let address = settings.http.socket.local_addr().context("cannot find a free port")?;
         extensions.api.origins.push(format!("http://localhost:{}", address.port()));
@@ -82,7 +85,8 @@ pub(crate) fn run<S: AnyService>(
     let mut servers = Vec::new();
     for settings in plan {
         let mut server = Server::with_settings(settings, &extensions, new_state())?;
-        // There are no files to reload, and a cluster that outlived its terminal would keep its ports.
+        // Stop at SIGHUP, because a cluster that outlived its terminal would keep its ports occupied. The signal
+        // normally reloads the certificate and the tokens, but a local cluster has neither.
         server.stop_at_hangup()?;
         servers.push(server);
     }
@@ -101,7 +105,8 @@ pub(crate) fn run<S: AnyService>(
             replica.shutdown();
         }
     };
-    // Nothing restarts a failed server, and the process can only report its error after the others stop.
+    // If one server fails, stop all of them. Nothing would restart the failed server, and this function cannot return
+    // the error until the threads of all servers have ended.
     let serve = |server: Server<S>| server.serve(&extensions).inspect_err(|_| stop_all());
 
     thread::scope(|scope| {
@@ -111,7 +116,7 @@ pub(crate) fn run<S: AnyService>(
         if is_ready {
             STDOUT.print(text);
         } else {
-            // The scope waits for the servers that still run.
+            // Stop the servers that are still running, because `thread::scope` would otherwise wait for them forever.
             stop_all();
         }
         for thread in threads.context("cannot start a thread")? {
@@ -124,7 +129,8 @@ pub(crate) fn run<S: AnyService>(
 fn restore(backup: &Path, before: Option<u64>, first: &ReplicaSettings) -> Result<(), Error> {
     let failed = format!("cannot start from {}", backup.display());
     let file = File::open(backup).context(&failed)?;
-    // The clock of this machine must not keep anyone from examining a backup.
+    // Keep the time of the backup. By default, a restore refuses a backup whose time is ahead of this machine's clock,
+    // but a clock difference should not prevent anyone from examining a backup.
     let mut options = RestoreOptions::new().time(RestoreTime::Keep);
     if let Some(index) = before {
         options = options.before(index);
@@ -134,8 +140,8 @@ fn restore(backup: &Path, before: Option<u64>, first: &ReplicaSettings) -> Resul
     Ok(())
 }
 
-/// Waits until a server holds the whole state, however large the backup is. Returns `false` if the server stops first,
-/// for example at a panic or a signal.
+/// Blocks until the server has caught up with the cluster. There is no timeout, because loading a large backup can take
+/// a long time. Returns `false` if the server stops first, for example because of a panic or a signal.
 fn catches_up<S: AnyService>(replica: &Replica<S>) -> bool {
     loop {
         match replica.read(|_| ()) {
@@ -145,7 +151,10 @@ fn catches_up<S: AnyService>(replica: &Replica<S>) -> bool {
     }
 }
 
-/// Gives each server a new key, so that the cluster also runs without the feature `zmq`.
+/// Returns the settings for a local cluster of `count` servers, with their client ports already bound.
+///
+/// Each server gets a newly generated key, because servers without keys can only communicate if the feature `zmq` is
+/// enabled.
 fn plan(count: u16, directory: &Path) -> Result<Vec<Settings>, Error> {
     let mut builder = Config::builder();
     let mut servers = Vec::new();
@@ -193,7 +202,7 @@ fn settings(
     Settings { replica, http, rehearsal: None }
 }
 
-/// Leaves out repetitions, and values that JSON cannot express.
+/// Encodes each value as JSON. Skips consecutive duplicates, and values that JSON cannot express.
 fn to_json(values: impl Iterator<Item = impl Serialize>) -> Vec<String> {
     let mut bodies: Vec<_> =
         values.filter_map(|value| serde_json::to_string(&value).ok()).collect();
@@ -230,7 +239,9 @@ fn introduction(
     lines.join("\n")
 }
 
-/// Sends each command to the first server, and repeats one at the last server.
+/// Returns the part of the introduction that shows how to send commands. It has a `curl` line for each command,
+/// addressed to the first server. To demonstrate an idempotent retry, one more line sends the first command to the last
+/// server with the same key.
 fn command_lines(first: &str, last: &str, commands: &[String]) -> Vec<String> {
     let Some((command, further)) = commands.split_first() else {
         return vec![format!(
@@ -241,7 +252,8 @@ fn command_lines(first: &str, last: &str, commands: &[String]) -> Vec<String> {
         let post = curl(&format!("{server}/v1/command"), command);
         format!(r#"{post} -H "Idempotency-Key: $KEY""#)
     };
-    // curl leaves out an empty header, so the command must not run without its key.
+    // The `&&` skips the command if fetching the key fails. Otherwise `$KEY` would be empty, curl would omit the empty
+    // header, and the command would be applied without an idempotency key.
     let with_new_key = |command: &str| {
         format!("KEY=$(curl -fsS -X POST {first}/v1/ids) && {}", with_key(first, command))
     };

@@ -1,4 +1,5 @@
-//! The metrics of the HTTP layer. The README lists them, and `docs/grafana.json` shows them.
+//! The metrics of the HTTP layer. `docs/operating/monitoring.md` lists them, and the dashboard in `docs/grafana.json`
+//! shows them.
 
 use raft_replica::prometheus::prometheus_client::metrics::counter::Counter;
 use raft_replica::prometheus::prometheus_client::metrics::family::Family;
@@ -10,7 +11,7 @@ use raft_replica::prometheus::prometheus_client::registry::Registry;
 
 type Label = (&'static str, &'static str);
 
-/// Clones share their values.
+/// The metrics of one server. All clones update the same underlying values.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metrics {
     responses: Family<[Label; 2], Counter>,
@@ -21,7 +22,8 @@ pub(crate) struct Metrics {
     pub handshake_failures: Counter,
     pub watchers: Gauge,
     pub watch_evaluations: Counter,
-    /// This is a family without labels, so that a server without TLS exports no such series.
+    /// The time at which the certificate chain expires. A plain `Gauge` would be exported as 0 by a server without TLS,
+    /// whereas a `Family` without labels is exported only once it has been set.
     pub certificate_expiry: Family<[Label; 0], Gauge>,
     pub reload_failed: Family<[Label; 1], Gauge>,
 }
@@ -87,7 +89,8 @@ impl Metrics {
 }
 
 impl Default for Latencies {
-    /// The buckets double from about 0.5 ms to 8 s, which is beyond the timeout of a request.
+    /// Creates histograms whose bucket bounds double from about 0.5 ms up to 8 s. The last bound exceeds the request
+    /// timeout of 5 s.
     fn default() -> Self {
         Self(Family::new_with_constructor(|| {
             Histogram::new(exponential_buckets(1.0 / 2_048.0, 2.0, 15))

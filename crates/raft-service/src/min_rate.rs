@@ -1,4 +1,5 @@
-//! The slowest rate at which a client may transfer a large body while other clients wait for its memory.
+//! The minimum rate at which a client must send a large request or read a large response. Such a transfer occupies
+//! memory on the server that other clients may be waiting for.
 
 use std::time::Duration;
 
@@ -7,8 +8,11 @@ const BYTES_PER_SECOND: u32 = 16 << 10;
 /// How far a client may fall behind the minimum rate.
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(10);
 
-/// How long a reader may pause if it is far enough ahead of the minimum rate. A client with a large receive buffer makes
-/// such pauses even while it reads steadily, because its kernel asks for more only in large steps.
+/// The longest time for which a client may stop reading a response, provided that it is far enough ahead of the minimum
+/// rate.
+///
+/// Even a client that reads steadily appears to pause if it has a large receive buffer, because its kernel accepts more
+/// data only after a large part of that buffer has been emptied.
 pub(crate) const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// Returns how long a transfer of this size takes at the minimum rate.

@@ -45,11 +45,12 @@ pub struct Options {
     pub drain: u16,
 }
 
-/// All that a server needs to start. The files are read, the rules are checked, and the ports are taken.
+/// Everything that a server needs in order to start. By the time this value exists, the files have been read, the
+/// options have been validated, and the HTTP ports have been bound.
 pub(crate) struct Settings {
     pub replica: ReplicaSettings,
     pub http: HttpSettings,
-    /// The server belongs to a local copy of a backup.
+    /// Set if the server was started with `--local --from`, and therefore runs on a temporary copy of a backup.
     pub rehearsal: Option<Rehearsal>,
 }
 
@@ -62,10 +63,12 @@ pub(crate) struct HttpSettings {
 }
 
 impl Options {
-    /// The name of these options in clap. By default it would clash with a user's struct that is called `Options`.
+    /// The id of the clap argument group that contains these options. By default, clap names a group after its struct,
+    /// which would cause a clash if the user's program also had a struct called `Options`.
     pub(crate) const GROUP: &str = "raft-service";
 
-    /// The members of that group. clap leaves the group of a struct empty if the struct flattens another one.
+    /// The ids of the arguments in `GROUP`. They must be listed by hand, because clap does not fill the group of a
+    /// struct that flattens another struct.
     const MEMBERS: [&str; 10] = [
         "pid",
         "config",
@@ -93,7 +96,8 @@ impl Options {
         let pid = self.pid();
         let ServerSettings { replica, addresses, other_fields } =
             self.server.load().context(format_args!("cannot start server {pid}"))?;
-        // A program may keep settings of its own there, so an unknown field is not an error.
+        // An unknown field in the server's `info` causes only a warning, because the user's program may keep its own
+        // settings there.
         for field in other_fields {
             if field != "public_url" {
                 tracing::warn!(
@@ -127,7 +131,8 @@ impl Options {
         };
         let monitoring_address = addresses.metrics.as_deref().map(resolve).transpose()?;
         let socket = listen(address)?;
-        // This address may be beyond loopback, as probes need it. It can neither read nor change the state.
+        // Unlike the client address, the monitoring address may be reachable from other machines without TLS and
+        // tokens. Health probes need to reach it, and its routes can neither read nor change the replicated state.
         let monitoring_socket = monitoring_address.map(listen).transpose()?;
         let drain = Duration::from_secs(self.drain.into());
         Ok(HttpSettings { socket, monitoring_socket, certificate, access, drain })

@@ -1,4 +1,4 @@
-//! The threads for work that must not delay HTTP, such as the user's code.
+//! Thread pools for work that would block the HTTP threads, such as the user's code and TLS handshakes.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::Cell;
@@ -10,7 +10,8 @@ use std::{io, panic, thread};
 use async_task::{Runnable, Task};
 use crossbeam_channel::{Sender, unbounded};
 
-/// The most characters of a logged panic. Its message may quote a request.
+/// The maximum length of a logged panic message, in characters. A limit is needed because the message may quote a large
+/// request.
 const MAX_PANIC_CHARS: usize = 4_096;
 
 thread_local! {
@@ -23,14 +24,15 @@ thread_local! {
 /// A few threads can therefore serve all commands, and one wake-up of a thread finishes a whole
 /// batch of them.
 ///
-/// The threads end with the last handle and the last task.
+/// The threads exit once all clones of the pool and all of its tasks have been dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
-    /// A task is in the queue at most once, and belongs to an admitted request or a connection. That bounds the queue.
+    /// The tasks that are ready to run. The channel is unbounded, but its length is limited indirectly: each task is
+    /// queued at most once, and belongs to an admitted request or to a connection, both of which are limited in number.
     queue: Sender<Runnable>,
 }
 
-/// A task that continues if this is dropped.
+/// A handle to a task. Unlike a plain `Task`, dropping this handle lets the task keep running.
 pub(crate) struct Uncancellable<T>(Option<Task<T>>);
 
 impl Pool {
@@ -39,8 +41,8 @@ impl Pool {
         Self::with_threads(name, threads, thread::Builder::new)
     }
 
-    /// Starts threads with large stacks, because the user's code may clone, encode and drop values that are as deep as
-    /// the state.
+    /// Starts threads for the user's code. They have large stacks, because cloning, encoding and dropping a value are
+    /// recursive, and the user's values may be nested as deeply as the state itself.
     pub(crate) fn for_user_code(name: &str) -> io::Result<Self> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         Self::with_threads(name, cores.clamp(2, 4), raft_replica::large_stack_thread)
@@ -64,14 +66,14 @@ impl Pool {
         Ok(Self { queue })
     }
 
-    /// Starts a future, which must not panic. Dropping the task cancels it.
+    /// Runs a future on the pool. The future must not panic. Dropping the returned task cancels the future.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Task<T> {
         let queue = self.queue.clone();
         let (runnable, task) = async_task::spawn(future, move |runnable| {
-            // The threads receive as long as this sender exists.
+            // The send cannot fail, because the threads keep their receivers for as long as any sender exists.
             let _ = queue.send(runnable);
         });
         runnable.schedule();
@@ -103,8 +105,10 @@ impl<T> Drop for Uncancellable<T> {
     }
 }
 
-/// Sends the panics of requests to the log. The default hook blocks while stderr is full. A query holds the lock of the
-/// state meanwhile, so a client could stop `apply`.
+/// Installs a panic hook that writes panics on the pool's threads to the log instead of stderr.
+///
+/// The default hook blocks while stderr is a full pipe. A query that panics still holds the lock on the state while the
+/// hook runs, so a client that provokes such panics could block `apply`.
 ///
 /// Other panics still go to the previous hook, because they may be fatal and the log may drop or
 /// filter lines.
@@ -117,7 +121,8 @@ pub(crate) fn log_panics_of_requests() {
         if !IS_IN_POOL.get() {
             return previous_hook(panic);
         }
-        // The message may quote the client, who could forge lines of the log with a line break.
+        // Replace control characters. The message may quote a client's input, and a line break in that input would let
+        // the client forge log lines.
         let message = panic.to_string().replace(char::is_control, " ");
         let mut report: String = message.chars().take(MAX_PANIC_CHARS).collect();
         let backtrace = Backtrace::capture();

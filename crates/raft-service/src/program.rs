@@ -32,7 +32,8 @@ use crate::worker::{Worker, WorkerSpec};
                   SIGHUP reloads the certificate and the tokens. With --local, it stops the servers.\n\n\
                   Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
 )]
-// clap names a group after its struct, and the user's struct may be called `Args` too.
+// Create no argument group. clap would name the group after this struct, which would cause a clash if the user's struct
+// were also called `Args`.
 #[group(skip)]
 struct Args<Own: clap::Args> {
     #[command(flatten)]
@@ -212,7 +213,8 @@ impl<S: AnyService> fmt::Debug for Program<S> {
 /// Runs a [`Program`] with the options of a server, or with those of a local cluster.
 type Serve = Box<dyn FnOnce(Option<Options>, Option<LocalOptions>) -> Result<(), Error>>;
 
-/// This is not generic, so a program without options of its own compiles no parser.
+/// Calls `main` for a program that has no options of its own. This function is not generic, so the command-line parser
+/// is compiled once in this library instead of in each such program.
 fn main_without_options(serve: Serve) -> ExitCode {
     main(|NoOptions {}| Ok(serve))
 }
@@ -220,7 +222,8 @@ fn main_without_options(serve: Serve) -> ExitCode {
 fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> ExitCode {
     raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
         log_panics_of_requests();
-        // With `--local`, warnings about servers that are still starting would hide the commands.
+        // With `--local`, log only errors. Otherwise the warnings about servers that are still starting would bury the
+        // example `curl` commands in the output.
         let filter = if args.local.is_some() { "error" } else { "info" };
         args.log.start(filter).context("cannot start the log")?;
         let serve = build(args.own)?;

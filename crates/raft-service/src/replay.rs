@@ -1,7 +1,8 @@
 //! Replays a backup for `raftctl rehearse`, writes a report, and exits.
 //!
-//! `raftctl` compares the reports of two releases, which may be built on different versions of this library. The options
-//! and the fields of the report must therefore stay compatible.
+//! `raftctl` compares the reports from two releases of the user's program, which may be built on different versions of
+//! this library. The command-line options for a replay and the fields of the report must therefore stay compatible
+//! across versions.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -19,7 +20,8 @@ use crate::any_service::AnyService;
 use crate::error::{Context, Error};
 use crate::server::{Extensions, start_replica};
 
-/// A large backup can take hours, and no client waits for the replay.
+/// The timeout for calls to the replica. It is effectively unlimited, because replaying a large backup can take hours,
+/// and no client is waiting.
 const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 #[derive(Serialize)]
@@ -29,7 +31,9 @@ struct Report {
     state: BTreeMap<String, u64>,
 }
 
-/// Starts the only server of a cluster whose directory holds a restored backup. It serves no clients.
+/// Replays a backup on a single server that serves no clients, and writes the report to `report`. If `save` is given,
+/// the final state is written to that path as a backup. The caller must already have restored the backup into the
+/// server's directory.
 pub(crate) fn run<S: AnyService>(
     settings: &ReplicaSettings,
     mut extensions: Extensions<S>,
@@ -41,7 +45,8 @@ pub(crate) fn run<S: AnyService>(
     let rehearsal = Rehearsal::new();
     let replica = start_replica(settings, Some(&rehearsal), &extensions, state)?;
     let result = write_results(&replica, &rehearsal, report, save);
-    // If the state machine has failed, the calls above only know that the server has stopped.
+    // If the state machine has failed, report that failure instead of `result`, whose error would only say that the
+    // server has stopped.
     match replica.shutdown().failure {
         Some(failure) => Err(Error::new(format!("the replay has stopped: {failure}"))),
         None => result,
@@ -71,10 +76,11 @@ fn write_results<S: AnyService>(
     }
 }
 
-/// Writes a backup that consists of a snapshot alone.
+/// Writes the final state as a backup that contains only a snapshot, with no log entries after it.
 ///
-/// Any entry after the snapshot would carry the present time, so it would run deadlines in the program that loads the
-/// backup. A server appends a few entries of its own after its start, which is why this can take a second attempt.
+/// An entry after the snapshot would carry the current time. A program that loads the backup would apply that entry,
+/// and would fire all deadlines that are due by that time. A server appends a few entries of its own shortly after it
+/// starts, so this function retries until no entry follows the snapshot.
 fn save_state<S: AnyService>(replica: &Replica<S>, path: &Path) -> Result<(), Error> {
     loop {
         replica.snapshot().context("cannot take a snapshot of the final state")?;
@@ -86,7 +92,7 @@ fn save_state<S: AnyService>(replica: &Replica<S>, path: &Path) -> Result<(), Er
     }
 }
 
-/// Creates or empties a file. Only its owner can read a new one.
+/// Creates a file, or truncates an existing one. A newly created file is readable only by its owner.
 fn create(path: &Path) -> Result<File, Error> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
     file.context(format_args!("cannot write {}", path.display()))

@@ -51,7 +51,8 @@ pub struct Server<S: AnyService> {
     http: HttpServer,
 }
 
-/// The part of a [`Server`] that is independent of the application's types, so that only this library compiles it.
+/// The part of a [`Server`] that does not depend on the application's types. Since it is not generic, its code is
+/// compiled once in this library instead of in each application.
 struct HttpServer {
     pid: Pid,
     api: Api,
@@ -154,7 +155,7 @@ impl<S: AnyService> Server<S> {
         self.http.serve(&*self.replica, &Workers::default(), router)
     }
 
-    /// Starts the workers of a program, and serves its routes.
+    /// Starts the workers in `extensions`, and then serves the API and the additional routes until the server stops.
     pub(crate) fn serve(self, extensions: &Extensions<S>) -> Result<(), Error> {
         let routes = extensions.routes.iter().map(|routes| routes(&self)).collect();
         let router = self.http.router(routes);
@@ -163,7 +164,8 @@ impl<S: AnyService> Server<S> {
             let replica = Arc::clone(&self.replica);
             if let Err(error) = workers.start(spec, self.http.pid, replica, self.http.api.leader())
             {
-                // Earlier workers would keep the replica alive.
+                // Stop explicitly. The workers that have already started hold references to the replica, so just
+                // returning would leave the replica running.
                 workers.stop.request();
                 self.replica.shutdown();
                 return Err(error);

@@ -1,8 +1,8 @@
-//! Tells many tasks that the server stops.
+//! A flag that tells any number of tasks that the server is stopping.
 
 use tokio::sync::watch;
 
-/// Clones share their state.
+/// A stop request that tasks can check or wait for. A request made through one clone is visible to all clones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stop(watch::Sender<bool>);
 
@@ -16,7 +16,7 @@ impl Stop {
     }
 
     pub(crate) async fn requested(&self) {
-        // This cannot fail, since `self` is a sender.
+        // `wait_for` fails only if all senders have been dropped, which cannot happen because `self` holds one.
         let _ = self.0.subscribe().wait_for(|&is_requested| is_requested).await;
     }
 }

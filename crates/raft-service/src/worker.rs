@@ -1,4 +1,4 @@
-//! Threads of the user's own, which run beside a server and stop with it.
+//! Workers, which are user-defined threads that run alongside a server and stop with it.
 
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe};
@@ -128,7 +128,8 @@ impl<S: AnyService> Worker<S> {
             tokio::select! {
                 biased;
                 () = self.leader.wait_until(|leader| leader != Some(self.pid)) => {}
-                // After an error, this server has stopped or diverged, and is about to give up its leadership.
+                // An error is ignored. It means that this server has stopped or that its state has diverged. In both
+                // cases the server is about to give up its leadership, and the branch above then completes.
                 Ok(found) = self.replica.wait_for_async(&mut find) => return found,
             }
         }
@@ -141,7 +142,8 @@ impl<S: AnyService> fmt::Debug for Worker<S> {
     }
 }
 
-/// A worker as the user described it. Each server of the process starts a thread from it.
+/// The name and the function that the user passed to `Program::worker`. Each server in the process starts its own
+/// thread that runs this function.
 pub(crate) struct WorkerSpec<S: AnyService> {
     pub name: String,
     pub work: Arc<Work<S>>,
@@ -152,11 +154,13 @@ type Work<S> = dyn Fn(&Worker<S>) + Send + Sync;
 /// The workers of one server.
 #[derive(Default)]
 pub(crate) struct Workers {
-    /// A worker that panics requests this too, which stops the server.
+    /// Tells the workers to stop. It also works in the other direction: a worker that panics requests this stop, and
+    /// the server then shuts down.
     pub stop: Stop,
     /// The name of the first worker that panicked.
     panicked: Arc<OnceLock<String>>,
-    /// Each thread holds a receiver until it ends.
+    /// Tracks whether any worker is still running. Each worker thread holds a receiver until it ends, so the channel is
+    /// closed once all workers have finished.
     running: watch::Sender<()>,
 }
 
@@ -195,7 +199,9 @@ impl Workers {
     }
 }
 
-/// Runs a future on this thread, until the timeout. Unlike a runtime, this needs no resource that could be missing.
+/// Blocks the current thread until the future completes, or returns `None` after the timeout. This parks the thread
+/// instead of using a tokio runtime, because creating a runtime can fail, for example if the process has run out of
+/// file descriptors.
 fn block_on<T>(future: impl Future<Output = T>, timeout: Duration) -> Option<T> {
     let begun = Instant::now();
     let waker = Waker::from(Arc::new(Unpark(thread::current())));

@@ -438,17 +438,17 @@ impl Args {
         self.directory.as_deref().ok_or_else(missing)
     }
 
-    /// Returns a client for operations that need only a few messages.
+    /// Returns a client with a short default timeout, for operations that need only a few messages.
     pub fn client(&self) -> Result<Client, clap::Error> {
         Ok(self.client_in(self.directory()?))
     }
 
-    /// Returns a client for operations that wait for a copy of the whole state.
+    /// Returns a client with a long default timeout, for operations that write or transfer the whole state.
     pub fn slow_client(&self) -> Result<Client, clap::Error> {
         Ok(self.client()?.timeout(self.timeout.unwrap_or(SLOW_TIMEOUT)))
     }
 
-    /// Returns a client for the server in another directory than that of `-d`.
+    /// Returns a client for the server whose data directory is `directory`, regardless of the option `-d`.
     pub fn client_in(&self, directory: &Path) -> Client {
         Client::new(directory).timeout(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
     }
@@ -464,7 +464,8 @@ pub fn wrong_use(message: &str) -> clap::Error {
     Args::command().error(ErrorKind::InvalidValue, message)
 }
 
-/// Checks that a name is valid for a user, a unit of systemd and an object of Kubernetes, and needs no quotes in a shell.
+/// Checks that a name is valid as a Unix user name, a systemd unit name and a Kubernetes object name, and that it needs
+/// no quoting in a shell.
 fn service_name(text: &str) -> Result<String, &'static str> {
     let is_allowed = |character| matches!(character, 'a'..='z' | '0'..='9' | '-');
     let begins_with_letter = text.starts_with(|first: char| first.is_ascii_lowercase());
@@ -474,7 +475,8 @@ fn service_name(text: &str) -> Result<String, &'static str> {
     Ok(text.to_owned())
 }
 
-/// Checks that a text is JSON. It stays a text, so that the file gets its numbers and its order unchanged.
+/// Checks that `text` is valid JSON. Returns the text rather than the parsed value, so that numbers and the order of
+/// fields reach the configuration file exactly as the operator wrote them.
 fn json(text: &str) -> Result<String, serde_json::Error> {
     serde_json::from_str::<serde_json::Value>(text)?;
     Ok(text.trim().to_owned())

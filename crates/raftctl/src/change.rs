@@ -1,4 +1,4 @@
-//! The steps of a membership change, and their progress. `member` and `reconfigure` share these.
+//! Plans and runs a membership change, and shows its progress. The commands `member` and `reconfigure` share this code.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
@@ -46,7 +46,8 @@ pub fn steps_to_json(plan: &Plan) -> Value {
     plan.steps.iter().map(ToString::to_string).collect()
 }
 
-/// Gives the cluster a new list, if its current list is still `base`. Does not wait for the steps.
+/// Replaces the cluster's list of servers with the list in `config`. Fails if the current list is no longer `base`.
+/// Returns as soon as the cluster has accepted the new list, without waiting for the membership to change.
 pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
     let _progress = spinner("changing the list of servers");
     client
@@ -54,7 +55,8 @@ pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
         .map_err(|error| explain(error, client))
 }
 
-/// Works like [`begin`], but waits until the members are as listed. Shows each step when it is done.
+/// Works like [`begin`], but also waits until the membership matches the new list. Prints each step of `plan` when that
+/// step is done.
 pub fn complete(args: &Args, base: &ServerList, config: &str, plan: &Plan) -> Result<()> {
     let client = args.client()?;
     let slow_client = args.slow_client()?;
@@ -71,13 +73,13 @@ pub fn complete(args: &Args, base: &ServerList, config: &str, plan: &Plan) -> Re
     Ok(())
 }
 
-/// Prints and removes the steps that are done, until the channel disconnects.
+/// Polls the cluster's status until `ended` disconnects. Prints each step that is done, and removes it from `open`.
 #[expect(clippy::needless_pass_by_value, reason = "a thread must own its receiver")]
 fn show_progress(client: &Client, open: &mut Vec<Step>, ended: Receiver<()>) {
     let progress = spinner("changing the members");
     let mut shown = None;
     while ended.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        // If the server is gone, the change itself reports that.
+        // Ignore errors here. If the server is gone, the request in `complete` fails too, and reports the error.
         let Ok(cluster) = client.cluster_status() else { continue };
         for step in std::mem::take(open) {
             if is_done(&step, &cluster.local) {
@@ -94,7 +96,8 @@ fn show_progress(client: &Client, open: &mut Vec<Step>, ended: Receiver<()>) {
     }
 }
 
-/// Returns whether the members show a step. The other steps count as done when the whole change is.
+/// Returns whether the membership in `status` shows that `step` is done. Returns `false` for steps that the membership
+/// does not reveal. `complete` prints those when the whole change has finished.
 fn is_done(step: &Step, status: &Status) -> bool {
     let member = |pid| status.members.iter().find(|member| member.pid == pid);
     match *step {

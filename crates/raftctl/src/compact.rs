@@ -1,4 +1,4 @@
-//! `compact`.
+//! `compact`: shrinks the database of a stopped server.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `export`: writes the state of a machine on disk as a plain file of redb.
+//! `export`: writes the state of a `DiskMachine` to a plain redb database file.
 
 use std::path::Path;
 
@@ -36,7 +36,7 @@ fn describe(path: &Path, info: &ExportInfo) -> Outcome {
     if info.missing_commands > 0 {
         text.push_str(&format!(" It lacks {}.", later_commands(info)));
     }
-    // jq rounds large numbers.
+    // The index is a string, because jq rounds large numbers.
     let json = json!({"index": info.index.to_string(), "missing_commands": info.missing_commands});
     Outcome::new(text, json)
 }

@@ -17,7 +17,7 @@ macro_rules! templates {
     };
 }
 
-/// The name and the content of each template. `NAME` in the name of a file stands for the program.
+/// The file name and the content of each template. `NAME` in a file name is replaced by the name of the user's program.
 const TEMPLATES: &[(&str, &str)] = &templates![
     "cluster",
     "settings",
@@ -33,7 +33,8 @@ const TEMPLATES: &[(&str, &str)] = &templates![
     "kubernetes-maintenance.yaml",
 ];
 
-/// The names that `./cluster` uses in the working directory, where the program also lies under its own name.
+/// The names that the user's program must not have. The script `./cluster` keeps the program in the same directory as
+/// its own files and folders, which have these names.
 const RESERVED_NAMES: [&str; 7] =
     ["backups", "clients", "cluster", "raftctl", "settings", "unfinished", "upgrade"];
 

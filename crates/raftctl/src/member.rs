@@ -38,12 +38,14 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
         change::begin(&client, &base, &text)?;
         save_file(member, &list)?;
     } else if matches!(change, Change::Add { .. }) {
-        // The new server needs the file to start, and the change waits for that start.
+        // Save the file before waiting. The change completes only after the new server has started, and that server
+        // needs the updated file in order to start.
         change::begin(&client, &base, &text)?;
         save_file(member, &list)?;
         change::complete(args, &list, &text, &plan)?;
     } else {
-        // This is one call, since a server that removes itself would not answer a second one.
+        // Begin the change and wait for it in a single request. If the server that we talk to is the one being removed,
+        // it would not answer a second request.
         change::complete(args, &base, &text, &plan)?;
         save_file(member, &list)?;
     }
@@ -63,7 +65,8 @@ fn change_file_only(change: &Change, path: &Path) -> Result<Outcome> {
     Ok(Outcome::new(text, json!({"steps": []})))
 }
 
-/// Returns the list after a change. If the list already reflects the change, it stays as it is.
+/// Returns `base` with `change` applied. If `base` already reflects the change, it is returned as it is, which makes
+/// the command safe to repeat.
 fn changed(base: &ServerList, change: &Change) -> Result<ServerList> {
     let pid = change.pid();
     let mut list = base.clone();
@@ -90,7 +93,7 @@ fn changed(base: &ServerList, change: &Change) -> Result<ServerList> {
             }
         }
     }
-    // Parsing also normalizes the url, so that lists can be compared.
+    // Render the list and parse it again. This validates the list, and normalizes its urls for the comparison below.
     let config = config::render(&list, None).parse::<Config>();
     let config = config.context("the new list of servers would be invalid")?;
     let list = ServerList::from(&config);
@@ -108,7 +111,8 @@ fn listed(list: &mut ServerList, pid: Pid) -> Result<&mut ListedServer> {
     server.with_context(|| format!("server {pid} is not listed; `member add` adds it"))
 }
 
-/// Edits the file of `--config`, if there is one. Reads it again, since the change can take a long time.
+/// Applies the change to the file given with `--config`, if any, and saves it. The file is read afresh, because someone
+/// may have edited it while the membership change was running.
 fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     let Some(path) = &member.config else { return Ok(()) };
     let advice = "the cluster has the new list, but the file was not updated; repeat the command";
@@ -124,7 +128,8 @@ fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     Ok(())
 }
 
-/// Reads a file, and describes the changed server as the list does. Only fields that differ are written.
+/// Reads the file at `path`, and edits the entry of the changed server in memory so that it matches `list`. Fields that
+/// already match are left untouched. The caller decides whether to save the result.
 fn edited_file<'a>(path: &'a Path, change: &Change, list: &ServerList) -> Result<ConfigFile<'a>> {
     let pid = change.pid();
     let mut file = ConfigFile::read(path)?;

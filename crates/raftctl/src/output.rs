@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use raft_replica::Pid;
 use serde_json::Value;
 
-/// The result of a command, for people and for programs.
+/// The result of a command, as text for people and as JSON for programs, together with the exit status.
 pub struct Outcome {
     pub text: String,
     pub json: Value,
@@ -30,7 +30,7 @@ impl Outcome {
 
 /// Prints a line on stderr.
 pub fn note(line: impl Display) {
-    // There is nowhere else to report the error.
+    // If writing to stderr fails, there is nowhere left to report that error.
     let _ = writeln!(io::stderr(), "{line}");
 }
 
@@ -40,7 +40,8 @@ pub fn warn(warning: impl Display) {
     note(format_args!("{label} {warning}"));
 }
 
-/// Succeeds if the operator agrees at a terminal. Without a terminal, fails with `refusal`.
+/// Asks the operator for confirmation, and fails unless the answer is yes. If there is no terminal to ask at, fails
+/// with the message `refusal`.
 pub fn ask(refusal: &str) -> Result<()> {
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     ensure!(has_terminal, "{refusal}");
@@ -52,9 +53,10 @@ pub fn ask(refusal: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes text from a file safe for a terminal, by writing each dangerous character as JSON does, such as `\u001b`.
+/// Makes untrusted text safe to print on a terminal, by replacing each dangerous character with a JSON escape such as
+/// `\u001b`.
 ///
-/// A line of JSON keeps its meaning, since these characters can occur only in its strings.
+/// Escaping a line of JSON does not change its meaning, because these characters can occur only inside its strings.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -85,7 +87,7 @@ fn is_dangerous(character: char) -> bool {
     let is_separator = matches!(character, '\u{2028}' | '\u{2029}');
     let is_invisible =
         matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}');
-    // This includes DEL and the C1 controls, such as the one-character form of `ESC [`.
+    // `is_control` also covers DEL and the C1 control characters, such as U+009B, which terminals treat like `ESC [`.
     character.is_control() || is_bidi_control || is_separator || is_invisible
 }
 
@@ -120,12 +122,12 @@ pub fn cell(value: Option<impl Display>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Shows that work is under way, until the result is dropped.
+/// Shows a spinner until the returned value is dropped.
 pub fn spinner(message: &'static str) -> ProgressBar {
     progress(message, "{spinner} {elapsed} {wide_msg}")
 }
 
-/// Shows how many bytes are done, until the result is dropped.
+/// Shows a progress bar that counts bytes, until the returned value is dropped.
 pub fn byte_bar(message: &'static str, total: Option<u64>) -> ProgressBar {
     let Some(total) = total else {
         return progress(message, "{spinner} {msg} {bytes}, {bytes_per_sec}");

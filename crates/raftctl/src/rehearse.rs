@@ -32,25 +32,28 @@ use tempfile::TempDir;
 use crate::args::Rehearse;
 use crate::output::{Outcome, escape, note};
 
-/// The file that a program on `raft-service` writes for `--replay-report`.
+/// The content of the report file, which a program built on `raft-service` writes when it is run with
+/// `--replay-report`.
 #[derive(Deserialize)]
 struct Report {
     /// The index of each applied command, and a checksum of its response.
     responses: Vec<(u64, u64)>,
-    /// Each new result of `deadline`, and the index from which it held.
+    /// Each change in the result of the state machine's `deadline` method: the index of the entry before which the
+    /// change was seen, and the new deadline.
     deadlines: Vec<(u64, Option<SystemTime>)>,
-    /// A checksum for each field or table.
+    /// A checksum for each field or table of the final state, by name.
     state: BTreeMap<String, u64>,
 }
 
 struct Difference {
-    /// The value for `--accept`.
+    /// The name that the operator passes to `--accept` in order to accept this difference.
     name: String,
     description: String,
 }
 
 pub fn run(args: &Rehearse) -> Result<Outcome> {
-    // Ctrl-C also reaches the running replay. This process outlives it, in order to delete the copies of the state.
+    // Survive Ctrl-C, so that this process can still delete the temporary copies of the state. The running replay gets
+    // the signal too and exits, which ends the rehearsal.
     signal_hook::flag::register(SIGINT, Arc::default())?;
     let stage = Stage::new(args)?;
     let Rehearse { old, new, backup, before, .. } = args;
@@ -104,14 +107,15 @@ fn compare_behaviour(old: &Report, new: &Report) -> Vec<Difference> {
         add("responses", format!("command {index} is the first with another response; {advice}"));
     }
     if let Some(index) = first_difference(&old.deadlines, &new.deadlines) {
-        // The server asks for the deadline before each entry, so the entry before that one has set it.
+        // The server calls `deadline` before it applies each entry, so a deadline that is recorded at `index` was set
+        // by the previous entry.
         let cause = index.saturating_sub(1);
         add("deadlines", format!("the next deadline first differs after entry {cause}"));
     }
     differences
 }
 
-/// Returns the lowest index at which two records differ. Both are sorted by their indexes.
+/// Returns the lowest log index at which two lists differ. Both lists must be sorted by index.
 fn first_difference<T: PartialEq>(old: &[(u64, T)], new: &[(u64, T)]) -> Option<u64> {
     let common = old.iter().zip(new).take_while(|(old, new)| old == new).count();
     let next = [old.get(common), new.get(common)];
@@ -119,7 +123,7 @@ fn first_difference<T: PartialEq>(old: &[(u64, T)], new: &[(u64, T)]) -> Option<
 }
 
 fn differing_parts<'a>(old: &'a Report, new: &'a Report) -> BTreeSet<&'a str> {
-    // A field with `skip_serializing_if` can be missing on either side.
+    // Use the names from both reports, because a field with `skip_serializing_if` can be missing from either one.
     let parts = old.state.keys().chain(new.state.keys());
     parts.filter(|&part| old.state.get(part) != new.state.get(part)).map(String::as_str).collect()
 }
@@ -149,7 +153,7 @@ fn describe(commands: usize, differences: &[Difference], accepted: &[String]) ->
     Outcome::new(lines.join("\n"), json).failed()
 }
 
-/// A temporary directory for the replays, and the options that all of them get.
+/// The environment that all replays share: a temporary directory, and the user's extra options for the programs.
 struct Stage<'a> {
     directory: TempDir,
     options: &'a [OsString],
@@ -181,7 +185,8 @@ impl<'a> Stage<'a> {
         let Replay { program, from, before, save } = replay;
         note(format_args!("rehearsal: {description}"));
         let report = self.path("report.json");
-        // A bare name would be looked up in `PATH`, and could run another release than the file of that name.
+        // Make the path absolute. A bare name such as `board` would be looked up in `PATH`, which might find a
+        // different release than the file `board` in the current directory.
         let mut command = Command::new(path::absolute(program)?);
         command.args(self.options).arg("--local=1").arg("--replay-report").arg(&report);
         command.arg("--from").arg(from);
@@ -198,7 +203,7 @@ impl<'a> Stage<'a> {
         ensure!(status.success(), "the rehearsal has failed while {description} ({status})");
 
         let file = File::open(&report).context("the program has written no report")?;
-        // A later program that writes no report must not be judged by this one.
+        // Delete the report, so that it is not mistaken for the result of a later replay that writes none.
         fs::remove_file(&report)?;
         serde_json::from_reader(BufReader::new(file)).context("cannot read the program's report")
     }

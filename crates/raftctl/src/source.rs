@@ -1,4 +1,4 @@
-//! Reads a backup, a running server and a stopped one alike.
+//! Presents a backup file, a running server or a stopped server's data directory as one kind of input: a backup stream.
 
 use std::io::Read;
 use std::os::unix::net::UnixStream;
@@ -12,7 +12,8 @@ use raft_replica::{BackupError, BackupInfo, backup};
 use crate::args::{Args, Location};
 use crate::backup::Stale;
 
-/// Passes a backup to `consume`. Without a location, that is a new backup of the data directory.
+/// Calls `consume` with a backup stream. If `location` is a directory, a new backup of that directory is made on the
+/// fly. If `location` is `None`, the directory given with `-d` is used.
 pub fn read<T>(
     args: &Args,
     location: Option<&Location>,
@@ -26,7 +27,7 @@ pub fn read<T>(
     }
 }
 
-/// Streams a backup of the directory from another thread.
+/// Makes a backup of a data directory on another thread, and streams it to `consume`.
 fn read_directory<T>(
     args: &Args,
     directory: &Path,
@@ -41,7 +42,8 @@ fn read_directory<T>(
     drop(reader);
     let written = producer.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
 
-    // If one side fails, the other side only sees the end of the stream.
+    // When one thread fails, the other usually fails too, because the stream ends early. Report the original cause: the
+    // consumer's error, unless that error may only mean that the producer cut the stream short.
     if consumed.as_ref().is_err_and(|error| !is_truncated(error)) {
         return consumed;
     }

@@ -12,7 +12,7 @@ use crate::transport::memory::network::{ConnectionId, Ends, Route};
 use crate::transport::memory::{MemoryInlet, MemoryOutlet, Owner, Sent};
 use crate::transport::{Binding, Dialer, Outlet};
 
-/// Listens at a url of the network, as server `own`.
+/// Makes the server `own` listen at `url` in the simulated network, and returns that server's transport.
 pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Binding> {
     let (inlet, waker, arrivals) = MemoryInlet::new();
     let url = Arc::<str>::from(url);
@@ -29,7 +29,7 @@ pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Bindin
     })
 }
 
-/// Stops listening when it is dropped.
+/// A guard that removes the server's url from the network when the guard is dropped.
 struct Listening {
     network: Driver,
     url: Arc<str>,
@@ -58,7 +58,7 @@ impl Dialer for NetworkDialer {
     }
 }
 
-/// The connection to one peer. It is closed when it is dropped.
+/// A handle to the connection to one peer. Dropping the handle removes the connection from the network.
 struct Connection {
     network: Driver,
     id: ConnectionId,

@@ -1,8 +1,8 @@
 //! A network within one process, as a state machine without a clock and without threads.
 //!
-//! The caller passes in the time as `now`, and calls [`Network::deliver`] whenever
-//! [`Network::poll_timeout`] says so. The simulation does this in virtual time. The feature `testing`
-//! does it in real time, on a thread.
+//! The caller passes in the time as `now`, and calls [`Network::deliver`] at the time that [`Network::poll_timeout`]
+//! returns. The simulation drives the network in virtual time. With the feature `testing`, a `Driver` drives it in real
+//! time.
 
 mod line;
 mod route;
@@ -25,7 +25,8 @@ use crate::transport::ConnectionEvent;
 /// The time after which an attempt to connect fails if it gets no answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Frames that would arrive later than this after [`Network::heal`] are lost.
+/// [`Network::heal`] drops every frame in flight that would need at least this much longer to arrive. Frames that were
+/// delayed by a fault therefore cannot turn up long after the network has healed.
 const HEALED: Duration = Duration::from_millis(20);
 
 /// The listening servers, their connections, and the frames in flight.
@@ -34,16 +35,18 @@ pub(crate) struct Network {
     lines: BTreeMap<Route, Line>,
     listeners: BTreeMap<Arc<str>, Arrivals>,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// Future events by their time. A number keeps events of the same time in order.
+    /// The future events, ordered by time. The second part of the key is a sequence number, which keeps simultaneous
+    /// events in the order in which they were scheduled.
     events: BTreeMap<(Duration, u64), NetworkEvent>,
-    /// The last number that an event or a connection got.
+    /// The last number that was assigned. This counter supplies both the sequence numbers of events and the ids of
+    /// connections.
     last_number: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConnectionId(u64);
 
-/// A server, and the address that it connects to.
+/// Describes the two ends of a connection: which server connects to which peer, and at what address.
 pub(crate) struct Ends {
     pub(crate) route: Route,
     pub(crate) address: Arc<str>,
@@ -55,7 +58,8 @@ pub(crate) struct Ends {
 struct Connection {
     ends: Ends,
     is_open: bool,
-    /// When the current attempt to connect fails, if it gets no answer.
+    /// The time at which the current connection attempt times out. It is set only while an attempt is waiting on a line
+    /// that is cut.
     deadline: Option<Duration>,
 }
 
@@ -65,8 +69,8 @@ enum NetworkEvent {
 }
 
 impl Network {
-    /// Creates a network without faults. The seed decides which frames are lost and delayed once
-    /// there are some.
+    /// Creates a network without faults. If faults are injected later, `seed` determines which frames are lost or
+    /// delayed.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -78,7 +82,8 @@ impl Network {
         }
     }
 
-    /// Returns the line from one server to another, to change its faults.
+    /// Returns the line that carries frames from one server to another, so that the caller can change the line's
+    /// faults.
     pub(crate) fn line(&mut self, route: Route) -> &mut Line {
         self.lines.entry(route).or_insert_with(|| Line::new(self.seed, route))
     }
@@ -87,7 +92,7 @@ impl Network {
     ///
     /// # Errors
     ///
-    /// If another server listens there.
+    /// Fails with `AddrInUse` if another server already listens at this address.
     pub(crate) fn listen(&mut self, address: Arc<str>, listener: Arrivals) -> io::Result<()> {
         if self.listeners.contains_key(&address) {
             let message = "another server of the network listens there";
@@ -154,7 +159,8 @@ impl Network {
         }
     }
 
-    /// Breaks the connections from one server to another. Loses this share of the frames in flight.
+    /// Breaks the connections from one server to another, as a TCP reset would. Each frame in flight on that route is
+    /// dropped with probability `loss`.
     pub(crate) fn reset(&mut self, route: Route, loss: f64) {
         let line = self.lines.entry(route).or_insert_with(|| Line::new(self.seed, route));
         line.forget_order();
@@ -185,13 +191,13 @@ impl Network {
         }
     }
 
-    /// Returns when [`deliver`](Self::deliver) is next due.
+    /// Returns the time at which the caller must next call [`deliver`](Self::deliver).
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Handles the events up to `now`. Stops after the first frame that arrives, and returns its
-    /// header.
+    /// Handles the events that are due at `now`, but stops as soon as one frame has been delivered, and returns that
+    /// frame's header. Returns `None` once no more events are due.
     pub(crate) fn deliver(&mut self, now: Duration) -> Option<Header> {
         while self.poll_timeout().is_some_and(|at| at <= now) {
             let ((at, _), event) = self.events.pop_first()?;
@@ -212,7 +218,8 @@ impl Network {
         None
     }
 
-    /// Reports that an attempt to connect got no answer, unless there was another one since.
+    /// Reports to the connection's owner that the attempt with the deadline `at` has timed out. Does nothing if a newer
+    /// attempt has replaced that one.
     fn expire(&mut self, id: ConnectionId, at: Duration) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.deadline == Some(at) {

@@ -10,12 +10,14 @@ use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 
-/// Opens the connections to one peer. Its methods run on the thread of an attempt, so they may block.
+/// Performs the transport's handshake on new connections to one peer. The methods run on the background thread of a
+/// connection attempt, so they may block.
 pub(crate) trait Opener: Send + Sync {
-    /// Notes all addresses that the url of the peer currently resolves to.
+    /// Called after each successful lookup of the peer's url, with all the addresses that were found.
     fn handle_resolved(&self, _candidates: &[Candidate]) {}
 
-    /// Completes a handshake within `timeout`. `socket` is blocking, and connected to `candidate`.
+    /// Completes a handshake within `timeout`. The caller passes a `socket` that is in blocking mode and already
+    /// connected to `candidate`.
     fn open(
         &self,
         socket: Socket,
@@ -27,23 +29,25 @@ pub(crate) trait Opener: Send + Sync {
 
 /// A connection whose handshake succeeded.
 pub(crate) trait Connection: Send {
-    /// Does the work that is due. Returns whether the connection still exists.
+    /// Does any pending work, such as writing buffered frames. Returns whether the connection is still open.
     fn poll(&mut self, now: Duration) -> bool;
 
-    /// Returns when to [poll](Self::poll) again. Other changes wake the output thread.
+    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the connection needs to be polled
+    /// earlier, the transport wakes the output thread.
     fn poll_timeout(&self) -> Option<Duration>;
 
-    /// Returns whether both ends of the connection use keys of this keyring.
+    /// Returns whether the keys with which both ends authenticated are still valid according to `keys`.
     fn matches(&self, keys: &Keyring) -> bool;
 
-    /// Sends a frame, or drops it if too much is waiting. An error means that the connection is lost.
+    /// Sends a frame, or silently drops it if too much data is already queued. An error means that the connection is
+    /// lost.
     fn send(&mut self, frame: Frame) -> io::Result<()>;
 
     /// Closes the connection. Waiting frames may still be sent for up to `linger`.
     fn close(self: Box<Self>, linger: Duration);
 }
 
-/// Where the peer may be.
+/// One of the addresses at which the peer may be listening.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Candidate {
     pub(crate) address: SockAddr,
@@ -62,7 +66,7 @@ impl From<io::Error> for OpenError {
     fn from(source: io::Error) -> Self {
         use io::ErrorKind as Kind;
         let cause = match source.kind() {
-            // There is no file at the path of an `ipc://` url.
+            // `NotFound` means that there is no socket file at the path of an `ipc://` url, so no server listens there.
             Kind::ConnectionRefused | Kind::NotFound => ConnectionFailure::Refused,
             // A blocking socket reports its timeout as `WouldBlock`.
             Kind::TimedOut | Kind::WouldBlock => ConnectionFailure::Unanswered,

@@ -1,10 +1,15 @@
 //! Releases the sockets of a server in forked children.
 //!
-//! A child inherits all sockets. If it kept them, the port would stay in use after the server dies.
+//! A forked child inherits all sockets of its parent. If the child kept the server's sockets, the port would stay in
+//! use after the server dies.
 //!
-//! libzmq accepts connections on a thread of its own, so the child recognizes the sockets by their
-//! local address. While a server listens, the kernel lets no other TCP socket bind to that address. The child
-//! replaces each socket instead of closing it, so its descriptor stays valid for whichever value owns it.
+//! We cannot keep a list of the descriptors to release, because libzmq accepts connections on a thread of its own.
+//! Instead, the child goes through all its descriptors, and picks the TCP sockets whose local address is one at which a
+//! server listens. This never picks a socket of the application, because the kernel lets no other TCP socket bind to
+//! that address while the server listens.
+//!
+//! The child does not close such a descriptor, but redirects it to a directory. The descriptor therefore stays valid
+//! for whichever value owns it.
 
 use std::mem::MaybeUninit;
 use std::net::{IpAddr, SocketAddr};
@@ -17,9 +22,11 @@ use rustix::net::{getsockname, ipproto, sockopt};
 /// The addresses at which the servers of this process listen.
 static LISTENERS: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
-/// While this exists, forked children release a listener and the connections that it accepted.
+/// A guard for one listening socket. While the guard exists, every forked child releases that socket and the
+/// connections that were accepted on it.
 ///
-/// Drop it before the listener is closed, because the application may then use the address.
+/// Drop the guard before closing the listener. Once the listener is closed, the application may bind a socket of its
+/// own to the address, and children must keep that socket.
 pub(crate) struct ClosedInChildren {
     /// `None` for a Unix socket.
     address: Option<SocketAddr>,
@@ -47,8 +54,8 @@ impl Drop for ClosedInChildren {
 #[allow(unsafe_code, reason = "only C has an interface for this")]
 fn install_handler() {
     static ONCE: Once = Once::new();
-    // SAFETY: the handler is a function of this program. Between `fork` and `exec`, it must not wait for
-    // another thread, and it does not: it allocates no memory, and it only tries to take its lock.
+    // SAFETY: the handler is a function of this program. A handler that runs between `fork` and `exec` must never wait
+    // for another thread. This one does not: it allocates no memory, and it takes its lock with `try_lock`.
     ONCE.call_once(|| unsafe {
         libc::pthread_atfork(None, None, Some(release_sockets));
     });
@@ -56,7 +63,8 @@ fn install_handler() {
 
 #[allow(unsafe_code, reason = "threads of the parent own the sockets")]
 extern "C" fn release_sockets() {
-    // If a server was starting or ending at the instant of the fork, the child keeps all sockets.
+    // The lock is taken if another thread was starting or stopping a server at the instant of the fork. That thread
+    // does not exist in the child and would never unlock, so give up and keep all sockets.
     let Ok(listeners) = LISTENERS.try_lock() else { return };
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let Ok(folder) = open(c"/proc/self/fd", flags, Mode::empty()) else { return };
@@ -68,14 +76,15 @@ extern "C" fn release_sockets() {
         // SAFETY: the descriptor is open, and the child has no other thread that could close it.
         let Some(local) = tcp_address(unsafe { BorrowedFd::borrow_raw(number) }) else { continue };
         if listeners.iter().any(|listener| covers(*listener, local)) {
-            // SAFETY: the descriptor stays open, so its number cannot pass to another owner. It now refers
-            // to a directory, on which every operation for sockets fails.
+            // SAFETY: the descriptor stays open, so its number cannot be reused for another file. After this call the
+            // descriptor refers to a directory, so every socket operation on it fails.
             unsafe { libc::dup3(folder.as_raw_fd(), number, libc::O_CLOEXEC) };
         }
     }
 }
 
-/// Returns the local address of a TCP socket. An IPv4 address keeps its own form, even on an IPv6 socket.
+/// Returns the local address of a TCP socket, or `None` for any other descriptor. An IPv4-mapped address, such as
+/// `::ffff:10.0.0.1`, is converted to plain IPv4.
 fn tcp_address(descriptor: BorrowedFd<'_>) -> Option<SocketAddr> {
     if sockopt::socket_protocol(descriptor) != Ok(Some(ipproto::TCP)) {
         return None;
@@ -85,12 +94,13 @@ fn tcp_address(descriptor: BorrowedFd<'_>) -> Option<SocketAddr> {
     Some(address)
 }
 
-/// Returns whether a listener accepts the connections to this local address.
+/// Returns whether connections to the address `local` are accepted by a socket that listens at `listener`, which may be
+/// a wildcard address.
 fn covers(listener: SocketAddr, local: SocketAddr) -> bool {
     let has_same_port = listener.port() == local.port();
     match listener.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => has_same_port && local.is_ipv4(),
-        // Both transports also accept IPv4 on such a socket.
+        // Both transports configure a listener at `[::]` to accept IPv4 connections too.
         IpAddr::V6(ip) if ip.is_unspecified() => has_same_port,
         _ => listener == local,
     }

@@ -1,26 +1,27 @@
-//! Bounds the memory that waits for one outgoing connection.
+//! Limits the memory used by frames that are queued on one outgoing connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts the bodies that a connection holds, until the kernel takes them.
+/// Counts the bytes of the frame bodies that a connection has queued but not yet written to the kernel.
 ///
-/// A peer may acknowledge frames that it does not read. That opens the window again and again, and
-/// each time more frames would wait. To bound the memory, a body is [dropped](Self::admits) if it
-/// does not fit.
+/// The link's send window alone does not bound this queue. A faulty peer could acknowledge frames without reading them,
+/// and each acknowledgement would let the link queue more frames. So the connection [drops](Self::admits) a body that
+/// would exceed the limit.
 ///
-/// All later bodies are dropped too, until nothing more is held. The peer cannot use them
-/// without the dropped one. Also, scattered pieces could each keep a whole large message in memory,
-/// although only the piece is counted.
+/// After one body is dropped, all later bodies are dropped too, until the queue is empty. There are two reasons. First,
+/// the peer cannot use the later bodies without the dropped one. Second, a body may be a slice of a large message, and
+/// then keeps the whole message in memory although only the slice is counted. Admitting scattered slices of many
+/// messages could therefore use far more memory than the limit.
 pub(crate) struct Held {
-    /// No other data depends on this number, so relaxed access is enough.
+    /// The number of queued bytes. The counter does not synchronize any other data, so relaxed ordering is enough.
     bytes: Arc<AtomicUsize>,
     /// The limit in bytes. A single body may exceed it.
     limit: usize,
     full: bool,
 }
 
-/// Counts one body until it is dropped.
+/// A guard that keeps one body's bytes in the count of a `Held`. Dropping the guard subtracts them.
 pub(crate) struct Counted {
     bytes: usize,
     sum: Arc<AtomicUsize>,
@@ -38,15 +39,14 @@ impl Held {
         self.bytes.load(Ordering::Relaxed) == 0
     }
 
-    /// Returns whether there is space for another body of `len` bytes. There always is if nothing is
-    /// held.
+    /// Returns whether another body of `len` bytes may be queued. An empty queue admits a body of any size.
     pub(crate) fn admits(&mut self, len: usize) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         self.full = bytes > 0 && (self.full || bytes.saturating_add(len) > self.limit);
         !self.full
     }
 
-    /// Counts a body of `len` bytes until the result is dropped.
+    /// Adds `len` bytes to the count, until the returned guard is dropped.
     pub(crate) fn count(&self, len: usize) -> Counted {
         self.bytes.fetch_add(len, Ordering::Relaxed);
         Counted { bytes: len, sum: self.bytes.clone() }

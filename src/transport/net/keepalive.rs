@@ -1,10 +1,11 @@
-//! When the kernel gives up a silent TCP connection. After a partition, the far side does not close it.
+//! The TCP keepalive settings, which determine when the kernel closes a silent connection. Without keepalive, a
+//! connection that the other side abandoned during a network partition could stay open here forever.
 
-/// The silence after which the kernel probes a connection, in seconds.
+/// How long a connection must be idle before the kernel sends the first probe, in seconds.
 pub(crate) const IDLE_SECONDS: u8 = 30;
 
 /// The time between two probes, in seconds.
 pub(crate) const INTERVAL_SECONDS: u8 = 10;
 
-/// How many unanswered probes end the connection.
+/// The number of unanswered probes after which the kernel closes the connection.
 pub(crate) const PROBES: u8 = 3;

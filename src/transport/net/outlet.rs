@@ -15,11 +15,12 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
-/// How long Linux takes to find out that large packets get lost, and to send smaller ones. It starts
-/// after its timeout for retransmissions, which doubles each time.
+/// How long Linux may need to detect that the network drops large packets, and to switch to smaller ones (TCP MTU
+/// probing). This takes seconds because probing begins only after repeated retransmission timeouts, each twice as long
+/// as the previous one.
 const MTU_PROBING: Duration = Duration::from_secs(10);
 
-/// Keeps the connection to one peer, and makes each new one on a [thread](Launcher) of its own.
+/// Holds the connection to one peer. Each connection attempt runs on a background [thread](Launcher).
 pub(crate) struct NetOutlet {
     attempt: Attempt,
     /// Receives the result of the attempt in progress.
@@ -44,7 +45,7 @@ impl Outlet for NetOutlet {
         if let Some(result) = &self.result {
             let result = match result.try_recv() {
                 Err(TryRecvError::Empty) => return None,
-                // The system cannot start another thread.
+                // The launcher dropped the attempt, because it had no thread to run it on.
                 Err(TryRecvError::Disconnected) => Err(ConnectionFailure::Unreachable),
                 Ok(result) => result,
             };
@@ -79,7 +80,8 @@ impl Outlet for NetOutlet {
         self.attempt.skipped += 1;
     }
 
-    /// Keeps the connection if its keys are still valid.
+    /// Stores the keys for future attempts. Asks the caller to reconnect, unless there is a connection whose keys are
+    /// still valid.
     fn handle_keys(&mut self, keys: &Arc<Keyring>) -> bool {
         self.attempt.keys = Some(Arc::clone(keys));
         let connection = self.connection.as_ref();

@@ -8,12 +8,13 @@ use rustix::io::Errno;
 
 /// The lock on the path of an `ipc://` url. Only one server at a time can hold it.
 ///
-/// The socket at the path does not show whether a server listens there. The socket of a crashed
-/// process stays, and a server replaces any socket that it finds. The lock is therefore on a
-/// separate file, `PATH.lock`, and is released at the latest when the process ends.
+/// The existence of a socket file does not show whether a server is listening on it, because a crashed process leaves
+/// its socket file behind. A starting server therefore replaces any socket file that it finds. To keep it from
+/// replacing the socket of a running server, each server first locks a separate file, `PATH.lock`. The kernel releases
+/// this lock when the process ends, even in a crash.
 ///
-/// The lock file is never removed. Otherwise one server could lock the removed file, and another
-/// one a new file.
+/// The lock file is never removed. Otherwise two servers could both hold the lock: one on the removed file, which it
+/// had already opened, and the other on a new file at the same path.
 #[derive(Debug)]
 pub(crate) struct PathLock(OwnedFd);
 
@@ -27,7 +28,8 @@ impl PathLock {
     pub(crate) fn take(url: &str) -> io::Result<Option<Self>> {
         let Some(path) = url.strip_prefix("ipc://") else { return Ok(None) };
         let path = format!("{path}.lock");
-        // No other user may lock the file, and symbolic links are not followed.
+        // Make the file accessible only to its owner, so that no other user can take the lock. Do not follow a symbolic
+        // link.
         let flags = OFlags::CREATE | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = open(&path, flags, Mode::RUSR | Mode::WUSR);
         let file =
@@ -45,8 +47,9 @@ impl PathLock {
 
 impl Drop for PathLock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a child process that has not called `exec` yet may also hold it open. If
-        // unlocking fails, the file is closed anyway.
+        // Unlock explicitly. Closing the file would not release the lock while a forked child that has not called
+        // `exec` yet still has the file open. An error is ignored, because closing the file is the only fallback, and
+        // happens next anyway.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }

@@ -1,8 +1,8 @@
 //! Receives the frames of all peers.
 //!
-//! A turn of the input thread reads only established connections. After the turn, the inlet accepts
-//! a few connections, and takes one step of one handshake. A flood of connections therefore cannot
-//! delay a frame for longer than that.
+//! During a turn of its loop, the input thread reads only authenticated connections. Between two turns, the inlet
+//! accepts a few new connections, and advances a single handshake by one step. Because this work is bounded, a flood of
+//! new connections can delay the peers' frames only briefly.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -27,32 +27,38 @@ use crate::transport::{Inlet, Received, Rejected};
 /// The token of the waker. No socket uses it.
 const WAKER: Token = Token(usize::MAX);
 
-/// How many events one wait takes. The next wait takes the others.
+/// The maximum number of socket events that one wait collects. Any remaining events are collected by the next wait.
 const EVENTS_AT_ONCE: usize = 1_024;
 
-/// How many bytes an established connection delivers before the inlet reads the next one.
+/// The maximum number of bytes that the inlet reads from one authenticated connection before it moves on to the next
+/// connection.
 const READ_BYTES: usize = 128 << 10;
 
-/// How many bytes an unauthenticated connection delivers in one time slice. A peer needs less.
+/// The maximum number of bytes that the inlet reads from an unauthenticated connection in one handshake step. A real
+/// peer's whole handshake is smaller than this.
 const HANDSHAKE_READ_BYTES: usize = 2 << 10;
 
-/// How often one call reads in search of a frame. A peer may send bytes that never complete one.
+/// The maximum number of socket reads in one call of `receive`. Without a limit, a peer could keep the call from
+/// returning by sending bytes that never complete a frame.
 const READS_AT_ONCE: usize = 256;
 
-/// How many connections are accepted between two turns.
+/// The maximum number of connections that are accepted between two turns of the input thread.
 const ACCEPTS_AT_ONCE: usize = 16;
 
-/// How many rejections may wait for the input thread before the inlet leaves new connections waiting.
+/// The limit for the queue of rejections that the input thread has not collected yet. While the queue is full, the
+/// inlet stops accepting connections and advancing handshakes.
 const MAX_REJECTIONS: usize = 64;
 
 /// The listener and the incoming connections, which an [`Acceptor`] authenticates and decrypts.
 pub(super) struct TlsInlet {
     poll: Poll,
     events: Events,
-    /// Closing the waker would cancel its last wake-up, so it stays open when the output thread ends.
+    /// The output thread uses this waker to wake the input thread. The inlet keeps a reference so that the waker stays
+    /// open after the output thread exits, because closing the waker would cancel a wake-up that is still pending.
     waker: Arc<mio::Waker>,
     listener: Listener,
-    /// Contains exactly the connections of the acceptor, once its actions are performed.
+    /// The sockets of the incoming connections. Whenever the acceptor has no pending actions, this map contains exactly
+    /// the connections that the acceptor tracks.
     connections: BTreeMap<Token, AcceptedSocket>,
     acceptor: Acceptor<Token>,
     lookup: Lookup,
@@ -64,7 +70,8 @@ pub(super) struct TlsInlet {
 
 struct AcceptedSocket {
     socket: Socket,
-    /// Whether the connection ends after its unread bytes. No further event will show that.
+    /// Whether an event has reported that the connection was closed or has failed. That event is not repeated, so the
+    /// inlet must keep reading the remaining bytes until a read reports the end.
     is_ending: bool,
 }
 
@@ -103,7 +110,9 @@ impl TlsInlet {
         match stream::read(&connection.socket, &mut self.buffer[..limit]) {
             Ok(len) => {
                 self.acceptor.handle_bytes(id, &self.buffer[..len], Instant::now());
-                // After a shorter read, further bytes cause another event: see epoll(7).
+                // Schedule another read if the buffer was filled, because more bytes may be waiting, or if the
+                // connection is closing. Otherwise the socket is drained, and new bytes will trigger a new event: see
+                // epoll(7).
                 if len == limit || connection.is_ending {
                     self.acceptor.handle_readable(id);
                 }
@@ -115,7 +124,7 @@ impl TlsInlet {
         }
     }
 
-    /// Accepts a few connections, and takes one step of one handshake.
+    /// Closes handshakes that have timed out, accepts a few new connections, and advances one handshake by one step.
     fn serve_unauthenticated(&mut self) {
         if self.rejections.len() >= MAX_REJECTIONS {
             return;
@@ -157,7 +166,8 @@ impl TlsInlet {
         }
     }
 
-    /// Sends bytes of a handshake. They are few, so they always fit unless the connection is lost.
+    /// Sends handshake bytes to a client. A handshake is small enough to fit into the socket's send buffer, so any
+    /// write error is treated as a lost connection.
     fn send(&mut self, id: Token, mut bytes: &[u8]) {
         let Some(connection) = self.connections.get(&id) else { return };
         if stream::write(&connection.socket, &mut bytes).is_err() {
@@ -165,7 +175,7 @@ impl TlsInlet {
         }
     }
 
-    /// Closes a connection, which ends its registration.
+    /// Closes a connection, and removes it from the acceptor. Closing the socket also deregisters it from `poll`.
     fn forget(&mut self, id: Token) {
         self.connections.remove(&id);
         self.acceptor.handle_lost(id);
@@ -187,7 +197,8 @@ impl TlsInlet {
             if error.kind() != io::ErrorKind::Interrupted {
                 return Err(error);
             }
-            // The process may have been stopped. The next turn must read the bytes that arrived meanwhile.
+            // The interruption may mean that the process was suspended and has just resumed. Poll again without
+            // blocking, so that the next turn reads the bytes that arrived during the pause.
             timeout = Some(Duration::ZERO);
         }
         for event in &self.events {

@@ -12,27 +12,27 @@ use super::stream;
 use crate::trace::log;
 use crate::transport::net::{ClosedInChildren, PathLock, bind};
 
-/// How long to wait after a connection could not be accepted, such as for want of file descriptors. No
-/// event shows when there are some again.
+/// How long to wait before retrying after `accept` has failed, for example because the process is out of file
+/// descriptors. A timer is necessary because no event signals that descriptors are available again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A non-blocking socket that listens at a port or at a path.
 pub(super) struct Listener {
-    /// Dropped before the socket.
+    /// Declared before `socket`, because this guard must be dropped before the socket is closed.
     _closed_in_children: ClosedInChildren,
     socket: Socket,
     state: State,
-    /// Dropped last, so that the path is locked while the socket listens there.
+    /// Declared last, so that the path stays locked until the socket has been closed.
     _lock: Option<PathLock>,
 }
 
 #[derive(Clone, Copy)]
 enum State {
-    /// No connection waits. An event shows the next one.
+    /// No connection is waiting to be accepted. A socket event will signal the next one.
     Drained,
-    /// Connections may wait.
+    /// There may be connections waiting to be accepted.
     Readable,
-    /// The last connection could not be accepted.
+    /// The last call of `accept` failed, and the listener tries again at `retry_at`.
     Failing { retry_at: Instant },
 }
 
@@ -70,7 +70,8 @@ impl Listener {
         }
     }
 
-    /// Returns when to [accept](Self::accept) again if there is no event.
+    /// Returns the time at which to call [`accept`](Self::accept) again, or `None` if the caller can wait for a socket
+    /// event.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         match self.state {
             State::Drained => None,
@@ -79,8 +80,9 @@ impl Listener {
         }
     }
 
-    /// Returns the next connection, if there is one. No error ends the listener, because the network and
-    /// other threads can cause errors.
+    /// Accepts the next connection, if there is one. Errors are never fatal, and the listener just tries again. This is
+    /// because they can have temporary causes, such as a client that aborts, or another thread that uses up the file
+    /// descriptors.
     pub(super) fn accept(&mut self, now: Instant) -> Option<Accepted> {
         if now < self.poll_timeout(now)? {
             return None;
@@ -112,8 +114,8 @@ impl Listener {
     }
 }
 
-/// Binds to a path. Because the caller holds the path's lock, any socket at the path belongs to a server that is no
-/// longer running.
+/// Binds a Unix socket to `path`, and first removes any socket file that is already there. The caller must hold the
+/// path's lock, which proves that such a file was left behind by a server that is no longer running.
 fn bind_path(path: &str) -> io::Result<Socket> {
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
         fs::remove_file(path)?;
@@ -129,14 +131,16 @@ fn bind_port(endpoint: &str) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // Connections of the previous process may still occupy the port.
+    // Allow binding even if connections of the server's previous process still occupy the port, as they do in
+    // TIME-WAIT.
     socket.set_reuse_address(true)?;
     stream::set_tcp_options(&socket)?;
     bind::when_available(endpoint, || socket.bind(&address.into()))?;
     Ok(socket)
 }
 
-/// Parses an endpoint. `*` stands for all IPv4 and IPv6 addresses, or for the former if there is no IPv6.
+/// Parses an endpoint. The host `*` stands for all IPv4 and IPv6 addresses, or for all IPv4 addresses if the machine
+/// does not support IPv6.
 fn parse(endpoint: &str) -> io::Result<SocketAddr> {
     let authority = endpoint.strip_prefix("tcp://").unwrap_or(endpoint);
     let Some(port) = authority.strip_prefix("*:") else {

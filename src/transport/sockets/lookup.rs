@@ -1,7 +1,10 @@
 //! Looks up the current addresses of peers.
 //!
-//! An attempt to connect looks up a url too. But a server makes no attempts after a peer ends, and the peer may restart
-//! at another address. A flood could keep it out for as long as this address is unknown.
+//! Handshakes from the known addresses of peers get priority, so the server needs to keep those addresses up to date.
+//! Outgoing connection attempts resolve a peer's url too, but that is not enough, because the server stops connecting
+//! to a peer that has shut down. If that peer restarts at a new address, its handshakes have no priority, and a flood
+//! of other connections could lock it out. The acceptor therefore requests a lookup when a connection arrives from an
+//! unknown address.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};
@@ -22,7 +25,7 @@ impl Lookup {
         Self { addresses, thread: None }
     }
 
-    /// Starts to look up these urls, unless the last lookup still waits for DNS.
+    /// Starts to look up these urls in the background. Does nothing if the previous lookup is still running.
     pub(super) fn start(&mut self, urls: Vec<(Pid, String)>) {
         if self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
@@ -30,7 +33,7 @@ impl Lookup {
         let addresses = self.addresses.clone();
         let run = move || {
             for (peer, url) in urls {
-                // If DNS fails, the last addresses are still the best guess.
+                // If the lookup fails, keep the peer's previous addresses, which are still the best guess.
                 if let Ok(candidates) = endpoints(&url) {
                     addresses.set_resolved(peer, ip_addresses(&candidates));
                 }
@@ -43,7 +46,8 @@ impl Lookup {
     }
 }
 
-/// Returns the addresses in the form that the listener reports.
+/// Returns the IP addresses of the candidates. IPv4-mapped addresses are converted to plain IPv4, as the listener does
+/// for incoming connections, so that the two can be compared.
 pub(super) fn ip_addresses(candidates: &[Candidate]) -> Vec<IpAddr> {
     let addresses = candidates.iter().filter_map(|candidate| candidate.address.as_socket());
     addresses.map(|address| address.ip().to_canonical()).collect()

@@ -1,7 +1,7 @@
 //! Lets the input thread watch the sockets of the output thread.
 //!
-//! The output thread waits for channels, so it cannot wait for a socket too. The input thread notices when an outgoing
-//! socket becomes writable again or is closed, and wakes the output thread.
+//! The output thread blocks on channels, so it cannot wait for a socket at the same time. The input thread therefore
+//! wakes the output thread when an outgoing socket becomes writable again or is closed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,8 +14,9 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use socket2::Socket;
 
-/// Returns the token of a socket, which is the number of its descriptor and therefore unique among
-/// open sockets. A late event of a closed socket only causes a needless read of another one.
+/// Returns the token that identifies a socket in mio's events. The token is the socket's descriptor number, so it is
+/// unique among open sockets. If the number is reused, a late event for the closed socket is attributed to the new
+/// socket. This is harmless, because it only causes an unnecessary read.
 pub(super) fn token(socket: &impl AsFd) -> Token {
     Token(socket.as_fd().as_raw_fd().unsigned_abs() as usize)
 }
@@ -57,13 +58,14 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// Watches for bytes, and for the end of the connection.
+    /// Registers the socket with the input thread, which then reports when the socket becomes readable or is closed.
     pub(super) fn new(socket: Socket, watcher: Arc<Watcher>) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let token = token(&socket);
         let descriptor = socket.as_raw_fd();
         let has_event = Arc::default();
-        // The flag must exist before the first event.
+        // Insert the flag before registering the socket. Otherwise the input thread could get an event, find no flag,
+        // and discard the event.
         watcher.flags().insert(token, Arc::clone(&has_event));
         let watched = Self { socket, watcher, has_event, interest: Interest::READABLE };
         watched.watcher.registry.register(&mut SourceFd(&descriptor), token, watched.interest)?;
@@ -79,12 +81,13 @@ impl Watched {
         self.has_event.swap(false, Ordering::SeqCst)
     }
 
-    /// Watches for space too. If there is space already, that is an event.
+    /// Asks for an event when the socket becomes writable. If the socket is already writable, the event fires at once.
     pub(super) fn watch_writable(&mut self) -> io::Result<()> {
         self.set_interest(Interest::READABLE | Interest::WRITABLE)
     }
 
-    /// Stops watching for space. A Unix socket would report each read of the other side.
+    /// Stops asking for an event when the socket becomes writable. Otherwise a Unix socket would cause an unnecessary
+    /// wake-up each time the other side reads.
     pub(super) fn ignore_writable(&mut self) -> io::Result<()> {
         self.set_interest(Interest::READABLE)
     }
@@ -100,7 +103,7 @@ impl Watched {
 }
 
 impl Drop for Watched {
-    /// Closing the socket ends its registration.
+    /// Removes the socket's flag. There is no need to deregister the socket, because closing it does that.
     fn drop(&mut self) {
         self.watcher.flags().remove(&token(&self.socket));
     }

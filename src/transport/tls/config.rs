@@ -1,6 +1,6 @@
 //! Configures rustls: TLS 1.3, pinned raw public keys on both sides, and no resumption.
 //!
-//! A resumed session would skip the check of the keys.
+//! Resumption is disabled because a resumed session would skip the verification of the keys.
 
 use std::sync::{Arc, LazyLock};
 
@@ -20,19 +20,22 @@ use rustls::{
 use crate::id::Pid;
 use crate::key::{Keyring, PublicKey};
 
-/// The error for a key that is not listed. The other side receives the alert `access_denied`.
+/// The error for a key that is not in the keyring. rustls reports it to the other side as the alert `access_denied`.
 pub(super) const UNLISTED_KEY: Error =
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
-/// The algorithms. They do not depend on the default provider of the application.
+/// The cryptographic algorithms that connections use. They are chosen here, so that they do not depend on which rustls
+/// provider the application has installed as its default.
 #[expect(
     deprecated,
     reason = "`ring` builds quickly. docs/operating/security.md says that it is not post-quantum"
 )]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    // Every implementation supports this suite (RFC 8446, §9.1), and it is as strong as the keys.
+    // Every TLS 1.3 implementation must support this cipher suite (RFC 8446, §9.1). Its 128-bit security level matches
+    // that of the Ed25519 keys.
     let cipher_suites = vec![cipher_suite::TLS13_AES_128_GCM_SHA256];
-    // With a choice, an attacker would pick the group that takes the most CPU time.
+    // Offer only one key exchange group. If there were several, an attacker could pick the one that costs this server
+    // the most CPU time.
     let kx_groups = vec![kx_group::X25519];
     Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring::default_provider() })
 });
@@ -61,8 +64,8 @@ pub(super) fn server(keys: &Arc<Keyring>) -> Result<ServerConfig, Error> {
     Ok(config)
 }
 
-/// Implements the methods that both verifier traits share. They check that the other side holds the secret key for the
-/// public key that it presented.
+/// Implements the methods that rustls's client and server verifier traits have in common. These methods check that the
+/// other side holds the secret key for the public key that it presented.
 macro_rules! verify_ed25519_signatures {
     () => {
         fn verify_tls12_signature(
@@ -94,7 +97,7 @@ macro_rules! verify_ed25519_signatures {
     };
 }
 
-/// Accepts the keys of one peer.
+/// The verifier for outgoing connections. It accepts only a key that belongs to `peer`.
 #[derive(Debug)]
 struct OnePeer {
     keys: Arc<Keyring>,
@@ -117,7 +120,7 @@ impl ServerCertVerifier for OnePeer {
     verify_ed25519_signatures!();
 }
 
-/// Accepts the keys of all peers.
+/// The verifier for incoming connections. It accepts the key of any peer in the keyring.
 #[derive(Debug)]
 struct AnyPeer(Arc<Keyring>);
 

@@ -15,7 +15,7 @@ use crate::link::wire::HEADER_LEN;
 
 const PREFIX_LEN: usize = size_of::<u32>();
 
-/// Returns the bytes that precede a frame with this body.
+/// Returns the length prefix for a frame with this body.
 pub(super) fn prefix(body: &[u8]) -> io::Result<[u8; PREFIX_LEN]> {
     u32::try_from(body.len()).map(u32::to_le_bytes).map_err(io::Error::other)
 }
@@ -24,7 +24,7 @@ pub(super) fn prefix(body: &[u8]) -> io::Result<[u8; PREFIX_LEN]> {
 #[derive(Debug)]
 pub(crate) struct Deframer {
     max_body: usize,
-    /// The prefix and the header of the current frame, as far as they were received.
+    /// The bytes of the current frame's length prefix and header that have been received so far.
     head: Vec<u8>,
     body: Vec<u8>,
 }
@@ -35,8 +35,8 @@ impl Deframer {
         Self { max_body, head: Vec::new(), body: Vec::new() }
     }
 
-    /// Calls `handle` with the header and the body of each frame that these bytes complete. Fails if a
-    /// body is too long, before it allocates memory for it.
+    /// Consumes `bytes`, and calls `handle` with the header and the body of each frame that is now complete. Fails if a
+    /// length prefix exceeds `max_body`. The length is checked before any memory is allocated for the body.
     pub(crate) fn push(
         &mut self,
         mut bytes: &[u8],
@@ -58,7 +58,8 @@ impl Deframer {
     }
 }
 
-/// Moves bytes to the buffer until it holds `len` of them. Returns whether there were enough.
+/// Moves bytes from the front of `bytes` to `buffer`, until `buffer` holds `len` bytes or the input runs out. Returns
+/// whether `buffer` is complete.
 fn fill(buffer: &mut Vec<u8>, len: usize, bytes: &mut &[u8]) -> bool {
     let missing = len - buffer.len();
     let (taken, rest) = bytes.split_at(missing.min(bytes.len()));

@@ -7,19 +7,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::id::Pid;
 use crate::key::Keyring;
 
-/// The addresses of all peers. They give a connection priority, and never authenticate it.
+/// The known IP addresses of all peers. A handshake from one of these addresses gets priority over other handshakes. An
+/// address is never used for authentication.
 ///
-/// Clones share their contents. Other threads look up the urls, and note the results here, so that
-/// the input thread never waits for DNS.
+/// All clones share the same map. Background threads resolve the peers' urls and store the results here, so that the
+/// input thread never waits for DNS.
 #[derive(Clone, Default)]
 pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, Addresses>>>);
 
 #[derive(Default)]
 struct Addresses {
     url: Option<String>,
-    /// The addresses of the peer's url.
+    /// The addresses to which `url` last resolved.
     resolved: Vec<IpAddr>,
-    /// Where the peer last proved its key. Behind NAT, this differs from the addresses of its url.
+    /// The source address of the peer's last authenticated connection. If the peer is behind NAT, this address may not
+    /// be among those in `resolved`.
     authenticated: Option<IpAddr>,
 }
 

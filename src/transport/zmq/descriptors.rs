@@ -1,6 +1,7 @@
 //! Rejects new connections while the process is out of file descriptors.
 //!
-//! libzmq would try to accept the same connection again and again, without a pause.
+//! Without a free descriptor, `accept` fails and leaves the connection pending. libzmq would then retry in a busy loop,
+//! and use a whole CPU core.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -20,16 +21,19 @@ use super::monitor::SocketMonitor;
 use crate::trace::log;
 use crate::transport::net::ClosedInChildren;
 
-/// How often to check whether the process ran out of descriptors.
+/// The time between two checks of whether the process has run out of descriptors.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long connections are rejected after a check that found none. The next check may be late.
+/// How long new connections are rejected after a check has found no free descriptor. This is longer than
+/// `CHECK_INTERVAL`, so that there is no gap if the next check runs late.
 const REJECT_FOR: Duration = Duration::from_secs(2);
 
-/// Looks after the descriptor of one listener. Drop it before the socket is unbound.
+/// Holds a duplicate of libzmq's listening descriptor, in order to reject connections when the process is out of
+/// descriptors, and to make forked children release the listener. The owner must drop this value before unbinding the
+/// socket.
 pub(super) struct Descriptors {
     _closed_in_children: ClosedInChildren,
-    /// A duplicate of libzmq's descriptor, which stays valid whatever libzmq does with its own.
+    /// A duplicate of libzmq's listening descriptor. The duplicate stays valid even if libzmq closes the original.
     listener: OwnedFd,
     next_check: Instant,
     /// Whether there were no descriptors left at the last check.
@@ -37,7 +41,8 @@ pub(super) struct Descriptors {
 }
 
 impl Descriptors {
-    /// Duplicates the descriptor of a socket that was just bound. `monitor` follows that socket.
+    /// Duplicates the listening descriptor of a socket that was just bound. `monitor` must be that socket's monitor,
+    /// which reports the descriptor's number.
     #[allow(unsafe_code, reason = "libzmq returns only the number of its descriptor")]
     pub(super) fn new(_bound: &zmq::Socket, monitor: &mut SocketMonitor) -> io::Result<Self> {
         let number = monitor.await_listening()?;
@@ -52,7 +57,8 @@ impl Descriptors {
         })
     }
 
-    /// Returns when to call [`check`](Self::check) again at the latest.
+    /// Returns how long the caller may wait before it calls [`check`](Self::check) again, or `None` if there is no
+    /// limit.
     pub(super) fn max_wait(&self) -> Option<Duration> {
         self.is_exhausted.then_some(CHECK_INTERVAL)
     }
@@ -71,7 +77,8 @@ impl Descriptors {
             if !was_exhausted {
                 log!(warn, "server", "no file descriptors are left: new connections are closed");
             }
-            // Without the thread, libzmq goes on trying, which takes a processor but does no harm.
+            // If the thread cannot be started, libzmq keeps retrying `accept`. That wastes a CPU core but does no other
+            // harm, so the error is ignored.
             let _ = start_rejecting(&self.listener);
         }
     }
@@ -79,15 +86,16 @@ impl Descriptors {
 
 /// Starts a thread that accepts and closes all new connections for some time.
 ///
-/// `accept` needs a free descriptor, and any thread could take the only one. The new thread therefore gets a descriptor
-/// table of its own. This function returns only after that table exists.
+/// `accept` needs a free descriptor. Freeing one in the process's shared descriptor table would not be reliable,
+/// because any other thread could take it first. The new thread therefore switches to a private, almost empty
+/// descriptor table. This function blocks until the thread has made that switch.
 #[allow(unsafe_code, reason = "the descriptor passes to another table")]
 fn start_rejecting(listener: &OwnedFd) -> io::Result<()> {
     let number = listener.as_raw_fd();
     let (unsharing, unshared) = bounded::<Infallible>(0);
     thread::Builder::new().name("rejecting".into()).spawn(move || {
-        // SAFETY: this thread is new, and owns no descriptors. The listener is still open, because the
-        // function that borrows it waits for `unsharing` to be dropped.
+        // SAFETY: this thread is new, and owns no descriptors. The listener is still open, because `start_rejecting`
+        // borrows it and does not return until `unsharing` is dropped.
         let listener = unsafe { keep_only(number) }?;
         drop(unsharing);
         reject(&listener)
@@ -97,7 +105,8 @@ fn start_rejecting(listener: &OwnedFd) -> io::Result<()> {
 }
 
 fn reject(listener: &OwnedFd) -> io::Result<()> {
-    // If libzmq accepts a connection first, `accept` must not wait for the next one.
+    // Make the listener non-blocking. libzmq may take a pending connection between the `poll` and the `accept` below,
+    // and a blocking `accept` would then wait for the next connection.
     fcntl_setfl(listener, OFlags::NONBLOCK)?;
     let deadline = Instant::now() + REJECT_FOR;
     loop {
@@ -110,18 +119,20 @@ fn reject(listener: &OwnedFd) -> io::Result<()> {
     }
 }
 
-/// Gives this thread a table of its own, and returns the only descriptor that remains in it.
+/// Gives the calling thread a private descriptor table, and closes everything in that table except `descriptor`.
+/// Returns the thread's private copy of `descriptor`.
 ///
 /// # Safety
 ///
-/// The descriptor must be open during the call. Afterwards, the thread must neither use descriptors of the
-/// shared table, nor pass its own ones to another thread.
+/// `descriptor` must be open during the call. Afterwards, the thread must not use descriptors from the shared table,
+/// and must not pass descriptors from its private table to another thread.
 #[allow(unsafe_code, reason = "no crate has this system call")]
 unsafe fn keep_only(descriptor: RawFd) -> io::Result<OwnedFd> {
-    /// Copies the table before anything is closed.
+    /// The flag `CLOSE_RANGE_UNSHARE`. It makes the kernel give this thread a private copy of the descriptor table
+    /// before closing anything.
     const UNSHARE: c_uint = 1 << 1;
     let close_range = |first: c_uint, last: c_uint| {
-        // SAFETY: this closes the descriptors for this thread only, which does not use them.
+        // SAFETY: the descriptors are closed only in this thread's private table, and this thread does not use them.
         let result = unsafe { libc::syscall(SYS_close_range, first, last, UNSHARE) };
         if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     };

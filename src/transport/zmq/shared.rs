@@ -8,13 +8,13 @@ use bytes::Bytes;
 
 use crate::transport::net::{Counted, Held};
 
-/// How many bytes libzmq reads at once. A message that arrives as part of them keeps them all in
-/// memory.
+/// The size of libzmq's read buffer, in bytes. A small received message points into this buffer, and keeps the whole
+/// buffer allocated.
 const READ: usize = 8 * 1024;
 
-/// Converts a received message into `Bytes`. Only small messages are copied. Otherwise a small
-/// message that waits for the application would keep its whole read buffer, which the window does
-/// not count.
+/// Converts a received message into `Bytes`. A large message is wrapped without a copy. A small message is copied,
+/// because it would otherwise keep libzmq's whole read buffer allocated until the application consumes the message.
+/// Flow control counts only the message's own size, so it would not limit that memory.
 pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
     struct Owner(zmq::Message);
 
@@ -30,15 +30,15 @@ pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
     Bytes::from_owner(Owner(message))
 }
 
-/// A body that libzmq holds.
+/// Keeps a frame's body alive, and counted in `Held`, for as long as libzmq uses the body's bytes.
 struct Lent {
-    /// Dropped before `_counted`, so that it counts until it is freed.
+    /// Declared before `_counted`, so that the body is released before its bytes are subtracted from the count.
     _body: Bytes,
     _counted: Counted,
 }
 
-/// Sends `body` as the last part of a message, without a copy. `held` counts it until libzmq
-/// releases it.
+/// Sends `body` as the last part of a message, without copying it. The body's bytes are counted in `held` until libzmq
+/// releases the body.
 #[allow(unsafe_code, reason = "only libzmq's C interface accepts shared memory")]
 pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Result<()> {
     let data = body.as_ptr();
@@ -49,16 +49,16 @@ pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Re
     // `hint` is alive, wherever `hint` is stored. libzmq only reads them, since the message is
     // sent.
     //
-    // Once the init succeeds, the message owns `hint`. libzmq calls `release` exactly once, when it drops its last
-    // reference to the message. It does so on this thread or on one of its own, at the latest when it closes the socket
-    // or ends the context. If the process ends first, it never does.
+    // Once `zmq_msg_init_data` succeeds, the message owns `hint`. libzmq calls `release` exactly once, when it drops
+    // its last reference to the message. The call happens on this thread or on a thread of libzmq, at the latest when
+    // libzmq closes the socket or terminates the context. If the process exits first, `release` is never called.
     //
-    // A late call is sound: the box borrows nothing, both its parts are `Send`, and `release` uses
-    // neither the socket nor the context.
+    // It is sound for `release` to run late and on another thread: the box borrows nothing, both its fields are `Send`,
+    // and `release` uses neither the socket nor the context.
     //
-    // `message` does not move between the init and the send, which empties it. If the init fails,
-    // nothing else owns `hint`, and it is freed here. If the send fails, nothing else owns the
-    // message, and it is closed here.
+    // `message` does not move between its initialization and `zmq_msg_send`, which empties it. If the initialization
+    // fails, this function still owns `hint`, and frees it. If the send fails, this function still owns the message,
+    // and closes it.
     unsafe {
         let data = data.cast_mut().cast::<c_void>();
         let rc = zmq_sys::zmq_msg_init_data(
@@ -86,7 +86,7 @@ pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Re
 unsafe extern "C" fn release(_data: *mut c_void, hint: *mut c_void) {
     // SAFETY: `hint` is the box that `send` made, and libzmq calls this function once.
     let lent = unsafe { Box::from_raw(hint.cast::<Lent>()) };
-    // The application may own these bytes, and dropping them may panic. A panic must not unwind
-    // into C.
+    // The body may wrap a buffer type of the application, whose `Drop` could panic. Catch the panic, because it must
+    // not unwind into C.
     let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(lent)));
 }

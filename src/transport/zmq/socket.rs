@@ -26,12 +26,13 @@ pub(super) fn poll(items: &mut [zmq::PollItem<'_>], timeout: Option<Duration>) -
     }
 }
 
-/// Receives a further part of a message. This never blocks, since messages arrive as a whole.
+/// Receives the next part of a multipart message. This never blocks, because libzmq delivers the first part only once
+/// all parts have arrived.
 pub(super) fn next_part(socket: &zmq::Socket) -> zmq::Result<zmq::Message> {
     uninterrupted(|| socket.recv_msg(0))
 }
 
-/// Repeats a call that a signal interrupted.
+/// Runs `call`, and retries it whenever it is interrupted by a signal.
 fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
     loop {
         match call() {

@@ -1,27 +1,31 @@
-//! Continues an earlier backup, the *base*, with the entries of a server.
+//! Writes a backup that extends an earlier backup, the *base*, with the newer entries of a server.
 //!
-//! The result has the base's snapshot, the base's entries up to a *joint*, and the server's entries after the joint. The
-//! server reads those from its history as far as its own snapshot reaches, and from its log after that.
+//! The result consists of the base's snapshot, the base's entries up to an index called the *joint*, and the server's
+//! entries after the joint. If the server's own snapshot already covers some of those entries, the server reads them
+//! from its *history*, the old log segments that it keeps on disk. The rest comes from its current log.
 //!
 //! # Invariant
 //!
 //! **The result contains exactly the server's log, from the base's snapshot on.** It is thus an ordinary backup of this
-//! server with an older snapshot. If the server runs, all its entries are committed.
+//! server, but with an older snapshot. If the server is running, all entries in the result are committed.
 //!
-//! 1. *Up to the joint.* Both logs belong to one cluster, and both have an entry that ends at the joint, in the same term.
-//!    By Log Matching (Ongaro's thesis, §3.5), they are then identical up to there. The base of a stopped server may
-//!    continue with entries that were never committed. These have another term than the server's, so they are dropped.
-//! 2. *At the joint.* A term alone does not prove that the entry ends there. A checkpoint or a restore can leave only the
-//!    beginning of a batch, which has the right term. Such a batch is the last entry of its backup, or else precedes a
-//!    restore that both logs share. The last entry of the base therefore stays only if the server's next entry begins
-//!    where it ends.
-//! 3. *After the joint.* The history also holds overwritten entries, but [`History`] returns only those whose term is the
-//!    one that the server's snapshot records for their index.
+//! 1. *Up to the joint.* Both logs belong to the same cluster, and both have an entry that ends at the joint, with the
+//!    same term. By Log Matching (Ongaro's thesis, §3.5), the logs are identical up to there. If the base was taken
+//!    from a stopped server, it may continue with entries that were never committed. Their terms differ from the terms
+//!    in the server's log, so they are dropped.
+//! 2. *At the joint.* A matching term does not prove that the server's entry ends at the same index. An entry is a
+//!    batch of commands with one index each, and a checkpoint or a restore can truncate a batch without changing its
+//!    term. A truncated batch is either the last entry of its backup, or it comes just before a restore, in which case
+//!    both logs contain the same truncated batch. So only the base's last entry is in doubt. It is kept only if the
+//!    server's log ends there too, or if the server's next entry begins right after it.
+//! 3. *After the joint.* The history may also contain uncommitted entries that a later leader replaced. [`History`]
+//!    skips them: it returns an entry only if its term is the one that the server's snapshot records for that index.
 //!
-//! The server's log must be at least as up-to-date as the base (§3.6.1), or step 1 could drop committed entries.
+//! The server's log must be at least as up-to-date as the base (§3.6.1). Otherwise step 1 could drop committed entries.
 //!
-//! As a check, the result is replayed while it is written. Its entries must be consecutive, and must lead to the server's
-//! own members and sessions, which count the batches of each process.
+//! As a check, the result is replayed while it is written. Its entries must be consecutive, and replaying them must
+//! produce the same membership and the same sessions as the server has. The sessions count the batches that each
+//! process has proposed, so they reveal a missing or extra batch.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -35,10 +39,11 @@ use crate::id::{Index, LogId};
 use crate::machine::SnapshotHeader;
 use crate::storage::{Files, History};
 
-/// How many bytes of the history are in memory at a time, beside one batch.
+/// How many bytes of entries are read from old log segments at a time. A read may exceed this by one batch.
 const HISTORY_BYTES: usize = 4 << 20;
 
-/// Writes a backup that begins like `base`. `own` is the manifest of a backup of the server alone.
+/// Writes a backup that consists of the snapshot and entries of `base`, followed by the later entries of `log`. `own`
+/// is the manifest that a backup of this server would have without a base.
 pub(super) fn write(
     base: impl Read,
     own: Manifest,
@@ -63,7 +68,9 @@ pub(super) fn write(
     let mut writer = Writer::new(manifest, to)?;
     writer.copy_snapshot(&mut base)?;
 
-    // The entries of a snapshot are committed and cannot be dropped. That includes the beginning of a batch.
+    // The server's log must agree with everything that the base's snapshot includes, because those commands are
+    // committed and cannot be dropped. That also applies to a batch of which the snapshot includes only the first
+    // commands.
     let snapshot = base.state();
     let last_applied = snapshot.unfinished_entry().map_or(snapshot.last, |batch| batch.id);
     if log.contradicts(last_applied) {
@@ -93,7 +100,8 @@ fn copy_up_to_joint(
     }
     base.finish().map_err(BackupError::in_base)?;
 
-    // The server may have forgotten the terms of the earlier entries. The joint vouches for them.
+    // The server must know the last copied entry, with the same term. It may have forgotten the terms of earlier
+    // entries, but by Log Matching, agreement on this entry implies agreement on all earlier ones.
     if !log.end.terms.contains(output.last()) {
         return Err(log.gap());
     }
@@ -111,16 +119,16 @@ fn copy_after_joint(
     Ok(())
 }
 
-/// All entries that a server can still provide.
+/// All entries that a server can still provide, from its old log segments and from its current log.
 pub(super) struct ServerLog<F: Files> {
     history: History<F>,
-    /// The ids that the server's snapshot includes.
+    /// The terms of the entries that the server's snapshot includes.
     compacted: Terms,
-    /// The entries after that snapshot.
+    /// The entries that follow the server's snapshot.
     recent: Box<dyn Entries>,
     /// The library's state after the last entry.
     end: SnapshotHeader,
-    /// The entries that were read from either place, and may still be needed.
+    /// Entries that were read from `history` or `recent`, and that `entry_after` has not discarded yet.
     buffer: VecDeque<LogEntry>,
 }
 
@@ -134,18 +142,20 @@ impl<F: Files> ServerLog<F> {
         Self { history, compacted, recent, end, buffer: VecDeque::new() }
     }
 
-    /// Returns whether this log ends before an entry, or has another term at its index.
+    /// Returns whether the entry `id` is known not to be in this log, either because the log ends before its index, or
+    /// because the log has a different term at that index.
     fn contradicts(&self, id: LogId) -> bool {
         let own = self.end.terms.id(id.index);
         id.index > self.end.last.index || own.is_some_and(|own| own != id)
     }
 
-    /// Returns whether this log ends at an index, or can provide an entry that begins right after it.
+    /// Returns whether this log either ends at `index`, or can provide an entry that begins right after `index`.
     fn can_continue_after(&mut self, index: Index) -> Result<bool, BackupError> {
         Ok(index == self.end.last.index || self.entry_after(index)?.is_some())
     }
 
-    /// Returns the entry that begins right after an index, and discards those that end earlier.
+    /// Returns the entry that begins right after `index`, or `None` if no such entry is available. Entries that end at
+    /// or before `index` are discarded, so later calls must not pass a smaller index.
     fn entry_after(&mut self, index: Index) -> Result<Option<LogEntry>, BackupError> {
         loop {
             match self.buffer.front() {
@@ -172,7 +182,7 @@ impl<F: Files> ServerLog<F> {
         entries.map_err(BackupError::Directory)
     }
 
-    /// Returns the error that says how far back this log goes.
+    /// Builds the error for a base that is too old. The error names the oldest index from which this log can continue.
     fn gap(&self) -> BackupError {
         match self.history.start(&self.compacted) {
             Ok(start) => BackupError::Gap { oldest: start.max(self.end.terms.first()).position() },
@@ -181,7 +191,7 @@ impl<F: Files> ServerLog<F> {
     }
 }
 
-/// Writes the entries of the result, and replays them.
+/// Writes entries to the new backup, and validates each one by replaying it.
 struct Output<W: Write> {
     writer: Writer<W>,
     replay: Validator,
@@ -197,7 +207,7 @@ impl<W: Write> Output<W> {
         self.writer.write_entry(&checked.entry)
     }
 
-    /// Completes the backup, if its entries lead to the server's own state.
+    /// Completes the backup. Fails unless replaying its entries has produced the server's own state, `expected`.
     fn finish(self, expected: &SnapshotHeader) -> Result<BackupInfo, BackupError> {
         self.replay.check_end(self.writer.manifest())?;
         if self.replay.state().sessions != expected.sessions {

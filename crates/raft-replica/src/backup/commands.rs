@@ -24,7 +24,7 @@ pub struct LoggedCommand {
     pub time: SystemTime,
     /// The id under which it was [proposed once](crate::Replica::propose_once), if any.
     pub request_id: Option<RequestId>,
-    /// Whether it was applied. Only then did it change the state.
+    /// Whether the command was applied. A command with any other outcome did not change the state.
     pub outcome: CommandOutcome,
     /// The command as MessagePack, with the names of its fields and variants.
     pub command: Vec<u8>,
@@ -49,8 +49,8 @@ impl<R: Read> LoggedCommands<R> {
         Ok(Self { backup: Some(backup), decoder, batch: vec::IntoIter::default() })
     }
 
-    /// Returns the first index after the snapshot. The backup contains the effects of earlier commands, but not the
-    /// commands.
+    /// Returns the first index after the snapshot. Commands with a lower index cannot be listed, because the backup
+    /// contains only their effects on the state.
     pub fn first_index(&self) -> u64 {
         self.decoder.first_index
     }
@@ -92,7 +92,8 @@ fn read_request_rows(_: &mut Reader<impl Read>) -> Result<RequestRows, BackupErr
     Err(BackupError::Read(crate::storage::error::needs_redb()))
 }
 
-/// Turns the entries after a snapshot into commands with their outcomes. It must see each entry, in order.
+/// Extracts the commands from the entries after a snapshot, and determines the outcome of each command. The caller must
+/// pass in every entry, in log order, because an outcome depends on the request ids of earlier commands.
 pub(super) struct EntryDecoder {
     requests: RequestReplay,
     /// The first `Entry::index` after the snapshot.
@@ -112,7 +113,8 @@ impl EntryDecoder {
         Ok(Self { requests, first_index })
     }
 
-    /// Returns how many commands of the next entry are applied, from an `Entry::index` on.
+    /// Processes the next entry. Returns how many of its commands have the outcome `Applied` and an `Entry::index` of
+    /// at least `from`.
     pub(super) fn count_applied(&mut self, checked: &CheckedEntry, from: u64) -> u64 {
         let commands = self.commands_of(checked);
         let applied = commands.iter().filter(|command| command.outcome == CommandOutcome::Applied);
@@ -129,7 +131,8 @@ impl EntryDecoder {
         let if_new = if is_premature { CommandOutcome::Refused } else { CommandOutcome::Applied };
         let mut commands = Vec::new();
         for (index, item) in checked.indexes.clone().zip(checked.items()) {
-            // A checkpoint may include the beginning of the first batch.
+            // Skip the commands that the snapshot already includes. This happens if a checkpoint was taken in the
+            // middle of the first batch.
             if index < self.first_index {
                 continue;
             }

@@ -2,10 +2,12 @@
 //!
 //! # Invariant
 //!
-//! **The new cluster applies no dropped command with a request id.** Clients repeat such commands, and one of them may
-//! be the reason for the cut. The new cluster therefore raises the floor of its request ids to the greatest dropped id.
-//! Kept commands are not affected, because the table still contains their ids. The one exception is an id from the
-//! future: see [`Cutter::refuse`].
+//! **The new cluster never applies a dropped command that has a request id.** Clients retry such commands, and one of
+//! them may be the very mistake that the restore is meant to undo. To prevent that, the new cluster raises its *request
+//! floor* to the greatest dropped id. It refuses every id at or below the floor, unless the id is in its table of
+//! request ids. Retries of kept commands are not affected, because their ids are still in that table.
+//!
+//! The invariant has one exception, for ids with a timestamp in the future: see [`Cutter::refuse`].
 
 use std::ops::RangeInclusive;
 
@@ -22,37 +24,38 @@ use crate::timestamp::Timestamp;
 pub(crate) enum Extent {
     #[default]
     Everything,
-    /// The entries before this `Entry::index`.
+    /// Keeps the snapshot, and the entries before this `Entry::index`.
     Before(u64),
-    /// Neither the snapshot nor any entry. The new cluster runs this kind of machine.
+    /// Keeps neither the snapshot nor any entry. The value is the kind of state machine that the new cluster runs.
     NoState(MachineKind),
 }
 
-/// The result of a cut.
+/// Describes the point at which the kept part of a backup ends. The new cluster continues from there.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cut {
-    /// The last index in the log that is kept.
+    /// The log index of the last entry that is kept.
     pub last_kept: Index,
     /// The version of the cluster at that index.
     pub version: u32,
-    /// The greatest request id that the new cluster must refuse although its table lacks it.
+    /// The new cluster must refuse all unknown request ids up to this one, because their commands may have been
+    /// dropped.
     pub request_floor: Option<RequestId>,
 }
 
-/// Decides about each entry of a backup, in order.
+/// Decides which entries of a backup a restore keeps. The caller must pass in every entry, in log order.
 #[derive(Debug)]
 pub(super) struct Cutter {
     extent: Extent,
     /// The time of the new cluster's first entry.
     now: Timestamp,
-    /// The values of `Entry::index` that were seen. The range is empty at first.
+    /// The range of `Entry::index` values in the entries that were passed to `keep` so far. It is empty at first.
     seen: RangeInclusive<u64>,
     is_dropping: bool,
     cut: Cut,
 }
 
 impl Cutter {
-    /// Begins after the snapshot that this header describes.
+    /// Creates a cutter for the entries that follow `snapshot`.
     pub(super) fn new(extent: Extent, snapshot: &SnapshotHeader, now: Timestamp) -> Self {
         let index = snapshot.entry_index(snapshot.last_applied());
         let cut = Cut {
@@ -69,7 +72,7 @@ impl Cutter {
         cutter
     }
 
-    /// Returns the part of the next entry that is kept.
+    /// Returns the part of the entry `next` that the restore keeps: all of it, only its first commands, or nothing.
     pub(super) fn keep(&mut self, next: CheckedEntry) -> Option<LogEntry> {
         self.seen = *self.seen.start()..=*next.indexes.end();
         let width = next.indexes.clone().count();
@@ -82,8 +85,9 @@ impl Cutter {
         };
         let kept = if kept_width < width {
             self.drop_rest(&next, kept_width);
-            // The kept commands may have been answered. No other log will ever contain this shortened entry, because
-            // the restored server replaces it by a snapshot before it adds a member.
+            // Keep the commands before the cut, because clients may already have received responses to them. Truncating
+            // the entry does not violate Log Matching: the restored server compacts it into a snapshot before adding a
+            // member, so it is never replicated.
             next.entry.beginning(kept_width)
         } else {
             Some(next.entry)
@@ -91,7 +95,8 @@ impl Cutter {
         if let Some(kept) = &kept {
             self.cut.last_kept = kept.id.index;
         }
-        // The program that takes over from an empty state succeeds the latest one.
+        // The new cluster takes the version of the last kept entry. A restore without state keeps no entry, and takes
+        // the version at the end of the backup, because the new program is a successor of the latest one.
         if kept.is_some() || matches!(self.extent, Extent::NoState(_)) {
             self.cut.version = next.version;
         }
@@ -110,10 +115,12 @@ impl Cutter {
         }
     }
 
-    /// Drops an entry, apart from its first `kept_width` commands.
+    /// Drops all but the first `kept_width` commands of an entry, and raises the request floor to cover the dropped
+    /// commands.
     fn drop_rest(&mut self, checked: &CheckedEntry, kept_width: usize) {
         self.is_dropping = true;
-        // The ids of refused commands count too: `NotUpgraded` has promised that its command is never applied.
+        // Include the commands that the old cluster refused. A client that received `NotUpgraded` was promised that its
+        // command will never be applied.
         for item in checked.items().skip(kept_width) {
             self.refuse(item.request_id());
         }
@@ -122,8 +129,10 @@ impl Cutter {
         }
     }
 
-    /// Raises the floor to an id. An id from the future raises it only to the present, because a single client with a wrong
-    /// clock could otherwise make the new cluster refuse all ids for years.
+    /// Raises the request floor to `id`, so that the new cluster refuses that id.
+    ///
+    /// If the id's timestamp is in the future, the floor is raised only to the current time. Otherwise a single client
+    /// with a wrong clock could make the new cluster refuse all ids for years.
     fn refuse(&mut self, id: Option<RequestId>) {
         let Some(id) = id else { return };
         let present = RequestId::first_at(self.now);

@@ -8,8 +8,8 @@ use super::format::Reader;
 use crate::disk::export::{ExportError, PlainFile};
 use crate::storage::RequestRows;
 
-/// Returns the request ids in the database that comes next in a backup. redb needs random access, so this takes a
-/// temporary file.
+/// Reads the backup's database, and returns the request ids in it. The database is copied to a temporary file, because
+/// redb needs random access. The caller must have read the snapshot header from `backup` already.
 pub(super) fn read_request_rows(
     backup: &mut Reader<impl Read>,
 ) -> Result<RequestRows, BackupError> {
@@ -17,7 +17,8 @@ pub(super) fn read_request_rows(
     copy_database(backup, &file, BackupError::TemporaryFile)
 }
 
-/// Writes the database that comes next in a backup into a plain file, and returns its request ids.
+/// Copies the backup's database into the file `to`, and returns the request ids in the database. The caller must have
+/// read the snapshot header from `backup` already.
 pub(super) fn copy_database(
     backup: &mut Reader<impl Read>,
     to: &File,

@@ -53,8 +53,8 @@ pub enum BackupError {
         /// The first index after the snapshot.
         first: u64,
     },
-    /// The backup does not contain the entry that was passed to [`before`](super::RestoreOptions::before), so it may
-    /// lack earlier commands too.
+    /// The backup does not contain the entry that was passed to [`before`](super::RestoreOptions::before). The backup
+    /// may therefore also lack some of the commands that precede that entry.
     #[error(
         "the backup has no entry {index}, and ends at {last}; check the index, or back up a server that has this entry"
     )]
@@ -82,7 +82,7 @@ pub enum BackupError {
     )]
     #[non_exhaustive]
     Gap {
-        /// The least [`index`](super::BackupInfo::index) that the committed entries of a base must reach.
+        /// The base is usable only if its committed entries reach at least this [`index`](super::BackupInfo::index).
         oldest: LogPosition,
     },
     /// The earlier backup that the new one should continue contains entries that the server has not received, and that
@@ -155,12 +155,14 @@ impl From<OpenError> for BackupError {
 }
 
 impl BackupError {
-    /// Attributes an error to the base, rather than to the backup that is being written.
+    /// Wraps this error to show that it concerns the base (the earlier backup that is being extended), rather than the
+    /// backup that is being written.
     pub(super) fn in_base(self) -> Self {
         Self::Base(Box::new(self))
     }
 
-    /// Returns whether a running server should verify its snapshot after this error.
+    /// Returns whether this error could mean that the server's snapshot is corrupt. If so, a running server verifies
+    /// the snapshot.
     pub(crate) fn suggests_corruption(&self) -> bool {
         matches!(self, Self::Directory(error) if error.kind() != io::ErrorKind::StorageFull)
     }

@@ -1,4 +1,4 @@
-//! Reads a backup for an export, and counts the commands that the exported file lacks.
+//! Exports the database in a backup, and counts the later commands whose effects the exported file lacks.
 
 use std::fs::File;
 use std::io::Read;
@@ -35,7 +35,8 @@ pub(crate) fn export(
     while backup.next_block()?.is_some() {}
     let rows = copy_database(&mut backup, to, BackupError::Export)?;
 
-    // The checkpoint can lie within the first entry.
+    // Use `last_applied`, because the checkpoint may have been taken in the middle of a batch. It then includes some
+    // commands of the backup's first entry.
     let index = backup.state().entry_index(backup.state().last_applied());
     let mut decoder = EntryDecoder::new(backup.state(), rows, limits)?;
     let mut missing_commands = 0;

@@ -1,10 +1,11 @@
-//! The stream of a backup: `RAFT:BAK`, and then these [records](record). Each checksum seeds the next one.
+//! The format of a backup. It begins with the bytes `RAFT:BAK`, followed by the [records](record) listed below. The
+//! checksum of each record is the seed for the checksum of the next one.
 //!
 //! 1. The version of the format.
 //! 2. The [`Manifest`].
-//! 3. If there is a snapshot: the blocks of its content, and an empty block.
-//!    For a machine on disk, that is only the header. The [pieces](Piece) of the database follow it.
-//! 4. Each entry after the snapshot, up to the manifest's last entry.
+//! 3. If there is a snapshot: its content, split into blocks and terminated by an empty block. For a state machine on
+//!    disk, the blocks contain only the snapshot header, and the [pieces](Piece) of the database follow them.
+//! 4. Each entry after the snapshot, up to the last entry that the manifest names.
 
 use std::fmt::Debug;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
@@ -28,13 +29,15 @@ const MAGIC: &[u8] = b"RAFT:BAK";
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The formats before the first release begin with one of these. They count as version 0.
+/// The magic bytes of the formats that were used before the first release. Such a backup is rejected as format version
+/// 0.
 const UNRELEASED_MAGICS: [&[u8]; 3] = [b"RAFTBKUP", b"RAFTBACK", b"RAFT-BAK"];
 
-/// More than the largest command. A corrupt size cannot take more memory than this.
+/// The maximum size of a record, which is larger than the largest command. The limit keeps a corrupt length field from
+/// making the reader allocate more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
 
-/// Entries that may still need to be read from the disk.
+/// An iterator over log entries. It may read them from the disk as it goes, so each item can be an I/O error.
 pub(super) trait Entries: Iterator<Item = io::Result<LogEntry>> + Debug + Send {}
 
 impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
@@ -107,17 +110,19 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Reads a backup: first the blocks, then the pieces, then the entries. It returns only verified data.
+/// Reads a backup, and returns only data whose checksum is correct. The caller must read the parts in order: the blocks
+/// of the snapshot, then the pieces of the database, then the entries.
 ///
-/// `verify` and `restore` both read through this type, so they accept the same backups. Only the pages of a database are
-/// left to the restore.
+/// `verify` and `restore` both read through this type, so they apply the same checks. The exception is the pages of a
+/// database, which this type does not check. A restore checks them separately.
 pub(crate) struct Reader<R> {
     records: Records<BufReader<R>>,
     manifest: Manifest,
     has_blocks: bool,
-    /// The blocks of the snapshot so far, until they contain its whole header.
+    /// Buffers the first blocks of the snapshot until they contain the complete header. This is `None` once the header
+    /// has been decoded.
     beginning: Option<Vec<u8>>,
-    /// How many bytes of the database are still to come.
+    /// How many bytes of the database remain to be read.
     database_bytes: u64,
     validator: Validator,
 }
@@ -185,14 +190,15 @@ impl<R: Read> Reader<R> {
         Ok(Some(piece))
     }
 
-    /// Verifies the rest of the snapshot.
+    /// Reads and discards the rest of the snapshot, verifying its checksums.
     pub(super) fn skip_snapshot(&mut self) -> Result<(), BackupError> {
         while self.next_block()?.is_some() {}
         while self.next_piece()?.is_some() {}
         Ok(())
     }
 
-    /// Returns the library's state before the next entry. Read the snapshot first.
+    /// Returns the library's state before the next entry. The result is valid only after the caller has read the blocks
+    /// of the snapshot.
     pub(super) fn state(&self) -> &SnapshotHeader {
         self.validator.state()
     }
@@ -205,7 +211,7 @@ impl<R: Read> Reader<R> {
         self.validator.check_entry(entry).map(Some)
     }
 
-    /// Verifies the rest of the backup, and that nothing follows it.
+    /// Reads and verifies the rest of the backup, and checks that no data follows its end.
     pub(super) fn finish(mut self) -> Result<BackupInfo, BackupError> {
         self.skip_snapshot()?;
         while self.next_entry()?.is_some() {}
@@ -217,10 +223,10 @@ impl<R: Read> Reader<R> {
     }
 }
 
-/// The chain of records in a stream.
+/// Reads or writes a sequence of records, in which each checksum is seeded with the previous one.
 struct Records<S> {
     stream: S,
-    /// The end of the last record, and its checksum.
+    /// The offset in the stream at which the last record ends. `checksum` is the checksum of that record.
     offset: u64,
     checksum: u64,
     buffer: Vec<u8>,
@@ -241,7 +247,8 @@ impl<W: Write> Records<W> {
     }
 
     fn write_database(&mut self, database: &dyn Pieces) -> Result<(), BackupError> {
-        // A client of the admin socket waits longer once it receives some data, and the first piece can take a while.
+        // Send the buffered data now, because preparing the first piece can take a while. A client of the admin socket
+        // switches to a longer timeout once it has received some data.
         self.stream.flush().map_err(BackupError::Write)?;
         for piece in database.read_all() {
             self.write(&piece.map_err(BackupError::Directory)?)?;

@@ -49,7 +49,7 @@ pub struct BackupMember {
     pub pid: Pid,
     /// Whether it votes, and so counts towards a majority.
     pub voter: bool,
-    /// Its url in the log.
+    /// The server's url, as recorded in the log.
     pub url: String,
 }
 

@@ -1,7 +1,9 @@
-//! Restores a backup: its snapshot and entries as they were, and then one entry that begins a new cluster.
+//! Restores a backup: writes its snapshot and entries unchanged, and then appends one entry that begins a new cluster.
 //!
-//! A restore may [drop](super::cut) the end of the backup. The version then comes from the cut, so that the old program can
-//! run again. Everything that must never go back comes from the true end: revoked keys, fencing tokens, time and term.
+//! A restore may [drop](super::cut) the last entries of the backup. The new cluster then takes its version from the
+//! last kept entry, so that the program that ran at that point can run again. The revoked keys, the fencing tokens, the
+//! time and the term must never go back, so they continue from the end of the whole backup, including the dropped
+//! entries.
 
 use std::io::{ErrorKind, Read, Write};
 
@@ -42,13 +44,14 @@ pub enum RestoreTime {
     Keep,
 }
 
-/// The cluster that continues from a backup.
+/// The parameters of the new cluster that a restore creates.
 #[derive(Debug)]
 pub(crate) struct NewCluster {
     pub id: ClusterId,
-    /// The entries of the backup keep the secret in their own membership, so they replay with the same seeds.
+    /// The new cluster's secret, from which it derives `Entry::seed`. The restored entries still use the old secret,
+    /// which is stored in the old cluster's membership, so replaying them gives the same seeds as before.
     pub secret: Secret,
-    /// Its only member at first.
+    /// The restored server, which is initially the only member of the cluster.
     pub first: Owner,
     pub target: Servers,
     pub wall_clock: Timestamp,
@@ -57,7 +60,7 @@ pub(crate) struct NewCluster {
     pub request_limits: RequestLimits,
 }
 
-/// The complete files of a restore, in a directory that still counts as empty.
+/// A restore whose files are completely written. The directory still counts as empty until `commit` is called.
 #[derive(Debug)]
 pub(crate) struct Prepared<F: Files> {
     import: Import<F>,
@@ -105,7 +108,8 @@ impl NewCluster {
         Ok(())
     }
 
-    /// Returns how many applied commands a cut before an index drops.
+    /// Writes the kept entries of the backup to the log, followed by the first entry of the new cluster. For
+    /// `Extent::Before`, returns how many applied commands were dropped. For the other extents, returns 0.
     fn write_log(
         &self,
         backup: &mut Reader<impl Read>,
@@ -156,7 +160,8 @@ impl NewCluster {
         Ok(dropped_commands)
     }
 
-    /// `end` is the state after the last entry of the backup, even if the cut drops that entry.
+    /// Builds the first membership of the new cluster. `end` must be the state after the last entry of the backup, even
+    /// if the restore drops that entry.
     fn first_membership(&self, end: &SnapshotHeader, cut: Cut) -> Membership {
         let first = Member { pid: self.first.pid, suffrage: Suffrage::Voter };
         let mut membership = Membership {
@@ -173,10 +178,12 @@ impl NewCluster {
         membership
     }
 
-    /// Lets `Entry::index` continue at the nanoseconds since 1970, but always above the indexes in the backup.
+    /// Chooses the `Entry::index` at which the new cluster starts: the current time in nanoseconds since 1970, or the
+    /// index after the end of the backup if that is greater.
     ///
-    /// No cluster appends an entry per nanosecond, so this is above every index that an earlier one reached. The time
-    /// of the log would not do: if it is ahead, each restore of one backup would begin at the same index.
+    /// No cluster appends an entry every nanosecond, so the result is above every index that an earlier cluster has
+    /// reached. This uses the wall clock rather than the time of the log. The log's time may be ahead of the clock, and
+    /// every restore of the same backup would then start at the same index.
     fn origin(&self, end: &SnapshotHeader, cut: Cut) -> Origin {
         let nanoseconds = self.wall_clock.0.saturating_mul(1_000).min(Origin::MAX_OFFSET);
         let first_entry_index = nanoseconds.max(end.entry_index(end.last.index.next()));
@@ -219,7 +226,7 @@ fn copy_database(
     if snapshots.machine() != MachineKind::OnDisk {
         return Err(BackupError::Directory(needs_redb()));
     }
-    // The database contains the header too.
+    // Skip the blocks. They contain only the snapshot header, which the database also stores in its checkpoint.
     while backup.next_block()?.is_some() {}
     let id = SnapshotId { last, size: backup.manifest().database_bytes, nonce: Some(0) };
     let mut database = snapshots.open_incoming(id).map_err(BackupError::Directory)?;

@@ -1,4 +1,4 @@
-//! The options of a restore, and its two steps.
+//! Defines the options of a restore, and its two steps: prepare and commit.
 
 use std::fs;
 use std::io::Read;
@@ -133,7 +133,8 @@ impl RestoreOptions {
 #[derive(Debug)]
 #[must_use = "the directory counts as empty until `commit`"]
 pub struct PreparedRestore {
-    /// This comes first, so that its files are removed before their directories.
+    /// This field must be declared before `created`. Fields are dropped in order, and the files must be removed before
+    /// the directories that contain them.
     prepared: Prepared<Directory>,
     created: CreatedDirectories,
 }
@@ -156,7 +157,7 @@ impl PreparedRestore {
     }
 }
 
-/// The directories that a restore creates, innermost first. Dropping this removes them.
+/// The directories that a restore creates, innermost first. Dropping this value removes them, unless `keep` was called.
 #[derive(Debug)]
 struct CreatedDirectories(Vec<PathBuf>);
 
@@ -174,7 +175,7 @@ impl CreatedDirectories {
 impl Drop for CreatedDirectories {
     fn drop(&mut self) {
         for path in &self.0 {
-            // An empty directory that stays does no harm.
+            // Ignore the error, because a leftover empty directory does no harm.
             if fs::remove_dir(path).is_err() {
                 break;
             }

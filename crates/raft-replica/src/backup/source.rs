@@ -16,18 +16,19 @@ use crate::id::{Index, MachineKind, MemberId};
 use crate::machine::{SnapshotHeader, StoredSnapshot};
 use crate::storage::{Files, History, Inspection, Recovered, SharedStore, Standing};
 
-/// Consecutive committed entries of a running server. They share their commands with its log.
+/// Consecutive committed entries that were copied from the log of a running server. The copy is cheap, because the
+/// entries share their command bytes with the log.
 #[derive(Debug)]
 pub(crate) struct LogExcerpt {
     member: MemberId,
-    /// The disk stores a snapshot that reaches at least this index.
+    /// The server has a snapshot on disk that includes at least the entries up to this index.
     snapshot: Index,
     entries: Vec<LogEntry>,
     is_last: bool,
 }
 
 impl LogExcerpt {
-    /// Returns up to `limit` entries that follow both the snapshot and an index.
+    /// Copies up to `limit` committed entries, starting after the greater of the indexes `snapshot` and `after`.
     pub(crate) fn new(raft: &Raft, snapshot: Index, after: Index, limit: usize) -> Self {
         let entries = raft.log().entries_from(snapshot.max(after) + 1).take(limit);
         let committed = entries.take_while(|entry| entry.id.index <= raft.commit());
@@ -36,9 +37,10 @@ impl LogExcerpt {
     }
 }
 
-/// An open snapshot, and the entries after it. It does not keep its directory locked.
+/// The content of a backup: an open snapshot, and the entries after it.
 ///
-/// A checkpoint is readable only while its server runs, or while the caller holds the lock.
+/// This value does not keep the data directory locked. If the snapshot is a database checkpoint, it can be read only
+/// while its server is running, or while the caller holds the lock on the directory.
 #[derive(Debug)]
 pub(crate) struct Source {
     pid: Option<Pid>,
@@ -53,10 +55,11 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Collects the committed data of a running server. `excerpt` asks it for the entries after an index.
+    /// Collects the committed data of a running server. The closure `excerpt` must fetch the entries after the given
+    /// index from the server, or return `None` if the server has stopped.
     ///
-    /// The snapshot is opened last, so that it includes any entries that the server compacts in the
-    /// meantime.
+    /// The snapshot is opened after the entries have been fetched. If the server compacts its log between two fetches,
+    /// the snapshot therefore covers the entries that were missed.
     pub(crate) fn running(
         pid: Pid,
         snapshots: &SharedStore<impl Files>,
@@ -91,7 +94,7 @@ impl Source {
         })
     }
 
-    /// Collects all that is readable in a directory.
+    /// Collects all readable data in the directory of a stopped server.
     pub(crate) fn stopped(directory: impl Files) -> Result<Self, BackupError> {
         let Inspection { pid, recovered, replaced, standing, read_error, machine, snapshots } =
             data_directory::inspect(directory)?;
@@ -111,7 +114,8 @@ impl Source {
         Ok(Self { pid, member, machine, snapshot, entries, end, corruption, standing })
     }
 
-    /// Refuses the data of a member that left its cluster, which may have gone on without it.
+    /// Fails if the data belongs to a server that is no longer a member. Such data may be stale, because the cluster
+    /// may have continued without that server.
     pub(crate) fn require_member(self) -> Result<Self, BackupError> {
         let is_listed = self.end.membership.members.contains_key(&self.member);
         let reason = match self.standing {
@@ -123,7 +127,7 @@ impl Source {
         Err(BackupError::Stale(reason.to_owned()))
     }
 
-    /// Refuses a backup that would restore an empty state.
+    /// Fails if there is neither a snapshot nor an entry, because restoring such a backup would give an empty state.
     pub(crate) fn require_data(self) -> Result<Self, BackupError> {
         if self.snapshot.is_some() || self.end.last.index > Index::ZERO {
             return Ok(self);
@@ -142,7 +146,8 @@ impl Source {
         format::write(manifest, Some(content), state.pieces.as_deref(), self.entries, to)
     }
 
-    /// Writes a backup that [continues](base) an earlier one. `directory` is the one that this source was collected from.
+    /// Writes a backup that [continues](base) the earlier backup `base`. `directory` must be the data directory from
+    /// which this source was collected.
     pub(crate) fn write_with_base(
         self,
         base: impl Read,
@@ -150,7 +155,8 @@ impl Source {
         to: impl Write,
     ) -> Result<BackupInfo, BackupError> {
         let manifest = self.manifest();
-        // This closes the server's snapshot. An open checkpoint would take space for as long as the backup lasts.
+        // Keep only the terms, and close the server's snapshot, because the backup uses the base's snapshot instead. An
+        // open checkpoint would take extra disk space until the backup is finished.
         let compacted = self.snapshot.map(|snapshot| snapshot.header.terms).unwrap_or_default();
         let history = History::of_member(directory, self.member);
         let log = ServerLog::new(history, compacted, self.entries, self.end);
@@ -177,7 +183,8 @@ impl Source {
     }
 }
 
-/// Returns the entries that follow a snapshot in its backup, and the library's state after the last one.
+/// Replays `entries` on top of the snapshot's header. Returns the entries that the backup should contain, and the
+/// library's state after the last of them.
 fn replay(
     snapshot: Option<&StoredSnapshot>,
     entries: impl Entries + Clone + 'static,
@@ -186,8 +193,12 @@ fn replay(
         snapshot.map_or_else(SnapshotHeader::default, |snapshot| snapshot.header.clone());
     if let Some(batch) = state.unfinished_entry().cloned() {
         let first = entries.clone().next().transpose().map_err(BackupError::Directory)?;
-        // The batch is committed. A log without it ends before it, or contains only uncommitted entries from there on.
-        // The term identifies it. Its last index does not, because the checkpoint includes only its beginning.
+        // The checkpoint was taken in the middle of a batch, so that batch is committed and should be the log's first
+        // entry. If it is not, the log is either empty or contains only uncommitted entries. In that case, back up only
+        // the part of the batch that the checkpoint stores.
+        //
+        // Compare terms rather than indexes. `batch` holds only the applied commands, so it ends at a lower index than
+        // the complete batch in the log.
         if first.is_none_or(|first| first.id.term != batch.id.term) {
             state.apply(&batch);
             return Ok((Box::new([Ok(batch)].into_iter()), state));
@@ -202,7 +213,7 @@ fn replay(
 fn open_latest(snapshots: &SharedStore<impl Files>) -> io::Result<Option<StoredSnapshot>> {
     let open = || snapshots.latest()?.map(|id| StoredSnapshot::open(snapshots, id)).transpose();
     match open() {
-        // A newer snapshot just replaced the file.
+        // A newer snapshot replaced the file between looking it up and opening it. Try once more.
         Err(error) if error.kind() == ErrorKind::NotFound => open(),
         result => result,
     }

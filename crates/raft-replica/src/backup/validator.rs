@@ -1,4 +1,5 @@
-//! Checks that a server can start from the content of a backup. Checksums show only that it is unchanged.
+//! Checks that a server can start from the content of a backup. Correct checksums are not enough for that, because they
+//! show only that the content has not changed since it was written.
 
 use std::ops::RangeInclusive;
 
@@ -11,10 +12,12 @@ use crate::machine::item::Item;
 use crate::membership::Origin;
 use crate::timestamp::Timestamp;
 
-/// An empty server raises its term by at most 2³² for each message. It must reach that of the new cluster soon.
+/// The greatest term that a backup may contain. A server that joins the restored cluster starts at term 0, and raises
+/// its term by at most 2³² per message. With this limit, it catches up within about 256 messages.
 const MAX_TERM: Term = Term(1 << 40);
 
-/// Leaves the new cluster half of the indexes that the consensus accepts.
+/// The greatest index that a backup may contain. This is half of the greatest index that the consensus module accepts,
+/// so the restored cluster has plenty of indexes left.
 const MAX_INDEX: Index = Index(1 << 61);
 
 /// The end of the year 9999. Later times cannot be written in RFC 3339.
@@ -23,24 +26,25 @@ const MAX_TIME: Timestamp = Timestamp(253_402_300_799_999_999);
 /// Replays a backup as a server does at its start, but without the state machine.
 #[derive(Debug, Default)]
 pub(super) struct Validator {
-    /// The library's state after all that was read.
+    /// The library's state after the snapshot and the entries that were checked so far.
     state: SnapshotHeader,
 }
 
-/// A valid entry, and what the replay found out about it.
+/// An entry that has passed validation, with the information that replaying it produced.
 #[derive(Debug)]
 pub(super) struct CheckedEntry {
     pub entry: LogEntry,
-    /// The values of `Entry::index` that the entry takes.
+    /// The values of `Entry::index` that the entry covers. A batch has one index for each command.
     pub indexes: RangeInclusive<u64>,
-    /// The entry is neither a copy nor out of order.
+    /// Whether a server would apply the entry. This is false, for example, for a duplicate batch or one that is out of
+    /// order.
     pub takes_effect: bool,
     /// The version of the cluster after the entry.
     pub version: u32,
 }
 
 impl CheckedEntry {
-    /// Returns one item for each index of a batch, and none for other entries.
+    /// Returns the items of a command batch, one for each index. For any other kind of entry, the iterator is empty.
     pub(super) fn items(&self) -> impl Iterator<Item = Item<'_>> {
         let batch = match &self.entry.payload {
             Payload::Command(command) => Some(command.body.commands()),
@@ -51,7 +55,8 @@ impl CheckedEntry {
 }
 
 impl Validator {
-    /// Begins after the snapshot whose content begins with these bytes.
+    /// Decodes and checks a snapshot's header, and returns a validator for the entries after that snapshot. `content`
+    /// is the beginning of the snapshot, and must include the whole header.
     pub(super) fn after_snapshot(
         mut content: &[u8],
         manifest: &Manifest,
@@ -71,7 +76,8 @@ impl Validator {
         Ok(validator)
     }
 
-    /// Begins after a state that another validator has reached.
+    /// Returns a validator that continues from `state`. The state is not checked, so it must come from another
+    /// validator.
     pub(super) fn after(state: SnapshotHeader) -> Self {
         Self { state }
     }
@@ -81,7 +87,8 @@ impl Validator {
         &self.state
     }
 
-    /// Checks the next entry. Its time may be before that of the last one, since a restore can reset the time.
+    /// Checks the next entry, and applies it to the state. An entry may have an earlier time than the entry before it,
+    /// because a restore can reset the time.
     pub(super) fn check_entry(&mut self, entry: LogEntry) -> Result<CheckedEntry, BackupError> {
         let previous = self.state.last;
         let index = previous.index + entry.payload.width();
@@ -100,7 +107,8 @@ impl Validator {
         Ok(CheckedEntry { entry, indexes, takes_effect, version })
     }
 
-    /// Checks that the manifest describes the state after the last entry. The new cluster is made from the manifest.
+    /// Checks that the manifest matches the state after the last entry. This matters because a restore relies on the
+    /// manifest when it creates the new cluster.
     pub(super) fn check_end(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let state = &self.state;
         require(state.last.index > Index::ZERO, "it has no entry")?;

@@ -2,11 +2,11 @@
 //!
 //! # Invariant
 //!
-//! **Each durable commit is a checkpoint.** It stores the position of the last applied entry, and the library's state
-//! at that entry, in a table of its own. All other commits are not durable, so a crash takes the database back to a
-//! checkpoint. The log contains the entries after that.
+//! **Each durable commit is a checkpoint.** A checkpoint stores the position of the last applied entry, and the
+//! library's state at that entry, in a dedicated table. All other commits are not durable, so after a crash the
+//! database is back at its last checkpoint. The server then applies the later entries from its log again.
 //!
-//! A checkpoint uses redb's *quick repair*, so an open reads only a few pages.
+//! Checkpoints use redb's *quick repair* option, so opening the database after a crash reads only a few pages.
 
 mod backend;
 mod readers;
@@ -29,16 +29,18 @@ use crate::id::{LogId, SnapshotId};
 use crate::storage::RequestRows;
 use crate::storage::error::is_shortage;
 
-/// Row 0 stores the position of the checkpoint. The further rows store the parts of its header.
+/// The table that describes the checkpoint. Row 0 stores its log position. The following rows store its snapshot
+/// header, split into parts of `PART_BYTES`.
 const CHECKPOINT: TableDefinition<u64, &[u8]> = TableDefinition::new("raft_replica::checkpoint");
 
-/// The table in which the applier records the request ids.
+/// The name of the table that stores the request ids of applied commands, so that retries can be detected.
 pub(crate) const REQUESTS: &str = "raft_replica::requests";
 
-/// A part of the header almost fills a page of 64 KiB. A single value would need contiguous space for all of it.
+/// The size of the parts into which a checkpoint's header is split. One part almost fills a page of 64 KiB. If the
+/// header were stored as a single value, redb would need one contiguous range of free space for all of it.
 const PART_BYTES: usize = 65_000;
 
-/// The cache for a view. Its readers visit each page once.
+/// The size of redb's cache when it reads a view. A small cache is enough, because each page is read only once.
 const VIEW_CACHE_BYTES: usize = 4 << 20;
 
 /// The open database of a server.
@@ -62,19 +64,22 @@ impl Database {
         &self.file
     }
 
-    /// Runs a closure on the last commit. It neither waits for a write nor delays one.
+    /// Runs a closure in a read transaction, which sees the last commit. Reads and writes do not block each other.
     pub(crate) fn read<R>(&self, read: impl FnOnce(&ReadTransaction) -> R) -> io::Result<R> {
         let ticket = self.readers.enter();
         let transaction = self.redb.begin_read().map_err(|error| self.explain(error))?;
-        // A table can outlive a closure that panics, too.
+        // Catch a panic so that `leave` always runs. Even a closure that panics may have passed an open table to the
+        // application, and `Readers` must track the transaction until that table is dropped.
         let result = catch_unwind(AssertUnwindSafe(|| read(&transaction)));
         self.readers.leave(ticket, transaction);
         Ok(result.unwrap_or_else(|panic| resume_unwind(panic)))
     }
 
-    /// Begins a transaction that a crash undoes, unless a checkpoint follows it.
+    /// Begins a write transaction that is not durable. A crash undoes its changes, unless a later checkpoint has made
+    /// them durable.
     pub(crate) fn begin(&self) -> io::Result<WriteTransaction> {
-        // With a warm cache, redb would not notice the fence until the next checkpoint.
+        // Fail now if the volume has failed or is closed. If all the pages that redb needs are cached, redb would not
+        // access the volume, and so would not notice the failure until the next checkpoint.
         self.file.volume().check_fence()?;
         self.readers.close_unused();
         let mut transaction = self.redb.begin_write().map_err(|error| self.explain(error))?;
@@ -82,7 +87,8 @@ impl Database {
         Ok(transaction)
     }
 
-    /// Makes all commits durable, together with their position and the library's header.
+    /// Takes a checkpoint: makes all earlier commits durable, together with the log position and the snapshot header in
+    /// `checkpoint`.
     pub(crate) fn checkpoint(&self, checkpoint: &Checkpoint) -> io::Result<SnapshotId> {
         self.file.advance(checkpoint.last, || {
             commit_checkpoint(&self.redb, checkpoint).map_err(|error| self.explain(error))?;
@@ -90,14 +96,15 @@ impl Database {
         })
     }
 
-    /// Returns whether a read that began before the previous checkpoint is still open. It keeps pages from being
-    /// reused.
+    /// Returns whether some read transaction has stayed open across the last two checkpoints. Such a transaction
+    /// prevents redb from reusing freed pages, so the file grows.
     pub(crate) fn has_old_reader(&self) -> bool {
         self.readers.has_old_one()
     }
 
-    /// Gives up the file without closing it, so that it can be opened again at its checkpoint. The open reads fail at the
-    /// first page that is not in the cache.
+    /// Disconnects this instance of redb from the file, and returns the file. The file is not closed, so a new instance
+    /// can open it at its last checkpoint. A read transaction that is still open fails as soon as it needs a page that
+    /// is not in redb's cache.
     pub(crate) fn abandon(&self) -> Arc<DatabaseFile> {
         self.access.revoke();
         self.file.forget_earlier_reads();
@@ -109,7 +116,8 @@ impl Database {
         self.file.volume().check_fence()
     }
 
-    /// Returns the original cause of an error, which redb reports to only one of its callers.
+    /// Converts an error of redb into an I/O error that names the original cause. redb reports an I/O failure only to
+    /// the first caller that hits it, so for later callers this function takes the cause from the volume.
     pub(crate) fn explain(&self, error: impl Into<redb::Error>) -> io::Error {
         explain(self.file.volume(), error.into())
     }
@@ -131,7 +139,8 @@ fn explain(volume: &Volume, error: redb::Error) -> io::Error {
     }
 }
 
-/// Writes an empty database with a checkpoint before the first entry. Raises the fence of the volume.
+/// Writes an empty database, with a checkpoint that includes no entry. This closes the volume, so the caller must open
+/// the file again to use it.
 pub(crate) fn create(volume: &Arc<Volume>) -> io::Result<()> {
     let (backend, _) = Backend::of_volume(Arc::clone(volume));
     let redb = open(backend, VIEW_CACHE_BYTES).map_err(|error| explain(volume, error))?;
@@ -141,9 +150,12 @@ pub(crate) fn create(volume: &Arc<Volume>) -> io::Result<()> {
     result
 }
 
-/// Packs the rows into fewer pages, and moves these to the beginning of the database. Raises the fence of the volume.
+/// Packs the rows into fewer pages, and moves those pages to the beginning of the database. This closes the volume, so
+/// the caller must open the file again to use it.
 ///
-/// The rows do not change, so each commit contains the same checkpoint. Only the last one allows a quick repair.
+/// The compaction makes several durable commits. They all contain the same checkpoint, because the rows do not change.
+/// Only the final commit enables redb's quick repair, so after an interrupted compaction, opening the database may have
+/// to read all of it.
 pub(crate) fn compact(volume: &Arc<Volume>) -> io::Result<()> {
     let (backend, _) = Backend::of_volume(Arc::clone(volume));
     let mut redb = open(backend, VIEW_CACHE_BYTES).map_err(|error| explain(volume, error))?;
@@ -159,7 +171,7 @@ fn pack_pages(redb: &mut redb::Database) -> Result<(), redb::Error> {
     Ok(transaction.commit()?)
 }
 
-/// Returns the checkpoint of a view. This reads only a few pages beside it.
+/// Reads the checkpoint table of a view. Apart from that table, this reads only a few pages of the database.
 pub(crate) fn read_checkpoint(view: &View) -> io::Result<Checkpoint> {
     examine(view, |redb| {
         let table = redb.begin_read()?.open_table(CHECKPOINT)?;
@@ -184,7 +196,8 @@ pub(crate) fn read_request_rows(view: &View) -> io::Result<RequestRows> {
     examine(view, request_rows)
 }
 
-/// Returns the request ids in a database. Only the first command with an id creates their table.
+/// Returns the request ids in a database. Their table is created by the first command that has a request id, so a
+/// missing table gives an empty result.
 pub(crate) fn request_rows(redb: &redb::Database) -> Result<RequestRows, redb::Error> {
     let definition = TableDefinition::<u128, &[u8]>::new(REQUESTS);
     let table = match redb.begin_read()?.open_table(definition) {
@@ -199,7 +212,8 @@ pub(crate) fn request_rows(redb: &redb::Database) -> Result<RequestRows, redb::E
     Ok(rows)
 }
 
-/// Opens a view with redb, and runs a closure on it. Any failure counts as an invalid page, unless the view itself failed.
+/// Opens a view with redb, and runs a closure on the database. If reading from the view fails, this returns the view's
+/// error. Any other error or panic means that redb rejected the content, and is reported as an invalid page.
 fn examine<R>(
     view: &View,
     run: impl FnOnce(&redb::Database) -> Result<R, redb::Error>,

@@ -1,13 +1,15 @@
-//! The databases of a member with a machine on disk. Their checkpoints take the place of snapshots.
+//! Manages the database files of a member whose state machine is on disk. For such a member, the checkpoints of the
+//! database serve as Raft snapshots.
 //!
-//! A member usually has one database. A second one arrives from the leader, and both exist until the state machine
-//! switches to the new one. That may never happen if the member's log catches up meanwhile.
+//! A member usually has one database. When the leader sends it a second one, both exist until the state machine
+//! switches to the new database. The switch may never happen if the member's log catches up in the meantime.
 //!
 //! # Invariants
 //!
-//! - **A file with the name of a database contains a checkpoint.** It is created or received under another name.
-//! - **The latest checkpoint is never removed.** A file is deleted only once the one in use contains a checkpoint that
-//!   is at least as recent.
+//! - **A file with the name of a database contains a checkpoint.** While a database is being created or received, its
+//!   file has a different name.
+//! - **The latest checkpoint is never removed.** A database file is deleted only when the database in use has a
+//!   checkpoint that is at least as recent.
 
 mod frozen;
 mod incoming;
@@ -38,22 +40,23 @@ use crate::storage::{
     Compacted, Incoming, Outgoing, PendingTrim, RequestRows, SharedStore, SnapshotContent, Verified,
 };
 
-/// The minimum number of bytes that a step of the scrub verifies.
+/// The minimum number of bytes that one step of the scrub (the background check for corruption) verifies.
 const MIN_SCRUB_BYTES: u64 = 2 << 20;
 
-/// The maximum number of steps in a pass of the scrub. With one step every five seconds, that is about eleven hours.
+/// The maximum number of steps that the scrub takes to verify the whole database. A larger database gets larger steps.
+/// With one step every five seconds, a pass takes at most about eleven hours.
 const MAX_SCRUB_STEPS: u64 = 8_192;
 
-/// Returns the store of a member with a machine on disk.
+/// Creates the snapshot store for a member whose state machine is on disk.
 pub(crate) fn new_store<F: Files>(files: &MemberFiles<F>) -> SharedStore<F> {
     Arc::new(Checkpoints { files: files.clone(), state: Arc::default() })
 }
 
-/// The databases of a member. A clone can use them in another thread.
+/// The database files of a member. Clones share the same state, and can be used from different threads.
 #[derive(Clone, Debug)]
 pub(crate) struct Checkpoints<F: Files> {
     files: MemberFiles<F>,
-    /// Never locked during I/O.
+    /// This lock is never held during I/O.
     state: Arc<Mutex<State>>,
 }
 
@@ -61,17 +64,19 @@ pub(crate) struct Checkpoints<F: Files> {
 struct State {
     access: Access,
     databases: Vec<Arc<DatabaseFile>>,
-    /// All volumes of this process, also those of incoming and removed files.
+    /// The volumes that `close` must close. They include those of files that are still being received, and of files
+    /// that were deleted but are still open.
     volumes: Vec<Weak<Volume>>,
     temporary_files: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Access {
-    /// Recovery or a tool reads or fills the directory. No database changes.
+    /// The directory is being used by startup recovery, or by a tool such as a backup or a restore. No state machine is
+    /// writing to a database.
     #[default]
     Tool,
-    /// A server uses the directory. The number is random.
+    /// A running server uses the directory. The value is a random seed, from which the ids of checkpoints are derived.
     Server(u64),
 }
 
@@ -80,7 +85,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         MachineKind::OnDisk
     }
 
-    /// Continues with the database that contains the latest intact checkpoint.
+    /// Selects the database that contains the latest intact checkpoint.
     fn recover(
         &self,
         names: &[Name],
@@ -109,14 +114,15 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         Ok(found)
     }
 
-    /// Ensures that the checkpoint is on the disk, since the previous process may have ended before it synced. Then
-    /// removes all other databases.
+    /// Makes the recovered checkpoint durable, because the previous process may have ended before it synced the file.
+    /// Then removes all other databases.
     fn resume(&self, _: Option<SnapshotId>, seed: u64) -> io::Result<Option<SnapshotId>> {
         self.state.lock().access = Access::Server(seed);
         let Some(recovered) = self.latest_database() else { return Ok(None) };
         let name = Name::Database(recovered.origin());
         let volume = open_volume(&self.files, name)?;
-        // If that sync failed, Linux may have evicted the checkpoint since recovery read it.
+        // Check that the file still contains the checkpoint that recovery read. If the previous process failed to sync,
+        // that checkpoint existed only in the page cache, and Linux may have evicted it since.
         if volume.fingerprint() != recovered.volume().fingerprint() {
             let path = self.files.path(name);
             let text = format!("{} has changed during the start; start again", path.display());
@@ -124,7 +130,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         }
         volume.settle()?;
         self.files.remove_if(|other| other.is_database() && other != name)?;
-        // The id of a checkpoint is new in each process.
+        // Give the checkpoint a new id, based on this process's seed.
         self.add(recovered.origin(), SnapshotId { nonce: Some(seed), ..recovered.checkpoint() })?;
         Ok(self.latest_checkpoint())
     }
@@ -156,33 +162,38 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         Ok(Box::new(Transfer { database, checkpoints: self.clone() }))
     }
 
-    /// The database keeps its own position, so the offset only counts the steps.
+    /// Runs one step of the scrub. The database file stores the scrub's position itself, so `offset` is only a step
+    /// counter.
     fn verify_part(&self, _: SnapshotId, offset: u64) -> Verified {
         Verified::of(self.scrub().map(|continues| continues.then_some(offset + 1)))
     }
 
-    /// Checks the whole database, because its scrub may be in the middle of a pass.
+    /// Verifies the whole database at once. Continuing the scrub would not be enough, because its current pass may
+    /// already be past the corrupt page.
     fn verify_suspect(&self, _: SnapshotId, _: u64) -> Verified {
         Verified::of(self.check().map(|()| None))
     }
 
-    /// Syncs the database in use.
+    /// Syncs the database in use, so that the next checkpoint has less to write. Also removes the files that the
+    /// current checkpoint has made obsolete.
     fn prepare(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
-        // The second sync writes only the pages that changed during the first one.
+        // Sync twice, because the state machine keeps writing during the first sync. The second sync writes only those
+        // new pages, so it is quicker and leaves even less for the checkpoint.
         database.volume().prepare_commit()?;
         database.volume().prepare_commit()?;
         let last = database.checkpoint().last;
         self.files.remove_if(|name| name.is_superseded_by(last))
     }
 
-    /// Turns the free pages of the database in use into holes. This reads the branches of its trees.
+    /// Begins to turn the free pages of the database in use into holes. To find the free pages, the trim reads the
+    /// branch pages of all B+trees.
     ///
-    /// They cannot simply count as free space, because redb may fill the holes of its file before it reuses a large free
-    /// range.
+    /// It would not be enough to count the free pages as available disk space. redb may write into existing holes,
+    /// which takes new space, before it reuses a large range of free pages.
     ///
-    /// Fails with `ResourceBusy` while a read, a backup or a transfer from before the last checkpoint is open, and if
-    /// the trim must give up its own view for lack of space.
+    /// Fails with `ResourceBusy` while a read, a backup or a transfer that began before the last checkpoint is still
+    /// open. The same error occurs if the disk becomes so full that the trim's own view of the checkpoint is ended.
     fn begin_trim(&self) -> io::Result<PendingTrim> {
         let explain = |error: io::Error| {
             let text = format!("the database cannot give its free pages back: {error}");
@@ -198,7 +209,9 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         Ok(Box::new(move || finish().map_err(explain)))
     }
 
-    /// No checkpoint can happen meanwhile, so the view needs no side file, and thus no free space.
+    /// Ends the views of older checkpoints, and then trims the database. The caller is the thread that takes
+    /// checkpoints, so the current checkpoint cannot be overwritten during the call. The trim therefore needs no side
+    /// file to save overwritten blocks in, and works on a full disk.
     fn force_trim(&self) -> io::Result<()> {
         let Some(database) = self.in_use() else { return Ok(()) };
         database.volume().end_outdated_views("the server needs its disk space");
@@ -215,7 +228,8 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         self.freeze(latest)?.request_rows()
     }
 
-    /// Removes the databases that the one in use supersedes.
+    /// Fails if the database in use has had an error, or if its file was deleted or replaced. Otherwise removes the
+    /// other databases that are no more recent than it.
     fn maintain(&self) -> io::Result<()> {
         let Some(in_use) = self.in_use() else { return Ok(()) };
         in_use.volume().check_failure()?;
@@ -241,7 +255,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         self.files.directory.disk_space()
     }
 
-    /// Raises the fences of all volumes.
+    /// Closes all volumes, so that their further reads and writes fail.
     fn close(&self) {
         let volumes = std::mem::take(&mut self.state.lock().volumes);
         for volume in volumes.iter().filter_map(Weak::upgrade) {
@@ -251,7 +265,7 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
 }
 
 impl<F: Files> Checkpoints<F> {
-    /// Returns the checkpoints behind a store, or `None` if it belongs to a machine in memory.
+    /// Downcasts a snapshot store to this type. Returns `None` if the store belongs to a state machine in memory.
     pub(crate) fn of(store: &SharedStore<F>) -> Option<&Self> {
         let store: &dyn Any = &**store;
         store.downcast_ref()
@@ -274,13 +288,14 @@ impl<F: Files> Checkpoints<F> {
         )
     }
 
-    /// Returns the latest checkpoint, unless it includes no entry.
+    /// Returns the id of the latest checkpoint. Returns `None` if there is no database, or if its checkpoint is the
+    /// initial one, which includes no entry.
     pub(crate) fn latest_checkpoint(&self) -> Option<SnapshotId> {
         let id = self.latest_database()?.checkpoint();
         (id.last.index > Index::ZERO).then_some(id)
     }
 
-    /// Opens a checkpoint. Fails with `NotFound` if a later one replaced it.
+    /// Opens a checkpoint for reading. Fails with `NotFound` if a later checkpoint has replaced it.
     pub(crate) fn freeze(&self, id: SnapshotId) -> io::Result<FrozenCheckpoint> {
         if let Some(database) = self.databases().into_iter().find(|it| it.checkpoint() == id) {
             let frozen = FrozenCheckpoint::new(database, self.access(), self.side_file()?);
@@ -291,12 +306,15 @@ impl<F: Files> Checkpoints<F> {
         Err(io::Error::new(ErrorKind::NotFound, "a later checkpoint has replaced this one"))
     }
 
-    /// Verifies the next pages of the latest checkpoint, and marks a corrupt database. Returns whether the pass continues.
+    /// Runs one step of the scrub: verifies the next pages of the latest checkpoint, and marks the file if it is
+    /// corrupt. Returns `false` when the pass has reached the end of the database.
     ///
-    /// Each step uses the current checkpoint, since a view that lasted for hours could double the size of the database.
+    /// Each step opens the checkpoint that is current at that time. Keeping one view open for a whole pass, which takes
+    /// hours, could double the disk usage, because a view keeps a copy of each block that is overwritten.
     pub(super) fn scrub(&self) -> io::Result<bool> {
         let Some(database) = self.latest_database() else { return Ok(false) };
-        // No block of a checkpoint is overwritten before the next one, so such a brief view needs no side file.
+        // This view needs no side file to save overwritten blocks in. It is open only briefly, and the blocks of a
+        // checkpoint are not overwritten until the next checkpoint has been taken.
         let frozen = FrozenCheckpoint::new(Arc::clone(&database), self.access(), None);
         let bytes = MIN_SCRUB_BYTES.max(frozen.id().size / MAX_SCRUB_STEPS);
         database.drop_next_cached_slice(bytes)?;
@@ -306,13 +324,14 @@ impl<F: Files> Checkpoints<F> {
         Ok(continues)
     }
 
-    /// Verifies all pages of the latest checkpoint at once, and marks a corrupt database.
+    /// Verifies all pages of the latest checkpoint in one call, and marks the file if it is corrupt.
     pub(super) fn check(&self) -> io::Result<()> {
         let Some(database) = self.latest_database() else { return Ok(()) };
         FrozenCheckpoint::new(database, self.access(), self.side_file()?).check()
     }
 
-    /// Checks a received database, and makes its checkpoint count.
+    /// Verifies a completely received database, gives its file the final name, and adds it to the member's databases.
+    /// If the verification fails, the file is deleted.
     fn finish(&self, incoming: IncomingDatabase) -> io::Result<()> {
         let id = incoming.id();
         let name = incoming.name();
@@ -327,21 +346,23 @@ impl<F: Files> Checkpoints<F> {
             Ok(_) => self.files.corruption(name, 0).into(),
             Err(error) => error,
         };
-        // A server that stops during the check keeps the file.
+        // If the check failed because the server is stopping and has closed the volume, keep the file: it may be
+        // intact.
         volume.check_fence()?;
         self.files.remove(name)?;
         Err(error)
     }
 
-    /// Returns a temporary file for the blocks that a view saves. The file is already unlinked, so
-    /// dropping it frees its space.
+    /// Creates a *side file*, in which a view saves the old content of overwritten blocks. The file is already
+    /// unlinked, so dropping it frees its space. Returns `None` if no server is running, or if the disk is full.
     fn side_file(&self) -> io::Result<Option<Box<dyn File>>> {
         if self.access() == Access::Tool {
             return Ok(None);
         }
         let name = self.temporary_name();
         let file = match self.files.create(name) {
-            // A server must start on a full disk. The view works at least until the next checkpoint.
+            // Continue without a side file, because a server must be able to start on a full disk. The view still works
+            // at least until the next checkpoint.
             Err(error) if is_shortage(&error) => return Ok(None),
             result => result?,
         };
@@ -354,13 +375,14 @@ impl<F: Files> Checkpoints<F> {
         self.register(&volume);
         let database = Arc::new(DatabaseFile::new(origin, volume, id, self.seed()));
         let mut state = self.state.lock();
-        // A repeated transfer replaced the file of the same name.
+        // If the same database was transferred twice, the new file has replaced the earlier one of the same name.
+        // Forget the earlier one.
         state.databases.retain(|other| other.origin() != origin);
         state.databases.push(Arc::clone(&database));
         Ok(database)
     }
 
-    /// Lets [`close`](Self::close) reach a volume.
+    /// Records a volume, so that [`close`](Self::close) closes it too.
     fn register(&self, volume: &Arc<Volume>) {
         let mut state = self.state.lock();
         state.volumes.retain(|volume| volume.strong_count() > 0);
@@ -399,10 +421,11 @@ impl<F: Files> Checkpoints<F> {
     }
 }
 
-/// A database that recovery read.
+/// A database that was found in the directory during recovery.
 struct FoundDatabase {
     file: DatabaseFile,
-    /// A server found corruption in the file, although its checkpoint is intact.
+    /// Whether an earlier process marked the file as corrupt. This can be set even though recovery was able to read the
+    /// checkpoint.
     is_marked: bool,
 }
 
@@ -421,7 +444,7 @@ impl FoundDatabase {
     }
 }
 
-/// An incoming database, and the checkpoints that it joins when it is complete.
+/// A database that is being received, together with the store to which it is added when the transfer is complete.
 #[derive(Debug)]
 struct Transfer<F: Files> {
     database: IncomingDatabase,

@@ -1,12 +1,12 @@
-//! Compacts the database of a server that does not run.
+//! Compacts the database of a stopped server.
 //!
 //! The compaction works in place, because it is needed most when the disk lacks the space for a second database.
 //!
 //! # Invariant
 //!
 //! **The file always contains the same checkpoint.** redb moves rows between pages in ordinary commits, which the
-//! volume makes atomic. Only blocks that the last durable commit does not reach are freed, so a crash loses only some
-//! of the progress.
+//! volume makes atomic. A block is freed only if the last durable commit does not use it. A crash therefore loses some
+//! of the compaction's progress, but no data.
 
 use std::io;
 use std::sync::Arc;
@@ -22,11 +22,12 @@ use crate::storage::{Compacted, Files};
 pub(super) fn compact(files: &MemberFiles<impl Files>, name: Name) -> io::Result<Compacted> {
     let volume = open_durably(files, name)?;
     let bytes_before = volume.allocated_size()?;
-    // This makes room for the packed pages.
+    // Free the unused blocks first, so that the disk has space for the packed pages.
     free_unused_blocks(&volume)?;
     let packed = adapter::compact(&volume);
 
-    // After a failure, this frees the blocks that the last attempt wrote. The server may need them to start.
+    // Free the unused blocks again, even if packing has failed. A failed attempt leaves uncommitted blocks behind, and
+    // the server may need their space in order to start.
     let bytes_after = open_durably(files, name).and_then(|volume| {
         free_unused_blocks(&volume)?;
         volume.allocated_size()
@@ -35,8 +36,9 @@ pub(super) fn compact(files: &MemberFiles<impl Files>, name: Name) -> io::Result
     Ok(Compacted { bytes_before, bytes_after: bytes_after? })
 }
 
-/// After a crash or a failed sync, the last commit may exist only in the page cache. The disk then still needs the blocks
-/// of the commit before it.
+/// Opens a volume, and makes its last commit durable. After a crash or a failed sync, that commit may exist only in the
+/// page cache, while the disk still holds the previous commit. Freeing blocks in that state could destroy the only
+/// commit on the disk.
 fn open_durably(files: &MemberFiles<impl Files>, name: Name) -> io::Result<Arc<Volume>> {
     let volume = Volume::open(Box::new(files.open(name)?), files.path(name))?;
     volume.settle()?;

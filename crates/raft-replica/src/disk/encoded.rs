@@ -38,7 +38,8 @@ use crate::machine::codec;
 /// }
 /// ```
 pub struct Encoded<T> {
-    /// redb's own conversions cannot fail, so they only copy these bytes.
+    /// The value in MessagePack. It is kept in encoded form because the conversions of redb's `Value` trait cannot
+    /// return an error. They only copy these bytes, and `new` and `decode` do the work that can fail.
     bytes: Vec<u8>,
     value: PhantomData<fn() -> T>,
 }
@@ -101,7 +102,8 @@ impl<T> Value for Encoded<T> {
     }
 }
 
-/// Shows the bytes instead of the value, because a simulation compares the rows of two releases by this text.
+/// Shows the encoded bytes instead of the decoded value. `DiskSimulation` compares rows by their `Debug` output, and
+/// that output must stay the same when a later release of the application changes `T`.
 impl<T> fmt::Debug for Encoded<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Encoded(\"{}\")", self.bytes.escape_ascii())

@@ -1,4 +1,4 @@
-//! Writes the pieces of a checkpoint into a plain file of redb.
+//! Assembles the pieces of a checkpoint into an ordinary redb file, which redb can open without this library.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -12,13 +12,14 @@ use super::checkpoints::piece;
 use crate::storage::RequestRows;
 use crate::storage::piece::Piece;
 
-/// How many bytes may wait for the disk. A larger sync would delay the log of a server on the same disk.
+/// The file is synced each time this many bytes have been written. A larger sync would delay the log writes of a server
+/// that uses the same disk.
 const SYNC_BYTES: usize = 8 << 20;
 
 /// The size of redb's cache while it verifies the file.
 const CACHE_BYTES: usize = 16 << 20;
 
-/// Why a plain file cannot be used.
+/// The error returned when an exported file cannot be written or verified.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ExportError {
     #[error("the database is corrupt")]
@@ -36,7 +37,7 @@ pub(crate) struct PlainFile<'a> {
 }
 
 impl<'a> PlainFile<'a> {
-    /// Empties the file.
+    /// Starts an export into `file`, and discards the file's previous content.
     pub(crate) fn new(file: &'a File) -> Result<Self, ExportError> {
         file.set_len(0)?;
         Ok(Self { file, length: 0, unsynced_bytes: 0 })
@@ -56,9 +57,10 @@ impl<'a> PlainFile<'a> {
         Ok(())
     }
 
-    /// Lets redb verify the file, and close it. A checkpoint looks like a crash, after which redb opens no file read-only.
+    /// Opens the file with redb, which verifies it, and then closes it cleanly. Returns the request ids in the file.
     ///
-    /// Returns the request ids in the file.
+    /// The clean close is necessary because a copied checkpoint looks to redb like a file that was left by a crash, and
+    /// redb refuses to open such a file read-only.
     pub(crate) fn finish(self) -> Result<RequestRows, ExportError> {
         self.file.set_len(self.length)?;
         let backend = FileBackend::new(self.file.try_clone()?);

@@ -1,7 +1,8 @@
-//! A feed in a table.
+//! Stores a feed of events in a redb table.
 //!
-//! The first row is the floor, with an empty value. Each further row is an event. A cursor is therefore valid exactly
-//! if the table contains it as a key. Before the first event, the table is empty.
+//! The first row is the *floor*: the cursor just before the oldest remaining event. Its value is empty. Each further
+//! row is an event. A cursor is therefore valid exactly if it is a key in the table. The exception is a feed that has
+//! never had an event: its table is empty, and its only valid cursor is `EventId::START`.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -17,7 +18,7 @@ use serde::de::DeserializeOwned;
 use super::{DiskMachine, Encoded, OnDisk};
 use crate::machine::{CursorGone, Entry, EventId};
 
-/// The parts of an [`EventId`].
+/// An [`EventId`] as the key of a row: its index, its number and its tag.
 type EventKey = (u64, u32, u64);
 
 type FeedTable = TableDefinition<'static, EventKey, &'static [u8]>;
@@ -26,7 +27,7 @@ type KeyRange = (Bound<EventKey>, Bound<EventKey>);
 
 const ALL: KeyRange = (Unbounded, Unbounded);
 
-/// The value of the first row.
+/// The value of the floor row, which is the first row of the table and holds no event.
 const FLOOR: &[u8] = &[];
 
 /// Events with their ids, oldest first.
@@ -261,7 +262,7 @@ enum ScanOrder {
     NewestFirst,
 }
 
-/// The floor or an event.
+/// A row of a feed's table. The first row marks the cursor before the oldest event, and every other row is an event.
 struct FeedRow {
     key: EventKey,
     value: Vec<u8>,
@@ -273,11 +274,12 @@ impl FeedRow {
     }
 }
 
-/// Iterates over the rows of the events. Each step opens the table anew, so the caller may change the feed meanwhile.
+/// Iterates over the rows that hold events. The table is opened again for each step, so the caller may change the feed
+/// between steps.
 struct EventRows<'a> {
     tx: &'a dyn AnyTransaction,
     table: FeedTable,
-    /// `None` after the last row, or after an error.
+    /// The range of keys that the iterator has not visited yet. This is `None` after the last row, or after an error.
     remaining: Option<KeyRange>,
 }
 
@@ -330,7 +332,8 @@ fn read_rows(
     Ok(rows)
 }
 
-/// An empty table stands for a floor of [`EventId::START`].
+/// Returns the id of the first row. Returns [`EventId::START`] if there are no rows, which is the correct cursor for a
+/// feed that has never had an event.
 fn id_of_first(rows: &[FeedRow]) -> EventId {
     rows.first().map_or(EventId::START, |row| id(row.key))
 }
@@ -369,7 +372,8 @@ fn drop_through(tx: &WriteTransaction, table: FeedTable, id: EventId) -> Result<
     Ok(())
 }
 
-/// Makes the oldest event the floor. The table must contain an event.
+/// Drops the oldest event. Its row stays with an empty value, and replaces the previous floor as the first row. The
+/// caller must ensure that the table contains an event.
 fn drop_oldest(table: &mut Table<'_, EventKey, &'static [u8]>) -> Result<(), redb::Error> {
     table.pop_first()?;
     let oldest = first_id(table)?;

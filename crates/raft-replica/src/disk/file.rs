@@ -13,7 +13,7 @@ use crate::id::{LogId, SnapshotId};
 use crate::storage::files::File;
 use crate::storage::{PendingTrim, record};
 
-/// The library's part of a checkpoint.
+/// The data that the library stores in each checkpoint, next to the application's tables.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Checkpoint {
     /// The last entry that was applied to the database.
@@ -22,24 +22,28 @@ pub(crate) struct Checkpoint {
     pub header: Vec<u8>,
 }
 
-/// A database file of a member. It does not keep the directory locked.
+/// A database file of a member. Holding this value does not keep the data directory locked.
 #[derive(Debug)]
 pub(crate) struct DatabaseFile {
-    /// The position at which the member created or received this file. It is part of the name.
+    /// The log position of the database when the member created or received this file. It is part of the file name.
     origin: LogId,
     volume: Arc<Volume>,
-    /// This is locked during a checkpoint, so a view always contains the checkpoint that it names.
+    /// The id of the current checkpoint. The lock is held while a new checkpoint is committed, so `freeze` always
+    /// returns an id and a view that belong to the same checkpoint.
     checkpoint: Mutex<SnapshotId>,
-    /// The reads that may have begun before that checkpoint. They are over once nothing refers to these tickets.
+    /// Tracks the read transactions that may have begun before the current checkpoint. Each such transaction holds a
+    /// strong reference to one of these tickets, so all of them have ended once no ticket can be upgraded.
     earlier_reads: Mutex<Vec<Weak<()>>>,
-    /// How much the commit of that checkpoint wrote.
+    /// The number of bytes that were written while the current checkpoint was being committed.
     commit_bytes: AtomicU64,
-    /// A random number of this process.
+    /// A random number that is chosen once per process. It is used to derive the ids of new checkpoints.
     seed: u64,
     is_in_use: AtomicBool,
-    /// Where the scrub continues, or `None` until this process reads the bookmark.
+    /// The position at which the scrub (the background check for corruption) continues. This is `None` until the
+    /// position is first loaded from the bookmark block of the file.
     scrub: Mutex<Option<Position>>,
-    /// The slice of the file that leaves the page cache next. It starts at random, so that restarts neglect no slice.
+    /// The number of the slice of the file that the scrub drops from the page cache next. It starts at a random value.
+    /// If it started at 0, a server that restarts often would never reach the later slices.
     next_slice: AtomicU64,
 }
 
@@ -79,12 +83,14 @@ impl DatabaseFile {
         self.is_in_use.store(true, Ordering::Release);
     }
 
-    /// Returns how much was written since the checkpoint. Call this in the thread that takes checkpoints.
+    /// Returns how many bytes of the file were written since the last checkpoint. Only the thread that takes
+    /// checkpoints may call this, because the counters are inconsistent while a checkpoint is in progress.
     pub(crate) fn changed_bytes(&self) -> u64 {
         self.volume.written_bytes() - self.commit_bytes.load(Ordering::Relaxed)
     }
 
-    /// Runs the commit of a checkpoint, and returns its id. The closure returns the reads that began before it.
+    /// Takes a checkpoint at the entry `last`, and returns the checkpoint's id. The closure `commit` must perform the
+    /// durable commit, and return the tickets of the read transactions that may have begun before that commit.
     pub(crate) fn advance(
         &self,
         last: LogId,
@@ -92,7 +98,7 @@ impl DatabaseFile {
     ) -> io::Result<SnapshotId> {
         let mut id = self.checkpoint.lock();
         self.volume.forget_writes();
-        // After a failure, the file may contain either checkpoint.
+        // A failed commit raises the fence, because the file may then contain either the old or the new checkpoint.
         *self.earlier_reads.lock() = commit().inspect_err(|error| self.volume.fence(error))?;
         self.commit_bytes.store(self.volume.written_bytes(), Ordering::Relaxed);
         let previous = id.nonce.unwrap_or_default();
@@ -101,7 +107,8 @@ impl DatabaseFile {
         Ok(*id)
     }
 
-    /// Records that the reads from before the checkpoint can no longer reach the file.
+    /// Stops tracking the read transactions that began before the current checkpoint. Call this after their access to
+    /// the file has been revoked, so that they no longer block a trim.
     pub(crate) fn forget_earlier_reads(&self) {
         self.earlier_reads.lock().clear();
     }
@@ -112,35 +119,41 @@ impl DatabaseFile {
         (*id, self.volume.freeze(side))
     }
 
-    /// Drops the next slice of the file from the page cache, which would hide corruption on the device from the scrub.
+    /// Drops the next slice of the file from the page cache. The scrub needs this, because reading a cached page would
+    /// not reveal corruption on the device.
     ///
-    /// Dropping the whole file would slow down commands and queries. Dropping only the pages that a step verifies would
-    /// not work, because the kernel may cache them together with their neighbours.
+    /// Dropping the whole file at once would slow down commands and queries. Dropping only the pages that the scrub is
+    /// about to verify would not work, because the kernel may cache a page in one unit with its neighbours, and evicts
+    /// only whole units.
     pub(super) fn drop_next_cached_slice(&self, bytes: u64) -> io::Result<()> {
         let number = self.next_slice.fetch_add(1, Ordering::Relaxed);
         self.volume.drop_cached_slice(number, bytes)
     }
 
-    /// Returns where the scrub continues. It starts over if the bookmark is unusable.
+    /// Returns the position at which the scrub continues. The first call loads the position from the file's bookmark
+    /// block, and returns the start of the database if that block is unusable.
     pub(super) fn scrub_position(&self) -> Position {
         let stored = || record::read(&self.volume.read_bookmark().ok()?, 0);
         self.scrub.lock().get_or_insert_with(|| stored().unwrap_or_default()).clone()
     }
 
-    /// Records where the scrub continues, also for the next process.
+    /// Records the position at which the scrub continues. The position is also written to the file, so that the scrub
+    /// can resume there after a restart.
     pub(super) fn set_scrub_position(&self, position: Position) {
         let bookmark = record::to_vec(&position, 0);
         if self.scrub.lock().replace(position.clone()) != Some(position) {
-            // If this fails, for example on a full disk, the next process verifies some pages again.
+            // Ignore a failed write, for example on a full disk. The only consequence is that the scrub verifies some
+            // pages a second time after a restart.
             let _ = self.volume.write_bookmark(bookmark);
         }
     }
 
-    /// Returns a step that turns the blocks which are free now into holes. Both steps fail with `ResourceBusy` if
-    /// another attempt may succeed later.
+    /// Begins a trim, and returns a closure that does the slow part: turning the blocks that are free now into holes.
+    /// This function and the closure both fail with `ResourceBusy` if a later attempt may succeed.
     ///
-    /// The present state, each later one, and all open reads and views use only pages of the checkpoint, and pages that
-    /// are written after its commit begins. All other blocks are therefore free.
+    /// The trim keeps the pages of the current checkpoint, and all blocks that were written since the commit of that
+    /// checkpoint began. No other block can be in use, provided that no read or view from before the checkpoint is
+    /// still open. This function checks that condition first.
     pub(super) fn begin_trim(&self, side: Option<Box<dyn File>>) -> io::Result<PendingTrim> {
         let no_commit = self.checkpoint.lock();
         let has_earlier_read = self.earlier_reads.lock().iter().any(|read| read.strong_count() > 0);
@@ -148,7 +161,8 @@ impl DatabaseFile {
             return Err(io::Error::new(ErrorKind::ResourceBusy, "an old read still needs them"));
         }
         let view = self.volume.freeze(side);
-        // These blocks were written between the commit and the freeze. The view knows the later ones.
+        // Keep the blocks that were written between the start of the last commit and the freeze. The view itself tracks
+        // the blocks that are written after the freeze.
         let mut needed = self.volume.written();
         drop(no_commit);
 

@@ -1,4 +1,4 @@
-//! Opens the parser of redb's pages to `fuzz/`.
+//! Exposes our parser of redb's pages to the fuzz targets in `fuzz/`.
 
 use std::io;
 
@@ -13,7 +13,8 @@ use crate::storage::{Files, SimulatedDisk};
 pub struct Database(View);
 
 impl Database {
-    /// Stores a plain file of redb, after correcting its checksums. The file must consist of one or more whole blocks.
+    /// Corrects the checksums in an ordinary redb file, and stores the result in a volume. The file must consist of one
+    /// or more whole blocks.
     ///
     /// # Errors
     ///

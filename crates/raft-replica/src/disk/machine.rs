@@ -32,8 +32,9 @@ use crate::machine::{
 };
 use crate::storage::{Files, SharedStore, SnapshotContent};
 
-/// The reserve on the disk is this many times as large as redb's cache. Changed pages wait in that cache, where no
-/// measurement of the free space sees them, and the next checkpoint writes them all at once.
+/// The ratio of the reserved disk space to the size of redb's cache. The cache must be much smaller than the reserve,
+/// because it holds changed pages that have not been written yet. The measured free space does not account for those
+/// pages, and the next checkpoint writes them all at once.
 const RESERVE_PER_CACHE: u64 = 8;
 
 /// A state machine whose state is in a database on disk, and may therefore be larger than memory.
@@ -255,11 +256,13 @@ pub struct SharedDatabase {
     tables: Vec<Arc<dyn Table>>,
     cache_bytes: usize,
     methods: Methods,
-    /// A checkpoint from the leader replaces it. A read in progress keeps the old one.
+    /// The open database. It is replaced when the server installs a checkpoint from the leader. A read that is in
+    /// progress at that time continues on the old database.
     current: RwLock<Arc<Database>>,
 }
 
-/// The methods of a [`DiskMachine`], with encoded commands and responses.
+/// The methods of a [`DiskMachine`] as function pointers, so that `SharedDatabase` need not be generic. `apply` takes
+/// an encoded command and returns an encoded response.
 struct Methods {
     version: u32,
     apply: EncodedApply,
@@ -279,8 +282,9 @@ impl SharedDatabase {
         Arc::clone(&self.current.read())
     }
 
-    /// Tells a failure of the disk from a mistake of the application. The error itself cannot, because an application
-    /// may wrap its own errors in any variant.
+    /// Classifies an error that the application's `method` returned, as either a disk failure or the application's own
+    /// error. This checks whether the database has failed. The variant of `error` is no reliable sign, because an
+    /// application may wrap its own errors in any variant.
     fn blame(&self, method: &'static str, index: u64, error: &redb::Error) -> MachineError {
         match self.database().check_failure() {
             Ok(()) => MachineError::Returned { method, index, cause: TextExcerpt::of_text(error) },
@@ -330,14 +334,16 @@ impl<D: DiskMachine> Host<OnDisk<D>> for SharedDatabase {
         read: impl FnOnce(&ReadTransaction) -> R,
     ) -> Result<R, Unreadable> {
         let _inside = Inside::enter();
-        // The lock keeps `end_reads` from abandoning this instance before the transaction has begun.
+        // Hold the lock until the transaction has begun. Otherwise `end_reads` could disconnect this instance of redb
+        // from the file before the read starts.
         let current = self.current.read();
         let database = Arc::clone(&current);
         let result = database.read(|transaction| {
             drop(current);
             read(transaction)
         });
-        // redb refuses a read only after a panic of its own, which already stopped the server.
+        // redb refuses to begin a read only after it has panicked internally, and such a panic has already stopped the
+        // server.
         result.map_err(|_| Unreadable::Poisoned)
     }
 }
@@ -365,7 +371,8 @@ impl DynMachine for SharedDatabase {
         Ok(Captured::Checkpoint { id, has_old_reader: database.has_old_reader() })
     }
 
-    /// redb cannot end a read, so a new instance of it takes over the file. New reads wait for that instance.
+    /// Ends the open read transactions. redb cannot abort a transaction, so this disconnects the current instance of
+    /// redb from the file and opens a new instance. New reads block until the new instance is ready.
     fn end_reads(&self) -> Result<(), MachineError> {
         let mut current = self.current.write();
         let database = open(current.abandon(), &self.tables, self.cache_bytes);
@@ -377,12 +384,13 @@ impl DynMachine for SharedDatabase {
         let Some(file) = FrozenCheckpoint::into_database(content) else {
             return Err(MachineError::LoadSnapshot(io::ErrorKind::Unsupported.into()));
         };
-        // The first checkpoint of a process is that of the database that it just opened.
+        // At startup, the server loads the checkpoint of the database that is already open. Only a different file needs
+        // to be opened.
         if !Arc::ptr_eq(self.database().file(), &file) {
             let database =
                 open(file, &self.tables, self.cache_bytes).map_err(MachineError::Database)?;
             let old = std::mem::replace(&mut *self.current.write(), Arc::new(database));
-            // This can take a while, so it must not hold the lock.
+            // Dropping the old database can take a while, so do it after the lock has been released.
             drop(old);
         }
         Ok(())

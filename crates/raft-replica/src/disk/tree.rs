@@ -1,7 +1,8 @@
 //! Walks the B+trees of a redb database, without knowing the types of their keys and values.
 //!
-//! redb cannot tell which pages a commit reaches, and it can verify them only all at once. This module therefore reads its
-//! [file format](format), which is part of our own format anyway. It never changes a page.
+//! redb has no API that lists the pages of a commit, or that verifies them a few at a time. This module therefore
+//! parses redb's [file format](format) itself. That adds no new dependency on the format, because our data directories
+//! and backups contain redb's pages anyway. The module never changes a page.
 
 #[cfg(feature = "internals")]
 pub(super) mod forgery;
@@ -20,25 +21,29 @@ pub(super) use self::map::PageMap;
 use super::volume::View;
 use super::volume::blocks::BLOCK_BYTES;
 
-/// redb limits a tree to 128 levels. A path leads through the directory of the tables, a table, and the values of one key.
+/// The maximum depth of a page. redb limits a tree to 128 levels, and trees nest up to three deep: the directory of
+/// tables, a table, and the values of one multimap key.
 const MAX_DEPTH: usize = 3 * 128;
 
-/// The position of a page in the trees: for each level, the number of the child that leads to the page.
+/// The position of a page, as the path from the roots: for each level, the number of the child that leads to the page.
 ///
-/// A position is valid for any checkpoint. After pages were split or merged, it names a page nearby.
+/// A position from one checkpoint can be used with a later checkpoint. If pages were split or merged in between, the
+/// position refers to a nearby page.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position(Vec<usize>);
 
-/// Verifies each page that a view reaches, against the checksum in its parent.
+/// Verifies each page that the view's database uses, against the checksum stored in the parent page.
 pub(super) fn check(view: &View) -> io::Result<()> {
     match verify_part(view, &Position::default(), view.length())? {
         None => Ok(()),
-        // The pages are larger than the database, so several parents must refer to the same page.
+        // The walk has covered as many bytes as the database has, and pages still remain. This is possible only if
+        // several parents refer to the same page.
         Some(_) => Err(view.invalid_block(0)),
     }
 }
 
-/// Verifies about this many bytes of pages, depth first. Returns the position of the next page, or `None` at the end.
+/// Verifies about `bytes` bytes of pages in depth-first order, starting at `from`. Returns the position of the next
+/// page to verify, or `None` if no page is left.
 pub(super) fn verify_part(
     view: &View,
     from: &Position,
@@ -50,7 +55,7 @@ pub(super) fn verify_part(
     Ok(flow.is_break().then_some(Position(walk.path)))
 }
 
-/// The trees of a view.
+/// All B+trees of the database in a view.
 struct Forest<'a> {
     view: &'a View,
     geometry: Geometry,
@@ -83,7 +88,7 @@ impl<'a> Forest<'a> {
         Ok(Page { is_leaf: format::is_leaf(used), children })
     }
 
-    /// Returns how many levels lie between a page and the first leaf below it.
+    /// Returns the height of a page, by following first children down to a leaf. A leaf has height 0.
     fn measure_height(&self, root: &PageReference) -> io::Result<usize> {
         let mut page = self.read(root)?;
         for height in 0..MAX_DEPTH {
@@ -111,7 +116,10 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Verifies siblings and all pages below them, beginning at a position relative to them. Roots have no known height.
+    /// Verifies the pages in `siblings` and their descendants, and returns `Break` when `bytes_left` is used up.
+    ///
+    /// `from` is the path to the page at which to start, and its first element is an index into `siblings`. `height` is
+    /// the height of the siblings, or `None` if they are roots, whose heights must be measured.
     fn visit(
         &mut self,
         siblings: &[PageReference],
@@ -124,7 +132,8 @@ impl Walk<'_> {
             if self.path.len() > MAX_DEPTH {
                 return Err(self.forest.view.invalid_block(0));
             }
-            // The ancestors of the first page do not count, so that each part advances.
+            // Do not charge `bytes_left` for the pages on the way down to the starting page. Otherwise they could use
+            // up a small budget, and the walk would never advance.
             if below.is_empty() {
                 if self.bytes_left == 0 {
                     return Ok(ControlFlow::Break(()));
@@ -138,7 +147,8 @@ impl Walk<'_> {
                 None if page.is_leaf => 0,
                 None => self.forest.measure_height(node)?,
             };
-            // A `PageMap` would miss the pages below a branch that stands in the place of a leaf.
+            // Require all leaves of a tree to be at the same depth. `PageMap` assumes this, and skips reading the pages
+            // at that depth. If one of them were a branch, the map would miss its children.
             if page.is_leaf != (height == 0) {
                 return Err(self.forest.view.invalid_block(node.blocks.start));
             }

@@ -1,18 +1,24 @@
-//! The file below a database. It adds a tree of checksums, atomic commits, frozen views, and a fence.
+//! The storage layer between redb and a plain file. A *volume* adds checksums, atomic commits, frozen views and a fence
+//! to the file.
 //!
-//! The database sees a header, and a sequence of blocks of 4 KiB. [`layout`] places them in the file, and [`checksums`]
-//! describes the tree.
+//! A *view* keeps one commit readable while the database continues to change. The *fence* is a permanent flag that is
+//! raised when the volume fails or is closed. After that, all reads and writes fail.
+//!
+//! The database sees a header, and a sequence of blocks of 4 KiB. [`layout`] describes where these are in the file, and
+//! [`checksums`] describes the tree of checksums that protects them.
 //!
 //! # Invariants
 //!
-//! - **A read returns the last bytes that were written to the block, or fails.** The expected checksum comes from
-//!   memory, or from a table whose own checksum is in memory. That also reveals a block that the disk lost together
-//!   with its table.
+//! - **A read returns the last bytes that were written to the block, or fails.** The expected checksum of a block comes
+//!   from memory, or from a checksum table on disk whose own checksum is in memory. A read therefore detects stale data
+//!   even if the disk has lost both the write of the block and the write of its table.
 //! - **The last commit stays intact until the next one is durable.** The database never overwrites a page of its
-//!   checkpoint. The tables and the index exist in two copies each, and only the spare copy changes.
-//! - **Only a disk that works can prove corruption.** See [`Volume::confirm`].
-//! - **Nothing reaches the file after the fence.** redb makes all commits durable when it closes. The file would then
-//!   contain commands after the position of its checkpoint, and the next process would apply them again.
+//!   checkpoint. Each checksum table, and the index of these tables, has two copies in the file. The volume writes only
+//!   to the copy that the last commit does not use.
+//! - **A file is declared corrupt only if a test shows that the disk itself works.** See [`Volume::confirm`].
+//! - **Nothing is written to the file once the fence is raised.** This matters because redb makes all its commits
+//!   durable when it closes. Without the fence, the file would contain the effects of commands that come after the log
+//!   position in its checkpoint, and the next process would apply those commands a second time.
 
 pub(crate) mod blocks;
 mod checksums;
@@ -39,22 +45,24 @@ use crate::storage::error::{
 };
 use crate::storage::files::File;
 
-/// The size of the largest unit in Linux's page cache. The kernel drops a unit only if a request covers all of it.
+/// The size of the largest folio, which is the unit in which Linux caches a file. A request to drop a range from the
+/// page cache evicts only the folios that lie completely within that range.
 const FOLIO_BYTES: u64 = 2 << 20;
 
 /// The open views of a volume.
 type Views = Vec<Weak<Mutex<Saved>>>;
 
-/// The file of a database. Any number of threads can use it. A thread takes the locks in the order of their fields.
+/// The file of a database, with checksums and atomic commits. Any number of threads can use it. To avoid deadlocks, a
+/// thread must take the locks in the order in which their fields are declared.
 #[derive(Debug)]
 pub(crate) struct Volume {
     file: Box<dyn File>,
     path: PathBuf,
-    /// Locked during a sync, and while tables or the index are written.
+    /// Held while a thread syncs the file, or writes a checksum table or the index.
     syncing: ReentrantMutex<()>,
-    /// Locked during each change of the file.
+    /// The open views. Every change of the file holds this lock, so taking the lock also blocks all writers.
     views: Mutex<Views>,
-    /// Never locked during I/O.
+    /// This lock is never held during I/O.
     state: Mutex<State>,
     fence: OnceLock<Fence>,
 }
@@ -62,21 +70,23 @@ pub(crate) struct Volume {
 #[derive(Debug)]
 struct State {
     commit: Arc<Commit>,
-    /// The latest table of each group. It differs from the index of the commit where a spare copy was written.
+    /// Identifies the latest checksum table of each group of blocks. This differs from `commit.index` for the groups
+    /// whose tables were rewritten since the last commit.
     index: TableIndex,
-    /// The checksums that are in no table yet, by the number of their block. Collecting them saves a write for each
-    /// page.
+    /// The checksums that have not been written to a checksum table yet, keyed by block number. Buffering them avoids
+    /// rewriting a table each time the database writes a page.
     pending: BTreeMap<u64, BlockChecksum>,
     written: BlockSet,
-    /// An earlier process may have written blocks after its last commit. These take space although their tables list them
-    /// as holes, until the first trim frees them.
+    /// Whether the file may contain *stray* blocks, which an earlier process wrote after its last commit. A stray block
+    /// takes disk space even if its checksum table lists it as a hole. The first trim (the job that frees unused
+    /// blocks) removes all stray blocks and clears this flag.
     may_have_stray_blocks: bool,
 }
 
-/// A block that matches our checksum, but that redb or our parser of its pages rejects.
+/// The error for a block that matches the volume's checksum, but that redb or our parser of redb's pages rejects.
 ///
-/// This is not [`Corruption`], because the disk returned what was written. A bug could cause it on all servers at once,
-/// so the server stops, but keeps its data.
+/// This is not [`Corruption`], because the disk returned what was written. A bug could cause this error on all servers
+/// at once, so the server stops but keeps its data.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "{path} has an invalid page at byte {offset}, although the disk returned what was written. The cause is a bug or \
@@ -87,7 +97,7 @@ struct InvalidPage {
     offset: u64,
 }
 
-/// Why all operations fail.
+/// The reason why the fence was raised. Once it is raised, all reads and writes of the volume fail.
 #[derive(Debug)]
 enum Fence {
     Closed,
@@ -95,14 +105,15 @@ enum Fence {
 }
 
 impl Volume {
-    /// Starts a volume in an empty file, which can be opened after the first commit. `path` is for messages.
+    /// Creates a volume in an empty file. `Volume::open` accepts the file only after the first commit. `path` is used
+    /// only in error messages.
     pub(crate) fn create(file: Box<dyn File>, path: PathBuf) -> io::Result<Arc<Self>> {
-        // The mark must not need free space later.
+        // Allocate the first blocks now, so that the file can later be marked as corrupt even if the disk is full.
         file.write_at(&[0; layout::PREAMBLE], 0)?;
         Ok(Self::new(file, path, Commit::default()))
     }
 
-    /// Continues from the last commit in a file. Fails with [`Corruption`] if that commit is unreadable.
+    /// Opens an existing volume at its last commit. Fails with [`Corruption`] if that commit is unreadable.
     pub(crate) fn open(file: Box<dyn File>, path: PathBuf) -> io::Result<Arc<Self>> {
         let commit = Commit::read(&Stored { file: &*file, path: &path })?;
         Ok(Self::new(file, path, commit))
@@ -136,7 +147,8 @@ impl Volume {
         self.last_commit().root.length
     }
 
-    /// Returns a number that differs between any two commits with different blocks.
+    /// Returns a checksum that covers all blocks of the last commit. Two commits with different blocks have different
+    /// fingerprints.
     pub(crate) fn fingerprint(&self) -> u64 {
         self.last_commit().root.index_checksum
     }
@@ -149,7 +161,7 @@ impl Volume {
         self.file.is_in_place()
     }
 
-    /// Returns the blocks that were written since [`forget_writes`](Self::forget_writes).
+    /// Returns the blocks that were written since the last call of [`forget_writes`](Self::forget_writes).
     pub(crate) fn written(&self) -> BlockSet {
         self.state.lock().written.clone()
     }
@@ -162,8 +174,10 @@ impl Volume {
         self.state.lock().written = BlockSet::default();
     }
 
-    /// Returns a view of the last commit, which saves overwritten blocks in the empty file `side`. Without that file, the
-    /// view lasts until it needs such a block. No commit may be under way.
+    /// Returns a view that keeps the last commit readable. The caller must ensure that no commit is in progress.
+    ///
+    /// `side` is an empty file, into which the volume copies the old content of each block before overwriting the
+    /// block. If `side` is `None`, the view fails as soon as it tries to read an overwritten block.
     pub(crate) fn freeze(self: &Arc<Self>, side: Option<Box<dyn File>>) -> View {
         let saved = Arc::new(Mutex::new(Saved::new(side)));
         let mut views = self.views.lock();
@@ -172,12 +186,13 @@ impl Volume {
         View::new(Arc::clone(self), self.last_commit(), saved)
     }
 
-    /// Returns whether a view of an earlier commit is still in use.
+    /// Returns whether any open view shows a commit that is older than the last one.
     pub(crate) fn has_outdated_view(&self) -> bool {
         self.views.lock().iter().filter_map(Weak::upgrade).any(|view| view.lock().is_outdated())
     }
 
-    /// Makes all further reads of these views fail, and frees the blocks that they saved.
+    /// Ends the views that show a commit older than the last one. All further reads of those views fail, and the copies
+    /// of old blocks that they saved are freed.
     pub(crate) fn end_outdated_views(&self, cause: &str) {
         for view in self.views.lock().iter().filter_map(Weak::upgrade) {
             let mut view = view.lock();
@@ -198,7 +213,8 @@ impl Volume {
 
 /// Reading and writing.
 impl Volume {
-    /// Reads whole blocks. An error raises the fence, because redb fails all further reads after it.
+    /// Reads and verifies whole blocks. A failed read raises the fence, because redb refuses all further reads after an
+    /// I/O error anyway.
     pub(crate) fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.check_fence()?;
         for (blocks, bytes) in layout::runs(offset, buffer.len())? {
@@ -206,7 +222,8 @@ impl Volume {
             if self.read_run(blocks.clone(), run).is_ok() {
                 continue;
             }
-            // Another thread may have replaced the table during the first attempt.
+            // The read may have failed only because another thread replaced the checksum table at the same time. Retry
+            // while holding the lock that blocks writers.
             let undisturbed = || {
                 let _no_changes = self.views.lock();
                 self.read_run(blocks.clone(), run)
@@ -220,7 +237,8 @@ impl Volume {
         self.current_table(blocks.clone())?.read_blocks(&self.stored(), blocks, run)
     }
 
-    /// Returns a table with the present checksums of these blocks, which belong to one group.
+    /// Returns a checksum table that is up to date for `blocks`, including the checksums that are still pending. All of
+    /// `blocks` must belong to the same group.
     fn current_table(&self, blocks: Range<u64>) -> io::Result<ChecksumTable> {
         let group = layout::group_of(blocks.start);
         let state = self.state.lock();
@@ -237,7 +255,8 @@ impl Volume {
         Ok(table)
     }
 
-    /// Extends the file with holes for a database of this length. Writes at its end would make XFS allocate space in advance.
+    /// Extends the file with holes until it can hold a database of `length` bytes. If the file grew through writes at
+    /// its end instead, XFS would preallocate extra space for it.
     pub(crate) fn grow(&self, length: u64) -> io::Result<()> {
         let Some(last) = length.div_ceil(BLOCK_BYTES).checked_sub(1) else { return Ok(()) };
         let size = layout::block(last) + BLOCK_BYTES;
@@ -249,7 +268,7 @@ impl Volume {
         Ok(())
     }
 
-    /// Writes whole blocks. The last commit must not need any of them.
+    /// Writes whole blocks. The caller must not overwrite any block that the last commit uses.
     pub(crate) fn write(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut views = self.views.lock();
         for (blocks, range) in layout::runs(offset, bytes.len())? {
@@ -273,12 +292,14 @@ impl Volume {
         self.write_file(views, bytes, offset)
     }
 
-    /// Writes without saving the old bytes. That suffices for the parts of the file that no view reads.
+    /// Writes to the file without letting the views save the old bytes. The caller must either have saved them already,
+    /// or write to a part of the file that no view reads.
     fn write_file(&self, views: &mut Views, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.check_fence()?;
         match self.file.write_at(bytes, offset) {
             Err(error) if is_shortage(&error) && !views.is_empty() => {
-                // The database would not survive this error, so the views give their space back.
+                // The disk is full, and a failed write would be fatal for the database. End all views, which frees the
+                // space of their saved blocks, and try again.
                 for view in views.drain(..).filter_map(|view| view.upgrade()) {
                     view.lock().end(&error);
                 }
@@ -288,8 +309,8 @@ impl Volume {
         }
     }
 
-    /// Divides the file into slices of at least this size, and drops one of them from the page cache. Consecutive numbers
-    /// cycle through all slices.
+    /// Drops one slice of the file from the page cache. The file is divided into slices of at least `bytes` bytes, and
+    /// `number` selects a slice, modulo the number of slices.
     pub(crate) fn drop_cached_slice(&self, number: u64, bytes: u64) -> io::Result<()> {
         let bytes = bytes.next_multiple_of(FOLIO_BYTES);
         let slices = self.file.size()?.div_ceil(bytes).max(1);
@@ -298,12 +319,13 @@ impl Volume {
         Ok(())
     }
 
-    /// Returns the block that stores the scrub's position. It belongs to no commit, and is not verified.
+    /// Returns the bookmark: the block in which the scrub (the background check for corruption) stores its position.
+    /// The block is not part of any commit, and the volume does not verify it.
     pub(crate) fn read_bookmark(&self) -> io::Result<Vec<u8>> {
         self.file.read_range(layout::BOOKMARK, BLOCK_BYTES)
     }
 
-    /// Replaces that block, without waiting for the disk.
+    /// Overwrites the bookmark block, without syncing the file.
     pub(crate) fn write_bookmark(&self, mut bytes: Vec<u8>) -> io::Result<()> {
         bytes.resize(BLOCK, 0);
         let _no_fence = self.views.lock();
@@ -314,7 +336,8 @@ impl Volume {
 
 /// Durability.
 impl Volume {
-    /// Writes and syncs as much of the next commit as exists, so that the commit itself is quick.
+    /// Writes the pending checksums and syncs the file, without committing. This leaves less work for the next commit,
+    /// which therefore finishes sooner.
     pub(crate) fn prepare_commit(&self) -> io::Result<()> {
         self.write_tables()?;
         self.sync()
@@ -322,7 +345,7 @@ impl Volume {
 
     /// Makes all written blocks durable in one atomic step, together with the header and the length of the database.
     ///
-    /// An error raises the fence, since the file may then contain either commit.
+    /// An error raises the fence, because it is then unknown whether the file contains the old commit or the new one.
     pub(crate) fn commit(&self, header: &[u8], length: u64) -> io::Result<()> {
         self.try_commit(header, length).inspect_err(|error| self.fence(error))
     }
@@ -344,7 +367,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Ensures that the last commit is on the disk. After a failed sync, it may exist only in the page cache.
+    /// Makes the last commit durable by writing its root block again and syncing the file. This is needed after opening
+    /// a file: if the previous process failed to sync, the commit may exist only in the page cache.
     pub(crate) fn settle(&self) -> io::Result<()> {
         self.write_root(&self.last_commit())
     }
@@ -354,7 +378,8 @@ impl Volume {
         self.sync()
     }
 
-    /// Writes the tables of all groups with pending checksums. It passes the file once, even if the database keeps writing.
+    /// Writes the checksum tables of all groups that have pending checksums. This makes a single pass over the groups,
+    /// so it terminates even if the database keeps writing.
     fn write_tables(&self) -> io::Result<()> {
         let mut next_block = 0;
         loop {
@@ -365,7 +390,8 @@ impl Volume {
         }
     }
 
-    /// Moves the pending checksums of a group into the spare copy of its table.
+    /// Writes the checksum table of a group, including its pending checksums, to the copy that the last commit does not
+    /// use.
     fn write_table(&self, group: u64) -> io::Result<()> {
         let _no_other_tables = self.syncing.lock();
         let blocks = layout::blocks_of(group);
@@ -376,7 +402,8 @@ impl Volume {
         self.overwrite(&mut views, table.bytes(), id.offset(group))?;
         let mut state = self.state.lock();
         state.index.set(group, id);
-        // A block that was written again since the table was built keeps its pending checksum.
+        // Remove the pending checksums that the table now stores. If the database has rewritten a block since `table`
+        // was built, the checksums differ, and the newer one stays pending.
         let pending = state.pending.range(blocks);
         let stored = pending.filter(|(block, checksum)| table.get(**block) == **checksum);
         let stored: Vec<u64> = stored.map(|(&block, _)| block).collect();
@@ -386,9 +413,11 @@ impl Volume {
         Ok(())
     }
 
-    /// Syncs the file. An error raises the fence, since Linux reports it to only one caller.
+    /// Syncs the file. An error raises the fence, because Linux reports a failed writeback only once. A later sync
+    /// would succeed although data was lost.
     fn sync(&self) -> io::Result<()> {
-        // A sync that overlaps a failing one could succeed before the fence is up.
+        // Run one sync at a time. Otherwise a concurrent sync could report success after this one has failed, but
+        // before the fence is raised.
         let _only_one = self.syncing.lock();
         self.check_fence()?;
         self.file.sync().inspect_err(|error| self.fence(error))
@@ -397,13 +426,15 @@ impl Volume {
 
 /// Compaction.
 impl Volume {
-    /// Frees all space of the file, except for the needed blocks and their tables. Nothing else may use the volume.
+    /// Frees all disk space of the file, except for the `needed` blocks and their checksum tables. The caller must
+    /// ensure that nothing else uses the volume during the call.
     ///
-    /// Unlike a [trim](View::discard_all_but), this needs no space for new tables, and it shortens the file.
+    /// Unlike a [trim](View::discard_all_but), this function writes no new checksum tables, so it needs no space for
+    /// them. It also shortens the file.
     pub(crate) fn shrink_to(&self, needed: &BlockSet) -> io::Result<()> {
         let last = needed.last().unwrap_or(0);
         let groups = layout::group_of(last) + 1;
-        // The holes come first, because the commit below may need space.
+        // Punch the holes first, because the commit below may need the space that they free.
         match self.punch_holes(needed) {
             Err(error) if error_code(&error) == Some(Errno::NOTSUP) => {}
             result => result?,
@@ -416,7 +447,8 @@ impl Volume {
         self.file.truncate(size.min(self.file.size()?))
     }
 
-    /// Leaves the checksums of the freed blocks as they are, since the database never reads a free block.
+    /// Turns all blocks that are not in `needed` into holes. Their checksums are not updated, which is safe because the
+    /// database never reads a free block.
     fn punch_holes(&self, needed: &BlockSet) -> io::Result<()> {
         let size = self.file.size()?;
         for group in layout::groups_within(size) {
@@ -432,13 +464,18 @@ impl Volume {
 
 /// Failures.
 impl Volume {
-    /// Runs a read, and marks the file as corrupt if the read keeps failing at one place although the disk works.
+    /// Runs `read`, and retries it if it fails in a way that suggests corruption. Marks the file as corrupt if every
+    /// attempt fails with the same error although the disk itself works.
     ///
-    /// A marked server gives up its data, so a fault that hits all servers at once must not mark them. Two such faults look
-    /// like corruption. After a failed writeback, Linux may evict the new block, and return the old one. During an outage
-    /// of the device, each read fails, as it does for a flipped bit on btrfs. Both faults also fail the
-    /// [probe](Self::probe), which raises only the fence. The next process then continues from the last commit. The
-    /// same goes for an [`InvalidPage`].
+    /// A server whose file is marked discards its data. A fault that hits all servers at once must therefore never
+    /// cause a mark. Two faults of that kind look like corruption:
+    ///
+    /// - After a failed writeback, Linux may evict the new block from the page cache, and return the old block instead.
+    /// - During an outage of the device, reads fail with an I/O error. btrfs reports a flipped bit in the same way.
+    ///
+    /// To rule out both faults, this function [probes](Self::probe) the disk after each failed attempt. If the probe
+    /// fails, the fence is raised but the file is not marked, so the next process continues from the last commit. An
+    /// [`InvalidPage`] error also raises the fence without marking the file.
     pub(crate) fn confirm<T>(&self, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         let mut failures = Vec::new();
         loop {
@@ -458,13 +495,15 @@ impl Volume {
             if failures.iter().all(|failure| *failure == failures[0]) {
                 return Err(self.mark_corrupt(&error));
             }
-            // Errors at changing places come from an unreliable disk, not from the file.
+            // The attempts failed with different errors, which points to an unreliable disk rather than a corrupt file.
+            // Stop, but do not mark the file.
             self.fence(&error);
             return Err(error);
         }
     }
 
-    /// Shows that all earlier writes succeeded, and that the disk can write a block and read it back.
+    /// Tests whether the disk works. Succeeds only if all earlier writes can be synced, and if the disk can write a
+    /// block and read it back.
     fn probe(&self) -> io::Result<()> {
         self.write_file(&mut self.views.lock(), &[0; BLOCK], layout::MARK)?;
         self.sync()?;
@@ -472,7 +511,8 @@ impl Volume {
         self.file.read_range(layout::MARK, BLOCK_BYTES).map(drop)
     }
 
-    /// Marks the file, so that the next process does not use it, and raises the fence. Returns the error to report.
+    /// Marks the file as corrupt, so that the next process does not use it, and raises the fence. Returns the error
+    /// that the caller should report.
     fn mark_corrupt(&self, cause: &io::Error) -> io::Error {
         let mut text = cause.to_string();
         if is_disk_error(cause) {
@@ -493,13 +533,15 @@ impl Volume {
         Ok(!is_zero(&self.file.read_range(layout::MARK, BLOCK_BYTES)?))
     }
 
-    /// Makes all further operations fail with this cause, including those of the views. Waits for a write in progress.
+    /// Raises the fence, so that all further operations on the volume and on its views fail with `cause`. If a write is
+    /// in progress, this waits for it to finish first.
     pub(crate) fn fence(&self, cause: impl Display) {
         let _no_changes = self.views.lock();
         self.fence.get_or_init(|| Fence::Failed(cause.to_string()));
     }
 
-    /// Raises the fence, although nothing failed.
+    /// Closes the volume by raising the fence, so that all further reads and writes fail. `check_failure` does not
+    /// count this as a failure.
     pub(crate) fn close(&self) {
         let _no_changes = self.views.lock();
         self.fence.get_or_init(|| Fence::Closed);
@@ -513,7 +555,8 @@ impl Volume {
         }
     }
 
-    /// Fails if an error raised the fence.
+    /// Returns an error if the volume has failed. Unlike `check_fence`, this succeeds for a volume that was merely
+    /// closed.
     pub(crate) fn check_failure(&self) -> io::Result<()> {
         match self.fence.get() {
             Some(Fence::Failed(_)) => self.check_fence(),
@@ -522,7 +565,7 @@ impl Volume {
     }
 }
 
-/// The file as it is now.
+/// Reads the current content of the file, whereas a `View` reads the content as of an earlier moment.
 struct Stored<'a> {
     file: &'a dyn File,
     path: &'a Path,
@@ -541,7 +584,7 @@ impl BlockSource for Stored<'_> {
     }
 }
 
-/// Returns whether a corrupt file can cause this read error.
+/// Returns whether this read error could have been caused by a corrupt file.
 pub(super) fn may_be_corruption(error: &io::Error) -> bool {
     let is_corruption = matches!(error.get_ref(), Some(cause) if cause.is::<Corruption>());
     is_corruption || is_disk_error(error)

@@ -9,15 +9,16 @@ use parking_lot::Mutex;
 use super::slot::{Claim, Completion, Slot};
 use crate::id::Index;
 
-/// After a wake-up, the waiters pause this long for each other waiter, which limits the total to
-/// about 10,000 wake-ups per second. Waking each of them after each change would leave little CPU
-/// time for commands.
+/// Limits how often waiting callers are woken. After waking `n` waiters, the apply thread lets `n - 1` times this
+/// duration pass before it wakes any again, which allows about 10,000 wake-ups per second in total. Waking every waiter
+/// after every change would leave little CPU time for commands.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
 
-/// The progress of the state machine, and the callers that wait for more.
+/// Tracks how far the state machine has applied the log, and which callers are waiting for it to apply more.
 ///
-/// The apply thread wakes all waiters together, and times the pauses in between, so a waiting task
-/// needs no timer. A slow waiter skips changes, and never holds up the state machine.
+/// The apply thread wakes all waiters together, which is called an *announcement*. That thread also times the pauses
+/// between announcements, so a waiting task needs no timer of its own. A slow waiter misses intermediate changes, and
+/// never holds up the state machine.
 #[derive(Debug, Default)]
 pub(crate) struct Changes(Mutex<State>);
 
@@ -27,7 +28,8 @@ struct State {
     applied: Index,
     /// The value of `applied` at the last announcement.
     announced: Index,
-    /// The next announcement fills this slot. `claims` counts the positions that it handed out.
+    /// The slot on which callers wait for the next announcement. Each caller needs a distinct position in the slot,
+    /// which is taken from the counter `claims`.
     slot: Arc<Slot>,
     claims: usize,
     paused_until: Option<Instant>,
@@ -39,7 +41,8 @@ impl Changes {
         self.0.lock().applied
     }
 
-    /// Returns a claim that is ready if a later index was announced, and otherwise at the next announcement.
+    /// Returns a claim on which the caller can wait for a change after `index`. The claim is ready at once if a later
+    /// index has already been announced. Otherwise it becomes ready at the next announcement.
     pub(crate) fn since(&self, index: Index) -> Claim {
         let mut state = self.0.lock();
         if state.announced > index && !state.is_closed {
@@ -54,7 +57,8 @@ impl Changes {
         self.0.lock().applied = index;
     }
 
-    /// Announces the last change, unless announcements are paused. Returns the end of such a pause.
+    /// Wakes the waiters if entries were applied since the last announcement. If the pause after that announcement is
+    /// not over yet, this wakes nobody, and returns the time at which the caller must try again.
     pub(super) fn announce(&self, now: Instant) -> Option<Instant> {
         let mut state = self.0.lock();
         if state.announced == state.applied || state.is_closed {
@@ -76,7 +80,7 @@ impl Changes {
         None
     }
 
-    /// Gives this result to all waiting and later callers.
+    /// Completes all current and future waits with `result`.
     pub(super) fn close(&self, result: Completion) {
         let mut state = self.0.lock();
         state.is_closed = true;

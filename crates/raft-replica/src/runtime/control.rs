@@ -12,7 +12,8 @@ use crate::membership::Servers;
 use crate::position::LogPosition;
 use crate::status::{ClusterStatus, Plan, ReconfigureError, Status};
 
-/// Sends requests to the engine, and blocks until it replies. A result is `None` if the server stops before.
+/// Sends requests to the engine thread, and blocks until the engine replies. The methods that return an `Option` return
+/// `None` if the server stops before it has replied.
 #[derive(Debug)]
 pub(crate) struct Control {
     requests: Sender<Request>,
@@ -50,7 +51,8 @@ pub enum SnapshotError {
 
 impl Control {
     pub(super) fn new() -> (Self, Receiver<Request>) {
-        // Without a buffer, no request is left behind when the engine ends.
+        // The channel has no buffer. A buffered request could be left in the channel when the engine thread ends, and
+        // its caller would wait for a reply forever.
         let (requests, receiver) = bounded(0);
         (Self { requests }, receiver)
     }
@@ -59,7 +61,7 @@ impl Control {
         self.request(Request::Status)
     }
 
-    /// Also returns `None` if the engine thread does not reply in time.
+    /// Returns the status, or `None` if the server has stopped or the engine thread does not reply within `timeout`.
     #[cfg(feature = "prometheus")]
     pub(super) fn status_within(&self, timeout: Duration) -> Option<Status> {
         let deadline = std::time::Instant::now() + timeout;
@@ -84,7 +86,7 @@ impl Control {
         self.request(|reply| Request::Plan(target, status, reply))
     }
 
-    /// Returns the committed target.
+    /// Returns the list of servers that the cluster should have, according to the latest committed membership.
     pub(crate) fn target(&self) -> Option<Servers> {
         self.request(Request::Target)
     }
@@ -105,7 +107,7 @@ impl Control {
         }
     }
 
-    /// Lets the engine begin its shutdown.
+    /// Asks the engine to begin a graceful shutdown.
     pub(super) fn shutdown(&self) {
         deliver(&self.requests, Request::Shutdown);
     }

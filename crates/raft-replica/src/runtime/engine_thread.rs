@@ -1,4 +1,5 @@
-//! Connects the engine with the channels and the clocks.
+//! The thread that drives the engine. In each *turn* of its loop, it passes the time and all new inputs to the engine,
+//! and then distributes the engine's output to the network, the worker threads and the waiting callers.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -23,10 +24,10 @@ use crate::machine::ApplyProgress;
 use crate::status::ConditionKind;
 use crate::timestamp::Timestamp;
 
-/// How many packets and events a turn takes at most.
+/// The maximum number of packets, and of transport events, that the engine thread drains from a channel in one turn.
 const MAX_PER_TURN: usize = 1_024;
 
-/// The time between two looks at the statistics of the transport, and at the status for the log.
+/// How often the engine thread checks the transport's statistics for faults, and logs changes of the server's status.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct EngineThread {
@@ -50,7 +51,8 @@ pub(super) struct Jobs {
     pub reader: Sender<ReadJob>,
 }
 
-/// The input that woke the thread, if any. It comes first among those of its kind.
+/// The input that woke the engine thread, if any. Waiting has already removed this input from its channel, so the next
+/// turn must handle it before reading more from the same channel.
 #[derive(Default)]
 struct First {
     envelope: Option<Envelope>,
@@ -161,7 +163,8 @@ impl EngineThread {
 
     fn pass_output(&mut self, shared: &Shared) -> Result<(), Failure> {
         let mut output = self.engine.poll_output();
-        // This comes first, so a caller that gets a result of this turn sees at least the time of its entries.
+        // Publish the cluster time before any result of this turn. A caller that gets a result and then reads the
+        // cluster time must not see a time earlier than that of the entries behind the result.
         shared.cluster_time.store(self.engine.cluster_time().0, Ordering::Relaxed);
         if let Some(change) = output.gate.take() {
             self.change_gate(change, shared);
@@ -176,7 +179,8 @@ impl EngineThread {
                 self.engine.handle_undeliverable(to);
             }
         }
-        // A caller that gets its reply finds the events that led to it.
+        // Publish the events before the replies, so that a caller that gets its reply can already receive the events
+        // that led up to the reply.
         for event in &output.events {
             shared.events.publish(event.clone());
         }

@@ -1,11 +1,11 @@
-//! Counts how long things take.
+//! Histograms of durations, for the metrics.
 
 use std::time::Duration;
 
 #[cfg(feature = "prometheus")]
 use raft_cluster::prometheus::prometheus_client::metrics::histogram;
 
-/// Counts nothing without the feature `prometheus`.
+/// A histogram of durations. Without the feature `prometheus`, it is empty and records nothing.
 #[derive(Debug)]
 pub(crate) struct Histogram {
     #[cfg(feature = "prometheus")]

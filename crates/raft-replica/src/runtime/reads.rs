@@ -11,8 +11,8 @@ use super::slot::{Claim, Completion, MAX_HOLD, Slot};
 use crate::consensus::ReadNumber;
 use crate::engine::{GateChange, Refusal};
 
-/// The engine asks the leader once for a batch. A batch waits until the earlier ones are complete, but at most for
-/// [`MAX_HOLD`].
+/// The queue in which linearizable reads form batches. The engine needs only one request to the leader for a whole
+/// batch. A new batch is held back until the earlier batches are complete, but for no longer than [`MAX_HOLD`].
 #[derive(Debug)]
 pub(crate) struct ReadQueue {
     state: Mutex<State>,
@@ -21,12 +21,13 @@ pub(crate) struct ReadQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The batch that the engine has not begun yet, and the number of its reads.
+    /// The slot of the batch that new reads join, which the engine has not begun yet. `count` is the size of this
+    /// batch.
     fresh: Arc<Slot>,
     count: usize,
-    /// The batches that it began, with their numbers, in order.
+    /// The batches that the engine has begun, oldest first, each with the number that the engine assigned to it.
     begun: Vec<(ReadNumber, Arc<Slot>)>,
-    /// For how long the fresh batch still waits for these.
+    /// How much longer the `fresh` batch is held back while it waits for the `begun` batches to complete.
     hold: Duration,
     is_closed: bool,
 }
@@ -47,20 +48,22 @@ impl ReadQueue {
         claim
     }
 
-    /// Returns whether reads wait for the leader or for the state machine.
+    /// Returns whether any read is still waiting, either for the leader or for the state machine.
     pub(crate) fn are_waiting(&self) -> bool {
         let state = self.state.lock();
         !state.is_closed && (state.count > 0 || !state.begun.is_empty())
     }
 
-    /// Lets time pass. If a batch is due, calls `begin` for its number.
+    /// Advances the time by `elapsed`. If a batch is then due, this calls `begin`, which must start a read in the
+    /// engine and return the number of that read.
     pub(crate) fn poll(&self, elapsed: Duration, begin: impl FnOnce() -> ReadNumber) {
         let state = &mut *self.state.lock();
         state.hold = state.hold.saturating_sub(elapsed);
         if state.count == 0 || !state.hold.is_zero() || state.is_closed {
             return;
         }
-        // Without a leader, the reads of callers that gave up would pile up.
+        // Before the vector grows, remove the batches whose callers have all given up. No batch completes while there
+        // is no leader, so such batches would otherwise pile up.
         if state.begun.len() == state.begun.capacity() {
             state.begun.retain(|(_, slot)| Arc::strong_count(slot) > 1);
         }
@@ -71,13 +74,13 @@ impl ReadQueue {
         state.hold = MAX_HOLD;
     }
 
-    /// Returns when the next batch is due.
+    /// Returns how long it is until the next batch is due, or `None` if no batch is waiting to begin.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         let state = self.state.lock();
         (state.count > 0 && !state.is_closed).then_some(state.hold)
     }
 
-    /// Lets the batches up to a number run.
+    /// Completes all batches whose number is at most `ready`, so that their callers can read the state.
     pub(crate) fn complete(&self, ready: ReadNumber) {
         let mut state = self.state.lock();
         let count = state.begun.partition_point(|(number, _)| *number <= ready);
@@ -91,19 +94,21 @@ impl ReadQueue {
         }
     }
 
-    /// Fails all waiting and later reads if this process has diverged. Other refusals concern only commands.
+    /// Fails all current and future reads if this server's state has diverged from that of the cluster. Any other
+    /// reason to refuse requests applies only to commands, and is ignored here.
     pub(crate) fn change_gate(&self, change: &GateChange) {
         if change.refusal == Some(Refusal::Diverged) {
             self.fail_all(|| Completion::Refused(Refusal::Diverged));
         }
     }
 
-    /// Fails all waiting and later reads, since the server stopped.
+    /// Fails all current and future reads. This is called when the server stops.
     pub(super) fn close(&self) {
         self.fail_all(|| Completion::Stopped);
     }
 
-    /// The fresh batch never begins from now on, so later reads share its result.
+    /// Completes all current and future reads with `result`. Future reads get the result because they join the `fresh`
+    /// batch, whose slot is filled here and never replaced again.
     fn fail_all(&self, result: impl Fn() -> Completion) {
         let mut state = self.state.lock();
         state.is_closed = true;

@@ -1,4 +1,5 @@
-//! Passes requests to the engine, and keeps the callers that wait for a later turn.
+//! Passes requests to the engine. If the engine cannot answer a request at once, this module keeps the caller's reply
+//! channel until the result appears in the engine's output.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,8 @@ use crate::event::Event;
 use crate::id::Index;
 use crate::position::LogPosition;
 
-/// The requests that still await a result. Dropping this tells their callers that the server stopped.
+/// The reply channels of the requests that have no result yet. Dropping this value disconnects the channels, which
+/// tells the callers that the server has stopped.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     calls: BTreeMap<CallId, Sender<Result<(), CallError>>>,
@@ -22,13 +24,13 @@ pub(super) struct Replies {
 
 #[derive(Debug)]
 struct AwaitedSnapshot {
-    /// The snapshot must reach this index.
+    /// The caller waits for a snapshot that includes at least the entry at this index.
     index: Index,
     reply: Sender<Result<LogPosition, SnapshotError>>,
 }
 
 impl Replies {
-    /// Replies to a request at once, or begins it.
+    /// Passes a request to the engine. Replies at once if possible, and otherwise keeps the reply channel for later.
     pub(super) fn handle_request(&mut self, request: Request, engine: &mut Engine) {
         match request {
             Request::Status(reply) => deliver(&reply, engine.status()),
@@ -51,7 +53,7 @@ impl Replies {
         }
     }
 
-    /// Takes the results of a turn out of its output, and passes them to their callers.
+    /// Takes the results of finished requests from the engine's output, and sends each to the caller that waits for it.
     pub(super) fn handle_output(&mut self, output: &mut Output) {
         for (id, result) in output.replies.drain(..) {
             if let Some(reply) = self.calls.remove(&id) {

@@ -1,4 +1,4 @@
-//! The parts that the threads share with the application.
+//! The state that a replica's threads share with each other and with the application.
 
 use std::io::{Read, Write};
 use std::sync::atomic::AtomicU64;
@@ -25,7 +25,8 @@ use crate::engine::{Call, Settings};
 use crate::status::{Condition, ConditionKind, Role, Status};
 use crate::storage::{Directory, SharedStore};
 
-/// Each part synchronizes itself. The methods are the operations that need several parts.
+/// The state that a replica's threads share with the application. There is no overall lock, because each field does its
+/// own synchronization. The methods of this type are the operations that involve several fields.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub commands: CommandQueue,
@@ -37,19 +38,22 @@ pub(crate) struct Shared {
     pub sync_times: Histogram,
     pub response_times: Histogram,
     pub failure_tolerance: FailureTolerance,
-    /// The engine's estimate of the time of the log, as the microseconds of a `Timestamp`.
+    /// The engine's latest estimate of the cluster time, which is the clock that stamps log entries. The value is a
+    /// `Timestamp` in microseconds.
     pub cluster_time: AtomicU64,
     pub settings: Settings,
     pub(super) liveness: Liveness,
     pid: Pid,
     engine: Signal,
-    /// Each job produces one report, and the engine limits the jobs.
+    /// Carries the results of jobs to the engine. The channel needs no bound, because each job produces one report and
+    /// the engine limits the number of jobs.
     reports: Sender<JobResult>,
-    /// `None` once the server has stopped, since this holds the lock of the directory.
+    /// The snapshot store, from which backups are read. The store holds the lock on the data directory, so this field
+    /// is set to `None` when the server stops.
     snapshots: Mutex<Option<SharedStore<Directory>>>,
 }
 
-/// The engine's ends of the channels.
+/// The receivers on which the engine thread gets its input from `Shared`.
 pub(super) struct Inputs {
     pub signal: Receiver<()>,
     pub requests: Receiver<Request>,
@@ -116,7 +120,7 @@ impl Shared {
         }
     }
 
-    /// Writes a backup in the calling thread. The timeout limits only the wait for the leader.
+    /// Writes a backup on the calling thread. `timeout` limits only the initial wait for the leader, not the writing.
     pub(crate) fn backup(
         &self,
         to: impl Write,
@@ -124,7 +128,8 @@ impl Shared {
     ) -> Result<BackupInfo, BackupError> {
         let snapshots = self.begin_backup(timeout)?;
         let source = Source::running(self.pid, &snapshots, |after| self.control.excerpt(after));
-        // A blocked writer must not keep the directory locked.
+        // The store holds the lock on the data directory. Drop it before writing, so that a writer that blocks cannot
+        // keep the directory locked after the server has stopped.
         drop(snapshots);
         let result = source.and_then(|source| source.write(to));
         if result.as_ref().is_err_and(BackupError::suggests_corruption) {
@@ -133,8 +138,11 @@ impl Shared {
         result
     }
 
-    /// Writes a backup that continues an earlier one. This reads the history as it writes, so it keeps the server's
-    /// `directory` locked. The caller must therefore make both streams fail when the server stops.
+    /// Writes a backup that extends the earlier backup `base` with all commands since then.
+    ///
+    /// This method reads old log segments while it writes, so it keeps the server's data directory locked until it
+    /// returns. The caller must therefore make sure that `base` and `to` fail, rather than block, once the server
+    /// stops.
     pub(crate) fn backup_with_base(
         &self,
         base: impl Read,
@@ -147,17 +155,20 @@ impl Shared {
         source.write_with_base(base, directory, to)
     }
 
-    /// Waits until this server has committed every answered command, and returns its snapshots.
+    /// Waits until this server's commit index covers every command that any server has answered so far, so that the
+    /// backup will contain those commands. Returns the snapshot store.
     fn begin_backup(&self, timeout: Duration) -> Result<SharedStore<Directory>, BackupError> {
         let barrier = self.control.call(Call::Barrier, timeout).ok_or(BackupError::Stopped)?;
         barrier.map_err(|_| BackupError::TimedOut)?;
-        // A backup reveals the whole state, even if it is abandoned shortly before its end.
+        // Log the backup when it begins rather than when it ends. Even a backup that is abandoned just before its end
+        // has revealed the whole state.
         #[cfg(feature = "tracing")]
         tracing::info!(target: super::trace::TARGET, "server {} writes a backup", self.pid);
         self.snapshots.lock().clone().ok_or(BackupError::Stopped)
     }
 
-    /// Passes a report to the engine. Most reports wait until it wakes up anyway.
+    /// Passes the result of a job to the engine. The engine is woken only if the result is urgent. Other results stay
+    /// in the channel until the engine wakes up for another reason.
     pub(crate) fn report(&self, report: JobResult) {
         let is_urgent = report.is_urgent(&self.settings);
         let is_applied = matches!(report, JobResult::Applied(_));
@@ -167,7 +178,7 @@ impl Shared {
         }
     }
 
-    /// Stops the server, and ends all calls.
+    /// Stops the server, and fails all commands, reads and other waits that are still pending.
     pub(super) fn stop(&self, result: Result<(), Failure>) {
         self.stopped.set(result);
         self.engine.notify();

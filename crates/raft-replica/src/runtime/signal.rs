@@ -2,7 +2,7 @@
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-/// Wakes a thread. Notifications merge until the thread takes them.
+/// Wakes a thread. Several notifications that arrive before the thread wakes up count as one.
 #[derive(Clone, Debug)]
 pub(crate) struct Signal(Sender<()>);
 
@@ -13,12 +13,13 @@ impl Signal {
     }
 
     pub(super) fn notify(&self) {
-        // Otherwise a notification is already pending, or the thread ended.
+        // Sending fails only if a notification is already pending or the thread has ended. Neither needs handling.
         let _ = self.0.try_send(());
     }
 }
 
-/// Sends a value to a thread. If the thread ended or gave up, the value is no longer needed.
+/// Sends a value to another thread. If that thread has ended or stopped waiting, it no longer needs the value, so the
+/// error is ignored.
 pub(super) fn deliver<T>(to: &Sender<T>, value: T) {
     let _ = to.send(value);
 }

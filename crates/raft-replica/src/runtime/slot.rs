@@ -9,16 +9,17 @@ use std::time::Duration;
 use crate::engine::Refusal;
 use crate::machine::{Outcome, Outcomes, UNIT};
 
-/// How long a batch of commands or reads may wait for the one before it.
+/// The longest time for which a batch of commands or reads is held back while earlier batches are in flight.
 pub(super) const MAX_HOLD: Duration = Duration::from_millis(2);
 
-/// The place of the result of a batch.
+/// A cell that receives the result of a batch once. All callers in the batch share it, each through a `Claim`.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     result: OnceLock<Completion>,
     /// The waiting tasks, by their positions in the batch.
     wakers: Mutex<BTreeMap<usize, Waker>>,
-    /// Unlike that of `parking_lot`, this wakes all waiting threads with one system call.
+    /// Wakes the blocked threads. This is the standard library's `Condvar` because it wakes all of them with one system
+    /// call, which the `Condvar` of `parking_lot` does not.
     filled: Condvar,
 }
 
@@ -34,7 +35,8 @@ pub(super) enum Completion {
     Refused(Refusal),
     Readable,
     Stopped,
-    /// The server stopped, because `apply` failed at the command in this position, with this `Entry::index`.
+    /// The server stopped because `apply` failed on a command of this batch. `position` is the command's position in
+    /// the batch, and `index` is its `Entry::index`.
     Failed {
         position: usize,
         index: u64,
@@ -46,7 +48,7 @@ impl Slot {
         Claim { slot: Arc::clone(self), position }
     }
 
-    /// Sets the result, unless there is one.
+    /// Sets the result and wakes all waiting callers. If the slot already has a result, the earlier result is kept.
     pub(super) fn fill(&self, result: Completion) {
         self.result.get_or_init(|| result);
         let wakers = mem::take(&mut *self.lock());
@@ -61,7 +63,7 @@ impl Slot {
     }
 }
 
-/// One caller's part of the result of a batch.
+/// A handle with which one caller waits for a batch, and then gets the result of its own command or read.
 #[derive(Debug)]
 pub(crate) struct Claim {
     slot: Arc<Slot>,
@@ -89,7 +91,8 @@ impl Claim {
         self.slot.result.get().is_some()
     }
 
-    /// Returns the outcome. A claim that is ready lacks one if it was refused, or if the server stopped.
+    /// Returns the outcome of this caller's request. Returns `None` if the claim is not ready yet, if the request was
+    /// refused, or if the server stopped.
     pub(crate) fn outcome(&self) -> Option<Outcome<'_>> {
         match self.slot.result.get()? {
             Completion::Applied(outcomes) => Some(outcomes.get(self.position)),
@@ -118,7 +121,7 @@ impl Claim {
         }
     }
 
-    /// Returns why the command never left this process.
+    /// Returns the reason if the command was refused. A refused command was never sent to a leader.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         match self.slot.result.get()? {
             Completion::Refused(refusal) => Some(*refusal),
@@ -127,12 +130,14 @@ impl Claim {
         }
     }
 
-    /// Wakes a task when the claim becomes ready. Check [`is_ready`](Self::is_ready) afterwards.
+    /// Registers a waker to be woken when the claim becomes ready. The caller must check [`is_ready`](Self::is_ready)
+    /// afterwards, because nothing is registered if the claim is ready already.
     pub(crate) fn register(&self, waker: &Waker) {
         let mut wakers = self.slot.lock();
         if !self.is_ready() {
             let replaced = wakers.insert(self.position, waker.clone());
-            // The old waker may own other claims of this slot, which take the lock when they are dropped.
+            // Release the lock before dropping the old waker. That waker may own other claims on this slot, and
+            // dropping a claim takes the same lock, which would deadlock.
             drop(wakers);
             drop(replaced);
         }
@@ -142,18 +147,20 @@ impl Claim {
     pub(crate) fn wait(&self, timeout: Duration) {
         if !self.is_ready() {
             let guard = self.slot.lock();
-            // The result is not behind the lock, so poison does not matter.
+            // A poisoned lock can be ignored, because the lock does not protect the result.
             drop(self.slot.filled.wait_timeout_while(guard, timeout, |_| !self.is_ready()));
         }
     }
 }
 
 impl Drop for Claim {
-    /// Forgets the task. A slot may stay empty for long, while any number of tasks give up.
+    /// Removes this claim's waker from the slot. A slot may stay empty for a long time, and the wakers of tasks that
+    /// gave up would otherwise accumulate without limit.
     fn drop(&mut self) {
         if !self.is_ready() {
             let waker = self.slot.lock().remove(&self.position);
-            // The waker may own other claims of this slot, so the lock must be free by now.
+            // Drop the waker only after the lock is released. The waker may own other claims on this slot, and dropping
+            // those takes the same lock.
             drop(waker);
         }
     }

@@ -1,20 +1,23 @@
-//! Large stacks for the threads that clone, encode or drop the state.
+//! Provides large stacks for the threads that clone, encode or drop the state.
 //!
-//! These operations recurse once for each level of the state. An overflow aborts the process, on all servers alike.
+//! These operations recurse once for each level of nesting in the state. A stack overflow aborts the process, and
+//! because all servers hold the same state, it would abort all of them.
 
 use std::thread;
 
 use super::memory;
 
-/// A stack takes memory only as far as it is used, but it takes all its addresses at once. With 32 bits, a process has
-/// only 2 to 4 GiB of those, and `--local` runs several servers in one process.
+/// The size of a large stack if the process has no resource limit. A stack takes physical memory only as far as it is
+/// used, but reserves its whole address range at once. The size is smaller in a 32-bit process, which has only 2 to 4
+/// GiB of address space and may run several servers with `--local`.
 const MAX_STACK_BYTES: usize = if usize::BITS >= 64 { 256 << 20 } else { 16 << 20 };
 
 /// The usual size of the main thread's stack.
 const MIN_STACK_BYTES: usize = 8 << 20;
 
-/// A resource limit counts whole stacks, used or not. A service runs with about a dozen large ones, which together take
-/// a fifth of the limit with this divisor.
+/// If the process has a resource limit such as `ulimit -v`, the size of a large stack is the limit divided by this
+/// number. Each stack counts in full towards the limit, even if it is unused. A service has about a dozen large stacks,
+/// so together they take about a fifth of the limit.
 const LIMIT_DIVISOR: u64 = 64;
 
 /// Returns a builder for a thread whose stack is as large as those on which the server clones and drops the state.
@@ -44,7 +47,7 @@ fn stack_bytes(address_limit: Option<u64>) -> usize {
     share.clamp(MIN_STACK_BYTES, MAX_STACK_BYTES)
 }
 
-/// Drops a value on a large stack, and waits for that.
+/// A wrapper that drops its value on a new thread with a large stack, and blocks until that thread has finished.
 #[derive(Debug)]
 pub(crate) struct DropOnLargeStack<T: Send>(Option<T>);
 
@@ -58,7 +61,7 @@ impl<T: Send> Drop for DropOnLargeStack<T> {
     fn drop(&mut self) {
         let value = self.0.take();
         thread::scope(|scope| {
-            // If no thread can start, this one drops the closure, and the value with it.
+            // If the thread cannot be started, the current thread drops the closure and thereby the value.
             let _ = large_stack_thread().spawn_scoped(scope, move || drop(value));
         });
     }

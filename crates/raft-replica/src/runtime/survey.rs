@@ -1,4 +1,5 @@
-//! Measures the failure tolerance in the background, so that a scrape never waits for other servers.
+//! Measures how many more voters may fail, by regularly asking all members for their status. This *inquiry* runs in the
+//! background, so that a request for the metrics never has to wait for other servers.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -16,7 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// No other data depends on these values, so relaxed access is enough.
 #[derive(Debug, Default)]
 pub(crate) struct FailureTolerance {
-    /// A server that exports no metrics sends no inquiries.
+    /// Whether the metrics need this value. It stays `false` on a server that exports no metrics, and such a server
+    /// sends no inquiries for it.
     is_measured: AtomicBool,
     voters: AtomicUsize,
 }
@@ -33,7 +35,7 @@ impl FailureTolerance {
     }
 }
 
-/// Repeats the inquiry on the engine thread, with at most one in progress.
+/// Regularly starts an inquiry into the status of all members, with at most one in progress. The engine thread owns it.
 #[derive(Debug)]
 pub(super) struct Surveyor {
     open: Option<InquiryId>,
@@ -58,7 +60,8 @@ impl Surveyor {
         }
     }
 
-    /// Publishes the result of the survey's own inquiry. `voters` is `None` without a healthy majority.
+    /// Stores `voters` as the new failure tolerance, unless `id` belongs to an inquiry that someone else started.
+    /// `voters` is `None` if no majority is healthy, which is stored as 0.
     pub(super) fn handle_answer(
         &mut self,
         tolerance: &FailureTolerance,

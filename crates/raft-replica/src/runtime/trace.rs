@@ -9,7 +9,7 @@ use crate::status::{Condition, ConditionKind, Role, Severity, Status};
 
 pub(super) const TARGET: &str = "raft_replica";
 
-/// Logs each change of the role, the term and the members once.
+/// Remembers the previous status, in order to log each change of the role, the term or the members once.
 #[derive(Debug)]
 pub(super) struct StatusLog(Status);
 
@@ -38,7 +38,7 @@ impl StatusLog {
 
 pub(super) fn event(event: &Event) {
     match event {
-        // The membership is logged from the status, which also lists the learners.
+        // `StatusLog` logs membership changes instead, because the status also lists the learners.
         Event::Members(_) => {}
         Event::ConditionRaised(condition) => raised(condition),
         Event::ConditionCleared(condition) => {
@@ -59,7 +59,7 @@ fn raised(condition: &Condition) {
         (Corruption | Diverged | SafetyViolation, _) => {
             error!(target: TARGET, %kind, "{condition}");
         }
-        // These two problems are part of an ordinary start.
+        // Joining, loading a snapshot and stopping are part of a normal start or shutdown, so they are not warnings.
         (Joining | LoadingSnapshot | Stopping, _) | (_, Severity::Notice) => {
             info!(target: TARGET, %kind, "{condition}");
         }

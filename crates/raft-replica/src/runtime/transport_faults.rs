@@ -1,4 +1,4 @@
-//! Finds the failed connections and the rejections of the transport.
+//! Detects failed connections and rejected peers in the transport's statistics, so that the engine can report them.
 
 use std::mem::discriminant;
 
@@ -6,8 +6,10 @@ use raft_cluster::{ConnectionFailures, Rejection, Rejections, Stats};
 
 use crate::engine::{ConnectivityFault, PeerFault, TransportFault};
 
-/// Compares successive statistics. Only events carry the details of a rejection, but they can be up
-/// to a minute apart, so the counters are used to tell whether rejections continue.
+/// Finds new faults by comparing the transport's statistics with those of the previous poll.
+///
+/// A rejected connection needs two sources. Only the transport's events carry the details of a rejection, but they can
+/// be up to a minute apart. The counters in the statistics show whether rejections of that kind are still happening.
 #[derive(Debug, Default)]
 pub(super) struct TransportFaults {
     stats: Stats,
@@ -21,7 +23,7 @@ impl TransportFaults {
         self.rejections.push(rejection);
     }
 
-    /// Returns the faults since the last call.
+    /// Returns the faults that have occurred since the previous call.
     pub(super) fn poll(&mut self, stats: Stats) -> Vec<TransportFault> {
         let before = std::mem::replace(&mut self.stats, stats);
         let mut faults = Vec::new();
@@ -53,7 +55,8 @@ fn new_failure(before: ConnectionFailures, now: ConnectionFailures) -> Option<Pe
     None
 }
 
-/// Returns the fault and its counter. Other rejections are no sign of a peer: any port scanner causes them.
+/// Returns the fault that a rejection indicates, and the current count of rejections of that kind. Returns `None` for
+/// the kinds that any port scanner can cause, because they do not point to a misconfigured peer.
 fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(ConnectivityFault, u64)> {
     Some(match rejection {
         Rejection::UnlistedKey => (ConnectivityFault::UnlistedKey, counts.unlisted_key),
@@ -73,7 +76,8 @@ fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(ConnectivityFa
     })
 }
 
-/// Returns the faults and their counters. A process that ends may break a handshake, so refusals come first.
+/// Pairs each kind of connection fault with its counter, in order of precedence. `Refused` comes before `Handshake`
+/// because a peer that exits can cause both, and the broken handshake would then be the misleading one.
 fn failed(counts: ConnectionFailures) -> [(PeerFault, u64); 5] {
     [
         (PeerFault::UnknownHost, counts.name),

@@ -1,4 +1,5 @@
-//! Does the jobs of the engine. The threads and the simulation run the same workers.
+//! The workers that carry out the jobs which the engine hands out, such as writing the log or applying entries. The
+//! real threads and the simulation run the same workers.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -30,11 +31,12 @@ use crate::storage::{
 /// The time between two runs of the log maintenance.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the default settings for a kind of machine. The engine sees only these numbers, and not the kind.
+/// Returns the default settings for a state machine in memory or on disk.
 pub(crate) fn default_settings(machine: MachineKind) -> Settings {
     match machine {
         MachineKind::InMemory => Settings::default(),
-        // Checkpoints are cheap, so the log can be shorter.
+        // A machine on disk takes a snapshot by checkpointing its database. That is cheap, so it can take snapshots
+        // more often and keep a shorter log.
         MachineKind::OnDisk => Settings {
             snapshot_after_bytes: 32 << 20,
             trailing_bytes: 8 << 20,
@@ -44,7 +46,7 @@ pub(crate) fn default_settings(machine: MachineKind) -> Settings {
     }
 }
 
-/// The parts of a process, one for each thread.
+/// The engine and the workers of one server process. Each of them runs on its own thread.
 pub(crate) struct ProcessParts<F: Files> {
     pub engine: Engine,
     pub log: LogWorker<F>,
@@ -65,7 +67,8 @@ impl<F: Files> ProcessParts<F> {
         let snapshot =
             recovered.snapshot.map(|id| StoredSnapshot::open(&snapshots, id)).transpose()?;
         let is_on_disk = setup.machine == MachineKind::OnDisk;
-        // The syncs of a checkpoint delay the log of its server.
+        // A checkpoint syncs the database, which delays log writes on the same disk. Stagger the checkpoints, so that
+        // the servers are not all slow at the same time.
         if is_on_disk {
             setup.stagger_snapshots();
         }
@@ -82,7 +85,8 @@ impl<F: Files> ProcessParts<F> {
             needs_snapshot: false,
             store: is_on_disk.then(|| Arc::clone(&snapshots)),
         };
-        // If a full disk stopped the last process, its unfinished writes take the space that the replay needs.
+        // If the previous process stopped because the disk was full, its unfinished writes still occupy space in the
+        // database file. Free that space, because replaying the log needs it.
         apply.trim_if_low_on_space(apply.max_changed_bytes());
         Ok(Self {
             log: LogWorker { wal, jobs: VecDeque::new() },
@@ -100,9 +104,11 @@ impl<F: Files> ProcessParts<F> {
         })
     }
 
-    /// Makes the process part of a temporary copy. Its backup ends where the restored cluster begins.
+    /// Marks this process as part of a rehearsal, in which a temporary cluster is restored from a backup and replays
+    /// the backup's commands. The entries of the backup end at the index at which the restored cluster was founded.
     ///
-    /// For a server that joins the copy, that index is 0. This is enough, because it receives the backup as a snapshot.
+    /// A server that joins the temporary cluster sees 0 for that index. This does no harm, because such a server
+    /// replays nothing: it receives the state of the backup as a snapshot.
     pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal) {
         let backup_end = self.engine.raft().log().membership().origin.index;
         self.apply.applier.rehearse(rehearsal, backup_end);
@@ -115,7 +121,7 @@ pub(crate) struct LogWorker<F: Files> {
     jobs: VecDeque<LogJob>,
 }
 
-/// A report of the log, and the packets that waited for it.
+/// The result of a log job: a report for the engine, and the packets that may be sent now that the write is durable.
 pub(crate) struct LogResult {
     pub report: JobResult,
     pub packets: Vec<(Pid, Packet)>,
@@ -133,9 +139,10 @@ impl<F: Files> LogWorker<F> {
                 write.then.extend(next.then);
                 write.is_awaited |= next.is_awaited;
             }
-            // This must not wait behind a write that lacks space.
+            // Apply a new retention limit at once instead of queueing it. A write at the front of the queue may be
+            // waiting for the very disk space that a lower limit frees.
             (_, LogJob::Retain(retention)) => self.wal.retain(retention),
-            // A retired member promises nothing more.
+            // Drop all queued jobs. The member is retiring, so it will never acknowledge the writes among them.
             (_, LogJob::Retire) => self.jobs = VecDeque::from([LogJob::Retire]),
             (_, job) => self.jobs.push_back(job),
         }
@@ -145,9 +152,11 @@ impl<F: Files> LogWorker<F> {
         self.jobs.is_empty()
     }
 
-    /// Does jobs until there is something to report. Pause after [`JobResult::WriteDelayed`].
+    /// Runs queued jobs until one produces a report, or until none are left. If the report is
+    /// [`JobResult::WriteDelayed`], the caller should pause before it calls this again.
     ///
-    /// After an error, the server must stop: Linux reports a failed write only once.
+    /// After an error, the server must stop. Linux reports a failed write only once, so a retry could appear to succeed
+    /// although data was lost.
     pub(crate) fn run(&mut self) -> io::Result<Option<LogResult>> {
         while let Some(job) = self.jobs.pop_front() {
             match job {
@@ -173,7 +182,8 @@ impl<F: Files> LogWorker<F> {
             }
             Err(WriteError::Failed(error)) => Err(error),
             Err(WriteError::Retry(error)) => {
-                // A snapshot that is queued behind the write can make room for it.
+                // The disk may be full. If a compaction is queued behind this write, release the segments that its
+                // snapshot covers now, so that deleting them frees space for the retry.
                 for job in &self.jobs {
                     if let LogJob::Compact(last) = job {
                         self.wal.release(*last);
@@ -186,7 +196,7 @@ impl<F: Files> LogWorker<F> {
     }
 }
 
-/// The space on the disk, and the pause before the next run of the log maintenance.
+/// The result of one run of the log maintenance: a report of the disk usage, and how long to wait before the next run.
 pub(crate) struct MaintenanceResult {
     pub report: JobResult,
     pub pause: Duration,
@@ -202,10 +212,12 @@ pub(crate) fn run_maintenance<F: Files>(
         Ok(true) => Duration::ZERO,
         Ok(false) => MAINTENANCE_INTERVAL,
         Err(WriteError::Failed(error)) => return Err(error),
-        // The log reports the error when it needs the space.
+        // A temporary error need not be reported here. If it persists, the log worker reports it when a write needs the
+        // space that the maintenance could not allocate.
         Err(WriteError::Retry(error)) => {
             if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
-                // The file system does not tell the quota of a user.
+                // Report the disk as full, whatever was measured. The free space that the file system reports does not
+                // take the user's quota into account.
                 usage.space = usage.space.map(|space| DiskSpace { free_bytes: 0, ..space });
                 usage.history_bytes = 0;
             }
@@ -215,7 +227,8 @@ pub(crate) fn run_maintenance<F: Files>(
     Ok(MaintenanceResult { report: JobResult::Measured(usage), pause })
 }
 
-/// A report of the state machine, and the outcomes of the next batches of this process.
+/// The result of an apply job: a report for the engine, and the outcomes of any batches that this process proposed and
+/// that the job completed, oldest first.
 pub(crate) struct ApplyResult {
     pub report: JobResult,
     pub outcomes: Vec<Arc<Outcomes>>,
@@ -224,11 +237,13 @@ pub(crate) struct ApplyResult {
 /// Runs the state machine.
 pub(crate) struct ApplyWorker<F: Files> {
     applier: Applier,
-    /// Keeps the directory locked for as long as the machine can write to its database.
+    /// The snapshot store of a machine on disk, or `None` for a machine in memory. Holding the store keeps the data
+    /// directory locked for as long as the machine can write to its database.
     store: Option<SharedStore<F>>,
     database_reserve_bytes: u64,
     transaction_commands: u64,
-    /// Many bytes have changed since the last checkpoint that the engine knows.
+    /// Whether to ask the engine for a checkpoint, because much of the database has changed. This is cleared when the
+    /// engine sends a `Capture` job.
     needs_snapshot: bool,
 }
 
@@ -271,8 +286,9 @@ impl<F: Files> ApplyWorker<F> {
         self.applier.failed_command()
     }
 
-    /// Applies entries, and takes checkpoints in between. A backlog of small commands, or even one batch, could otherwise
-    /// change gigabytes before the engine's checkpoint begins.
+    /// Applies entries in one or more transactions, and takes a checkpoint between them whenever too much of the
+    /// database has changed. Leaving all checkpoints to the engine is not enough: a backlog of small commands, or even
+    /// a single batch, could change gigabytes before the engine's `Capture` job runs.
     fn apply(&mut self, mut entries: &[LogEntry]) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let mut outcomes = Vec::new();
         while let Some(first) = entries.first() {
@@ -285,10 +301,11 @@ impl<F: Files> ApplyWorker<F> {
             entries = &entries[transaction.entries..];
 
             let changed_bytes = self.applier.changed_bytes();
-            // The engine's checkpoint comes first if it can, because its pause is shorter.
+            // Ask the engine for a checkpoint at a third of the limit. That early checkpoint pauses the state machine
+            // for a shorter time than the one below, which is forced at the full limit.
             self.needs_snapshot |= changed_bytes > limit / 3;
             if changed_bytes > limit {
-                // Right after a checkpoint, any open query would prevent the trim.
+                // Trim before the checkpoint. Directly after it, any query that is still open would prevent the trim.
                 self.trim_if_low_on_space(limit);
                 self.capture()?;
             }
@@ -296,9 +313,10 @@ impl<F: Files> ApplyWorker<F> {
         Ok(outcomes)
     }
 
-    /// Begins a snapshot, or takes a checkpoint and ends the old reads that are about to fill the disk.
+    /// Captures the state of a machine in memory, or takes a checkpoint of a machine on disk.
     ///
-    /// While a read is open, redb reuses no page, so even deletions make the file grow.
+    /// If the disk is almost full, this also aborts old read transactions. While a read transaction is open, redb
+    /// reuses no pages, so even deletions make the database file grow.
     fn capture(&self) -> Result<Captured, MachineError> {
         let captured = self.applier.capture()?;
         #[cfg(feature = "redb")]
@@ -318,23 +336,30 @@ impl<F: Files> ApplyWorker<F> {
         space.is_some_and(|space| space.free_bytes < self.database_reserve_bytes / 2)
     }
 
-    /// Returns the pages that the last checkpoint freed to the file system. redb may fill the holes of its file before
-    /// it reuses those pages, so a long batch could otherwise fill the disk in spite of its checkpoints.
+    /// Trims the database if the disk is low on space, which means giving the pages that the last checkpoint freed back
+    /// to the file system. Space counts as low if it has pushed `max_changed_bytes` below its usual value.
+    ///
+    /// Without the trim, a long batch could fill the disk in spite of its checkpoints. This is because redb may write
+    /// to the holes in its sparse file, which takes new disk space, before it reuses the freed pages.
     fn trim_if_low_on_space(&self, max_changed_bytes: u64) {
         let Some(store) = &self.store else { return };
         if max_changed_bytes < self.usual_changed_bytes() {
-            // The batch may fit anyway. If the error lasts, the next transaction or the engine's trim reports it.
+            // Ignore an error, because the batch may fit without the trim. If the error persists, the next transaction
+            // or the engine's regular trim reports it.
             let _ = store.force_trim();
         }
     }
 
-    /// Returns how many bytes may change between two checkpoints while the disk's reserve is intact. The rest of the
-    /// reserve is for the last command, and for the changed pages that are still in the cache.
+    /// Returns how many bytes of the database may change between two checkpoints when there is enough free space. The
+    /// limit is three quarters of the space reserved for the database. The last quarter is left for the command that
+    /// exceeds the limit, and for changed pages that are still in the cache.
     fn usual_changed_bytes(&self) -> u64 {
         self.database_reserve_bytes / 4 * 3
     }
 
-    /// Lowers that limit with the free space, so that a server can replay its log even if the reserve is gone.
+    /// Returns how many bytes of the database may currently change between two checkpoints. This is less than
+    /// `usual_changed_bytes` if the disk is low on space, so that a server can replay its log even after its reserved
+    /// space has been used up.
     fn max_changed_bytes(&self) -> u64 {
         let Some(store) = &self.store else { return u64::MAX };
         let free_bytes = store.space_for_state().map_or(u64::MAX, |space| space.free_bytes);
@@ -355,7 +380,8 @@ impl<F: Files> ApplyWorker<F> {
 }
 
 impl<F: Files> Drop for ApplyWorker<F> {
-    /// The application may keep its handle, and read through it, while the next process owns the directory.
+    /// Closes the database. Otherwise an application that keeps its handle could go on reading from the database after
+    /// another server has taken over the data directory.
     fn drop(&mut self) {
         if let Some(store) = &self.store {
             store.close();
@@ -363,11 +389,12 @@ impl<F: Files> Drop for ApplyWorker<F> {
     }
 }
 
-/// Reads old entries and snapshots for followers. It runs on its own thread, so they need not wait for a new snapshot.
+/// Reads old entries and snapshots from disk for followers that are behind. This worker has its own thread, so that
+/// followers do not have to wait while the snapshot worker writes a new snapshot.
 pub(crate) struct ReadWorker<F: Files> {
     history: History<F>,
     snapshots: SharedStore<F>,
-    /// The snapshots that followers receive.
+    /// The open snapshot files that are being sent to followers.
     open: Vec<Box<dyn Outgoing>>,
 }
 
@@ -401,11 +428,11 @@ impl<F: Files> ReadWorker<F> {
     }
 }
 
-/// Says when the application's check of a new snapshot runs.
+/// Decides whether a newly written snapshot is decoded again, to check that the application can restore it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CheckPolicy {
     Never,
-    /// The check is abandoned when this function measures too little free memory.
+    /// Runs the check, but abandons it if memory runs low. The function measures the memory.
     IfItFits(fn() -> Memory),
 }
 
@@ -415,7 +442,7 @@ pub(crate) struct SnapshotWorker<F: Files> {
     pub check: CheckPolicy,
     database_reserve_bytes: u64,
     incoming: Option<Box<dyn Incoming>>,
-    /// The last entry of the latest snapshot that arrived.
+    /// The index of the last entry in the latest snapshot that was completely received from a leader.
     completed: Index,
 }
 
@@ -424,7 +451,8 @@ impl<F: Files> SnapshotWorker<F> {
         &self.snapshots
     }
 
-    /// Does a job. A snapshot is discarded once `has_stopped` is set, so that it does not delay a shutdown.
+    /// Runs a job. If `has_stopped` is set while a snapshot is being written, the snapshot is discarded, so that it
+    /// does not delay the shutdown.
     pub(crate) fn run(&mut self, job: SnapshotJob, has_stopped: &AtomicBool) -> JobResult {
         if matches!(job, SnapshotJob::Verify { .. }) {
             self.close_abandoned_transfer();
@@ -448,14 +476,15 @@ impl<F: Files> SnapshotWorker<F> {
         })
     }
 
-    /// Closes the incoming file once a newer snapshot deletes it, which frees its space. A leader does not announce
-    /// that it gives up a transfer, so each step of the scrub looks for that.
+    /// Closes a partly received snapshot file if it has been deleted, which happens when this server stores a newer
+    /// snapshot. The disk space of the file is freed only once it is closed. A leader does not say when it abandons a
+    /// transfer, so this check runs with each of the periodic `Verify` jobs.
     fn close_abandoned_transfer(&mut self) {
-        // After an error, the next chunk opens the file again.
+        // Close the file on an error too. If the transfer is still going on, its next chunk reopens the file.
         self.incoming.take_if(|incoming| !incoming.is_in_place().unwrap_or(false));
     }
 
-    /// Writes a snapshot, and reads it back before it replaces the older one.
+    /// Writes a snapshot to a new file, and verifies the file by reading it back before it replaces the older snapshot.
     fn write(
         &self,
         snapshot: CapturedSnapshot,
@@ -464,7 +493,8 @@ impl<F: Files> SnapshotWorker<F> {
         let mut writer =
             Cancellable { file: self.snapshots.create(snapshot.header.last)?, has_stopped };
         let state = snapshot.write_to(&mut writer)?;
-        // The application may have ignored a cancelled write, as a `BufWriter` does when it is dropped.
+        // Check for a stop once more. The application's code may have swallowed the error of a cancelled write, as a
+        // `BufWriter` does when it is dropped, and the file would then be incomplete.
         writer.check()?;
         let mut is_unchecked = false;
         let id = writer.file.finish_with_check(|content, file_bytes| {
@@ -515,9 +545,11 @@ impl<F: Files> SnapshotWorker<F> {
         }
     }
 
-    /// Keeps a quarter of the reserve for this server's own database, which could not even replay its log on a full
-    /// disk. A transfer may use the rest, so that a cluster whose disks are down to their reserves can still replace a
-    /// server.
+    /// Fails if an incoming snapshot must not take any more disk space.
+    ///
+    /// A transfer may use three quarters of the space reserved for the database, so that a server can be replaced even
+    /// when all disks have only their reserves left. The last quarter is kept for this server's current database,
+    /// because on a completely full disk the server could not even replay its log.
     fn check_space_for_transfer(&self) -> io::Result<()> {
         let space = self.snapshots.space_for_state();
         let Some(DiskSpace { total_bytes, free_bytes }) = space else { return Ok(()) };

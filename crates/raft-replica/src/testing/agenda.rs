@@ -6,7 +6,8 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct Agenda<T> {
     now: Duration,
-    /// Sorted by time, then by the order of planning. Most new items belong near the front.
+    /// The scheduled items, sorted by time. Items with the same time stay in the order in which they were added. Most
+    /// new items are due soon and so belong near the front, where a `VecDeque` inserts cheaply.
     planned: VecDeque<(Duration, T)>,
 }
 
@@ -25,7 +26,8 @@ impl<T> Agenda<T> {
         self.planned.insert(place, (at, item));
     }
 
-    /// Lets time pass until the next item, and returns it. Stops at `end` if that comes first.
+    /// Advances the time to the next item, and returns that item. If no item is due by `end`, advances the time to
+    /// `end` and returns `None`.
     pub(super) fn next_until(&mut self, end: Duration) -> Option<T> {
         let is_due = self.planned.front().is_some_and(|(at, _)| *at <= end);
         if !is_due {

@@ -71,17 +71,18 @@ pub struct Cluster<M> {
     pub(crate) settings: Settings,
     pub(crate) network: Network,
     pub(crate) random: Rng,
-    /// A failure of the state machine only ends its process, and not the test.
+    /// If `true`, a failure of the state machine only ends the simulated process. Otherwise it makes the test panic.
     pub(crate) expects_machine_failures: bool,
     pub(crate) observer: Option<Box<Observer<M>>>,
     agenda: Agenda<(Pid, Act)>,
-    /// The number of the last ticket.
+    /// The number of the most recently issued ticket.
     tickets: u64,
     claims: BTreeMap<u64, Claim>,
     results: BTreeMap<u64, Result<(), CallError>>,
 }
 
-/// Runs after each turn and each job of a server. It may drop the packets that are about to leave.
+/// A test's hook, which is called after each turn of a server's engine, and after each job other than log maintenance.
+/// It receives the packets that the server is about to send, and may remove some of them.
 type Observer<M> = dyn Fn(&Cluster<M>, Pid, &mut Vec<(Pid, Packet)>);
 
 impl<M: Machine> Cluster<M> {
@@ -100,7 +101,7 @@ impl<M: Machine> Cluster<M> {
         Self::with_file(&file((1..=servers).map(Pid::new)), seed, settings, machine)
     }
 
-    /// Starts the servers of a configuration file.
+    /// Starts a cluster with the servers that the configuration `file` lists.
     pub(crate) fn with_file(
         file: &Servers,
         seed: u64,
@@ -110,7 +111,7 @@ impl<M: Machine> Cluster<M> {
         Self::with_program(file, seed, settings, Program::new(machine))
     }
 
-    /// Starts servers with a program that uses the commands and responses of `M`.
+    /// Starts a cluster whose servers run `program`. The program must use the same commands and responses as `M`.
     pub(crate) fn with_program(
         file: &Servers,
         seed: u64,
@@ -159,7 +160,8 @@ impl<M: Machine> Cluster<M> {
         leaders.max_by_key(|(_, raft)| raft.term()).map(|(pid, _)| pid)
     }
 
-    /// Sets up a new machine with an empty disk, without starting it. It replaces any other one with this pid.
+    /// Sets up a new server with an empty disk, but does not start it. An existing server with the same pid is killed
+    /// and replaced.
     pub(crate) fn install(&mut self, pid: Pid, file: Servers) -> &mut Server {
         let mut server = Server::new(pid, file, self.new_disk());
         if self.servers.contains_key(&pid) {
@@ -184,7 +186,8 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// Starts a server that does not run. Its disk keeps its faults, so the start can fail or crash.
+    /// Starts a server, unless it is running. Unlike `start`, this leaves injected disk faults in place, so the start
+    /// can fail or crash.
     pub(crate) fn try_start(&mut self, pid: Pid) -> Result<(), OpenError> {
         if self.process(pid).is_some() {
             return Ok(());
@@ -225,7 +228,8 @@ impl<M: Machine> Cluster<M> {
         self.start(pid);
     }
 
-    /// Tries to start a server that does not run, as a supervisor does.
+    /// Tries to start a stopped server, as a supervisor such as systemd would. A failed start is recorded in the
+    /// server's `exits`.
     pub(crate) fn supervise(&mut self, pid: Pid) {
         if let Err(error) = self.try_start(pid) {
             self.server(pid).exits.push(Exit::DiskFailed(error.to_string()));
@@ -260,7 +264,8 @@ impl<M: Machine> Cluster<M> {
             }
             server.disk.inject(server.disk.changes() + random.u64(..changes), DiskFault::Crash);
             random.shuffle(&mut workers);
-            // The process does not live to see the results.
+            // Let each worker run its job until it hits the injected crash. The results are discarded, because a
+            // crashed process would never see them.
             for worker in workers {
                 drop(process.end_work(worker));
             }
@@ -282,7 +287,8 @@ impl<M: Machine> Cluster<M> {
         self.run_until(time, |_| false);
     }
 
-    /// Lets time pass until a condition holds, but at most `limit`. Returns whether it holds.
+    /// Runs the cluster until `holds` returns `true`, or until `limit` of virtual time has passed. Returns whether the
+    /// condition was met.
     pub(crate) fn run_until(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) -> bool {
         let end = self.now() + limit;
         while !holds(self) {
@@ -292,7 +298,7 @@ impl<M: Machine> Cluster<M> {
         true
     }
 
-    /// Ends all shortages and planned errors of a disk.
+    /// Removes a disk's limits on space and file descriptors, and cancels the faults that were scheduled for it.
     pub(crate) fn repair_disk(&mut self, pid: Pid) {
         let disk = &self.server(pid).disk;
         disk.limit_space(None);
@@ -300,7 +306,8 @@ impl<M: Machine> Cluster<M> {
         disk.cancel_faults();
     }
 
-    /// Returns an empty disk. Its segments are so small that snapshots delete some.
+    /// Returns an empty disk. Its log segments are very small, so that even in a short test a snapshot makes some of
+    /// them obsolete and they are deleted.
     fn new_disk(&self) -> SimulatedDisk {
         SimulatedDisk::new(
             self.settings.snapshot_after_bytes.min(8 << 10).next_power_of_two() as u64
@@ -315,7 +322,7 @@ impl<M: Machine> Cluster<M> {
         self.servers.get(&pid)?.process.as_deref()
     }
 
-    /// Returns the consensus of each running server.
+    /// Returns the Raft state of each running server.
     pub(crate) fn rafts(&self) -> impl Iterator<Item = (Pid, &Raft)> {
         let servers = self.servers.iter();
         servers
@@ -332,7 +339,7 @@ impl<M: Machine> fmt::Debug for Cluster<M> {
                 Some(process) => format!("{:?}", process.parts.engine.status()),
                 None => format!("{:?}", server.exits.last()),
             };
-            // One line for each server, also with `{:#?}`.
+            // The state is formatted in advance, so that each server takes one line even with `{:#?}`.
             servers.entry(&pid.as_u32(), &format_args!("{state}"));
         }
         servers.finish()

@@ -1,4 +1,4 @@
-//! Finds the mistakes in a user's machine on disk.
+//! Finds bugs in a user's `DiskMachine` by applying random logs to it.
 
 mod copy;
 #[cfg(test)]
@@ -76,7 +76,8 @@ pub struct DiskSimulation<D: DiskMachine> {
 type NewCommand<C> = dyn Fn(&ReadTransaction, &mut Rng) -> C;
 type Invariant = dyn Fn(&ReadTransaction) -> Result<bool, redb::Error>;
 
-/// What an entry did to the first copy.
+/// The result of an entry on the reference copy, which applies each entry in its own transaction. The other copies must
+/// get the same result.
 struct Expected {
     effect: Effect,
     rows: Vec<String>,
@@ -192,14 +193,16 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
         self.compare_versions(seed, log, &expected)
     }
 
-    /// Returns the log up to the first entry that a single copy cannot apply.
+    /// Replays a log on a single copy, without comparisons or invariants. If an entry fails, for example with a panic,
+    /// returns the log up to and including that entry.
     fn replay_alone(&self, log: &[Step]) -> Option<FailedLog> {
         let mut copy = DiskCopy::new(&self.machine);
         let finding = catch(|| copy.apply(log)).err()?;
         Some(FailedLog { log: log.iter().take(copy.applied() + 1).cloned().collect(), finding })
     }
 
-    /// Applies the last entry of a log to the first copy, and checks the invariants.
+    /// Applies the last entry of `log` to the reference copy, which has applied all earlier ones, and checks the
+    /// invariants.
     fn apply_last(&self, copy: &mut DiskCopy, log: &[Step]) -> Result<Expected, FailedLog> {
         check(log, || {
             let effect = copy.apply(&log[log.len() - 1..])?.remove(0);
@@ -214,7 +217,8 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
         })
     }
 
-    /// Lets the second copy follow the log.
+    /// Applies the log to a second copy, with random transaction sizes, checkpoints and restarts. Checks that the
+    /// results match `expected`, which holds those of the reference copy.
     fn compare(&self, seed: u64, log: &[Step], expected: &[Expected]) -> Result<(), FailedLog> {
         let mut random = Rng::with_seed(!seed);
         let mut copy = DiskCopy::new(&self.machine);
@@ -238,7 +242,8 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
         Ok(())
     }
 
-    /// Lets a copy follow the log until the version rises. It changes its program after each transaction.
+    /// Applies the log to a copy that switches between the old and the new program after each transaction, and checks
+    /// that the results match `expected`. Stops before the first entry that requires the new version.
     fn compare_versions(
         &self,
         seed: u64,
@@ -273,7 +278,8 @@ impl<D: DiskMachine<Command: Debug, Response: Debug>> DiskSimulation<D> {
     }
 }
 
-/// Runs a check of the end of a log.
+/// Runs a check that concerns the last entries of `log`. If the check fails or panics, returns the log with the
+/// finding.
 fn check<R>(log: &[Step], run: impl FnOnce() -> Result<R, Finding>) -> Result<R, FailedLog> {
     catch(run).map_err(|finding| FailedLog { log: log.to_vec(), finding })
 }

@@ -8,32 +8,35 @@ use raft_cluster::Pid;
 
 use crate::engine::packet::{Content, Packet};
 
-/// Decides when a packet arrives. Each direction of a link consists of two ordered lanes.
+/// Decides whether and when a packet arrives. Each direction of a link has two lanes, one for urgent packets and one
+/// for bulk packets. A lane delivers its packets in order, unless `unreliability` is set.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
-    /// The broken links, each in one direction.
+    /// The broken links, as pairs of sender and receiver. The opposite direction may still work.
     broken: BTreeSet<(Pid, Pid)>,
-    /// The share of the packets that is lost, that arrives twice, and that arrives out of order.
+    /// The probability that a packet is lost. Packets are also duplicated, and delayed out of order, each with this
+    /// probability.
     pub unreliability: f64,
     /// The usual time that a packet takes.
     pub delay: Duration,
     /// How many bytes a bulk lane carries in a second, or `None` if there is no limit.
     pub rate: Option<u64>,
-    /// The transport returns bulk packets while this many bytes wait for the link.
+    /// The size of the send buffer of a bulk lane. While this many bytes are queued, further bulk packets are rejected
+    /// as undeliverable.
     pub window_bytes: usize,
     lanes: BTreeMap<(Pid, Pid), Lanes>,
     /// How many packets were sent.
     pub messages: usize,
-    /// How many bytes they had: all of them, and the chunks of snapshots.
+    /// The total size of all packets sent. `snapshot_bytes` counts only the snapshot data in them.
     pub bytes: usize,
     pub snapshot_bytes: usize,
 }
 
 #[derive(Debug, Default)]
 struct Lanes {
-    /// When the last bulk packet leaves the sender.
+    /// The time at which the last queued bulk packet will have left the sender.
     idle_at: Duration,
-    /// When the last packet arrives, on the urgent lane and on the bulk lane.
+    /// The arrival time of the last packet on the urgent lane, and of the last packet on the bulk lane.
     last_arrivals: [Duration; 2],
 }
 
@@ -60,7 +63,8 @@ impl Network {
         !self.broken.contains(&(from, to))
     }
 
-    /// Returns how long a packet of this size takes in its lane, or `None` if there is no space for it.
+    /// Queues a packet of `size` bytes in its lane, and returns how long it takes to arrive. Returns `None` if the
+    /// lane's send buffer is full.
     pub(crate) fn transmit(
         &mut self,
         link: (Pid, Pid),
@@ -89,12 +93,12 @@ impl Network {
         Some(*arrival - now)
     }
 
-    /// Returns how often a packet arrives.
+    /// Decides how many copies of a packet arrive: 0 if it is lost, 2 if it is duplicated, and otherwise 1.
     pub(crate) fn copies(&self, random: &mut Rng) -> usize {
         if self.misbehaves(random) { 0 } else { 1 + usize::from(self.misbehaves(random)) }
     }
 
-    /// Returns how late a packet is. That can be longer than an election.
+    /// Returns a random extra delay for a packet. It is usually zero, but can be longer than an election takes.
     pub(crate) fn lateness(&self, random: &mut Rng) -> Duration {
         if !self.misbehaves(random) {
             return Duration::ZERO;
@@ -107,7 +111,7 @@ impl Network {
     }
 }
 
-/// Returns a time that differs from the usual one by up to a half.
+/// Returns a random duration between 0.5 and 1.5 times `usual`.
 pub(crate) fn vary(usual: Duration, random: &mut Rng) -> Duration {
     usual * random.u32(512..1_536) / 1_024
 }

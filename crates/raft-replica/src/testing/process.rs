@@ -35,14 +35,16 @@ use crate::timestamp::Timestamp;
 
 #[cfg(test)]
 thread_local! {
-    /// The process that ran its state machine last. A machine on disk has no fields that could tell it.
+    /// The session id of the process that most recently ran its state machine. A test's `DiskMachine` reads this to
+    /// find out which server it is running on, because it has no fields in which to store that.
     pub(crate) static APPLYING: std::cell::Cell<Option<crate::id::SessionId>> = const { std::cell::Cell::new(None) };
 }
 
-/// How long a trim takes to find the free blocks of a database, while the state machine keeps writing.
+/// The simulated time that a trim needs to find the unused blocks of a database, before it gives them back to the file
+/// system. The state machine keeps writing during this time.
 const TRIM_TIME: Duration = Duration::from_millis(50);
 
-/// The threads of a process, beside that of the engine.
+/// Identifies one of the simulated threads of a process, other than the engine thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Worker {
     Log,
@@ -66,7 +68,7 @@ pub(crate) enum Exit {
     MachineFailed(String),
 }
 
-/// Waits for the next turn of the engine. A call is identified by the number of its ticket.
+/// An input that is queued for the engine's next turn. The `u64` in `Call` is the number of the call's ticket.
 #[derive(Debug)]
 pub(crate) enum Input {
     Packet(Pid, Bytes),
@@ -76,7 +78,7 @@ pub(crate) enum Input {
     Shutdown,
 }
 
-/// A command on its way into the queue of a process.
+/// A proposed command that has not entered the command queue of its process yet.
 pub(crate) struct Submission {
     /// The number of its ticket.
     pub ticket: u64,
@@ -88,40 +90,45 @@ pub(crate) struct Process {
     pub parts: ProcessParts<SimulatedFiles>,
     /// The [`Host`] of the state machine.
     pub machine: Arc<dyn Any>,
-    /// The configuration file at the start.
+    /// The configuration file with which this process was started.
     pub file: Servers,
     pub url: String,
     pub key: Option<Key>,
     /// The peers of the transport.
     pub peers: Servers,
-    /// When the connection to each peer with a changed url is made.
+    /// For each peer whose url has changed, the time at which the connection to the new url is established.
     pub connecting_until: BTreeMap<Pid, Duration>,
-    /// The links that the transport did not report as down, with the start numbers of the peers.
+    /// The links that the transport has reported as up or one-way. Each is stored with the peer's `Server::starts` at
+    /// the time of the report, which reveals whether the peer has restarted since.
     pub links: BTreeMap<Pid, (Link, u64)>,
     pub inputs: Vec<Input>,
     pub commands: CommandQueue,
-    /// The commands that found the queue full. Their callers try again, in order, whenever it may have space.
+    /// The commands that have not entered `commands` yet, because that queue was full. They are submitted again, in
+    /// order, whenever the queue may have space.
     pub retries: VecDeque<Submission>,
     pub reads: ReadQueue,
-    /// Receives a notification when these need a turn of the engine.
+    /// Receives a notification when `commands` or `reads` needs the engine to take a turn.
     pub signal: Receiver<()>,
-    /// Stands for the start of the virtual time.
+    /// The `Instant` that represents virtual time zero. The command queue takes an `Instant`, so it gets this value
+    /// plus the virtual time.
     epoch: Instant,
     pub calls: BTreeMap<CallId, u64>,
     /// The answers to the inquiries, by their ids.
     pub answers: BTreeMap<InquiryId, InquiryResult>,
     /// The last entry that the state machine applied.
     pub applied: Index,
-    /// The slow command that the state machine works on. Its job really runs at once, after the last of them.
+    /// The index of the command that a slow state machine pretends to be applying. Only this index advances while the
+    /// simulated time passes. The whole job is really applied in one step, after the delay of its last command.
     current_command: Index,
-    /// When the engine needs its next turn.
+    /// The virtual time at which the engine needs its next turn.
     pub next_turn: Duration,
     pub last_turn: Duration,
     reports: Vec<JobResult>,
     log_jobs: Vec<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
     snapshot_jobs: VecDeque<SnapshotJob>,
-    /// A trim takes two steps, so that the state machine can write between them.
+    /// The second half of a database trim that is in progress. A trim is split into two steps, so that the state
+    /// machine can write between them, as it can on a real server.
     trim: Option<PendingTrim>,
     read_jobs: VecDeque<ReadJob>,
     is_busy: [bool; Worker::ALL.len()],
@@ -129,13 +136,13 @@ pub(crate) struct Process {
     pub audit: Audit,
 }
 
-/// What the clocks of a server show to its engine at the beginning of a turn.
+/// The readings of a server's clocks, which the engine receives at the beginning of a turn.
 #[derive(Clone, Copy)]
 pub(crate) struct Clocks {
     pub wall: Timestamp,
     /// The time since the last turn, according to the monotonic clock.
     pub elapsed: Duration,
-    /// The speed of that clock, which is 100 if it is right.
+    /// The speed of the monotonic clock, as a percentage of the true speed.
     pub percent: u32,
 }
 
@@ -146,11 +153,11 @@ pub(crate) struct FinishedJob {
     outcomes: Vec<Arc<Outcomes>>,
     /// How long the worker waits before its next job.
     pub pause: Duration,
-    /// The engine needs a turn now.
+    /// Whether the engine must be woken at once to handle the result.
     pub is_urgent: bool,
 }
 
-/// Starts the processes of one version of an application.
+/// One version of an application. It creates the state machine for each new process that runs this version.
 pub(crate) struct Program {
     pub version: u32,
     pub machine: MachineKind,
@@ -159,7 +166,7 @@ pub(crate) struct Program {
 
 type Open = dyn FnMut(&SharedStore<SimulatedFiles>, &Settings) -> io::Result<OpenMachine>;
 
-/// Two references to the [`Host`] of a state machine.
+/// A state machine's [`Host`], as two trait objects: one for applying entries, and one that tests downcast for reading.
 struct OpenMachine {
     applied: Arc<dyn DynMachine>,
     readable: Arc<dyn Any>,
@@ -190,7 +197,7 @@ impl Process {
             Owner { pid, cluster_name: None, machine: program.machine, new_member, listed_servers };
         let (engine, signal) = Signal::new();
         let commands = CommandQueue::new(engine.clone(), &setup.settings);
-        // The memory of the real machine must not affect a simulation.
+        // Pretend that memory is unlimited, so that the simulation does not depend on the machine that runs it.
         let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
         let file = setup.listed.clone();
@@ -236,7 +243,8 @@ impl Process {
         keys.is_some_and(|keys| key.map_or(keys.is_empty(), |key| keys.contains(key)))
     }
 
-    /// Gives the engine a turn, and queues its jobs. Returns the rest of its output.
+    /// Runs one turn of the engine, and queues the resulting jobs for the workers. Returns the rest of the engine's
+    /// output, such as packets and events.
     pub(crate) fn turn(&mut self, now: Duration, clocks: Clocks) -> Output {
         let engine = &mut self.parts.engine;
         engine.handle_progress(Index(self.current_command.0.saturating_sub(1)));
@@ -286,7 +294,8 @@ impl Process {
         output
     }
 
-    /// Lets an idle worker begin its next job. Returns whether there is one.
+    /// Marks a worker as busy if it is idle and has a job. Returns `true` in that case, and the caller must then
+    /// schedule `end_work`, which actually runs the job.
     pub(crate) fn begin_work(&mut self, worker: Worker) -> bool {
         if self.is_busy[worker as usize] {
             return false;
@@ -306,7 +315,8 @@ impl Process {
         self.is_busy[worker as usize]
     }
 
-    /// Moves on to the next command in the job of the state machine. Returns whether there is one.
+    /// Advances `current_command` to the next command of the pending apply job. Returns `false` if the job has no more
+    /// commands.
     pub(crate) fn begin_command(&mut self) -> bool {
         let Some(ApplyJob::Apply(entries)) = self.apply_jobs.front() else { return false };
         let next = self.current_command.max(self.applied).next();
@@ -326,7 +336,8 @@ impl Process {
         }
     }
 
-    /// Completes the job of a worker.
+    /// Runs the job that a worker has begun, and marks the worker as idle. A job takes effect all at once, at the end
+    /// of its simulated duration.
     pub(crate) fn end_work(&mut self, worker: Worker) -> Result<FinishedJob, Exit> {
         self.is_busy[worker as usize] = false;
         let mut work = FinishedJob::default();
@@ -344,7 +355,7 @@ impl Process {
         Ok(work)
     }
 
-    /// Passes the outcomes of a job to the callers.
+    /// Passes the outcomes of the commands that a job has applied to the callers who proposed them.
     pub(crate) fn complete(&self, work: &mut FinishedJob, now: Duration) {
         for outcomes in work.outcomes.drain(..) {
             self.commands.complete(outcomes, self.epoch + now).expect("the outcomes have a batch");
@@ -391,8 +402,8 @@ impl Process {
             Worker::Reader => {
                 let Some(mut job) = self.read_jobs.pop_front() else { return Ok(None) };
                 if let ReadJob::Entries { committed, .. } = &mut job {
-                    // Even the last segment can contain compacted entries. Scenarios without a history rely on
-                    // snapshots.
+                    // A test sets `history_bytes` to 0 to force followers to catch up from a snapshot. But even the
+                    // newest segment can still contain compacted entries, so make the read find none of them.
                     if self.parts.engine.settings().history_bytes == 0 {
                         *committed = Terms::default();
                     }
@@ -426,7 +437,7 @@ impl Process {
         }
     }
 
-    /// Completes the writes after the engine stops.
+    /// Finishes the queued log writes after the engine has stopped, and runs the log maintenance one last time.
     pub(crate) fn finish(&mut self) -> Result<(), Exit> {
         loop {
             let work = self.end_work(Worker::Log)?;

@@ -1,4 +1,4 @@
-//! The machine of a simulated server. It outlives its processes.
+//! The simulated computer on which a server runs. Its disk, clocks and settings survive restarts of the process.
 
 use std::time::Duration;
 
@@ -10,60 +10,63 @@ use crate::membership::{Address, Key, Servers};
 use crate::storage::SimulatedDisk;
 use crate::timestamp::Timestamp;
 
-/// The time of day at which a simulation begins.
+/// The wall-clock time at which a simulation begins, measured from the Unix epoch.
 pub(crate) const EPOCH: Duration = Duration::from_secs(1_700_000_000);
 
 pub(crate) const DISK_DELAY: Duration = Duration::from_micros(500);
 pub(crate) const APPLY_DELAY: Duration = Duration::from_micros(20);
 
-/// How often a blocked state machine looks whether the query ended. A test can end it early.
+/// How often a state machine that is blocked by a query checks `blocked_until` again. It polls because a test may end
+/// the query early by lowering that field.
 const QUERY_POLL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Server {
     pub disk: SimulatedDisk,
-    /// The configuration file of the next process. It listens at its own url in this file.
+    /// The configuration file for the next start. The new process listens at the url that this file lists for it.
     pub file: Servers,
-    /// The key of the next process.
+    /// The key that the server will use at its next start.
     pub key: Option<Key>,
     pub is_join_only: bool,
-    /// The priority of the next process.
+    /// The leader priority that the server will use at its next start.
     pub leader_priority: u8,
-    /// The program of the next process, if it is not that of the cluster.
+    /// The program that the server will run at its next start, or `None` for the cluster's default program.
     pub program: Option<Program>,
-    /// The wall clock at the beginning of the simulation.
+    /// The server's wall clock shows this offset plus the virtual time.
     pub clock_offset: Duration,
-    /// The speed of both clocks while a process runs. At 100, they keep their offset.
+    /// The speed of the wall clock and the monotonic clock while a process runs, as a percentage of the true speed. At
+    /// 100, the clocks do not drift.
     pub clock_percent: u32,
-    /// The monotonic clock jumps this far before the next turn.
+    /// How far the monotonic clock will jump forward before the engine's next turn.
     pub clock_jump: Duration,
-    /// How much the monotonic clock has gained by drifts and jumps, not counting what it has lost.
+    /// The total time by which the monotonic clock has run ahead, through drift and jumps. Periods in which the clock
+    /// ran slow are not subtracted.
     pub clock_gain: Duration,
     /// How long a write to the disk takes.
     pub disk_delay: Duration,
     /// How long the state machine takes for a job.
     pub apply_delay: Duration,
-    /// How much longer it takes for each command of a job.
+    /// The extra time that the state machine takes for each command in a job, on top of `apply_delay`.
     pub command_delay: Duration,
     /// A query blocks the state machine until this time.
     pub blocked_until: Duration,
-    /// How much longer it takes to write or to load a snapshot.
+    /// The extra time that a job takes if it writes or loads a snapshot.
     pub snapshot_delay: Duration,
-    /// How long the engine takes to wake up. The inputs of that time share a turn.
+    /// How long the engine takes to wake up. All inputs that arrive during this delay are handled in the same turn.
     pub turn_delay: Duration,
     pub process: Option<Box<Process>>,
-    /// How many processes were started.
+    /// How many times this server has been started. The value also identifies its current process.
     pub starts: u64,
-    /// The events of all processes.
+    /// The events that this server has published, across all of its restarts.
     pub events: Vec<Event>,
     /// Why each process ended.
     pub exits: Vec<Exit>,
     pub suspended_until: Duration,
-    /// The earliest turn in the agenda.
+    /// The time of the earliest engine turn that is scheduled for this server, or `Duration::MAX` if none is.
     pub planned_turn: Duration,
 }
 
 impl Server {
-    /// Returns a server that uses its first key in the file.
+    /// Returns a stopped server. Its key is the first one that `file` lists for `pid`, if there is any.
     pub(crate) fn new(pid: Pid, file: Servers, disk: SimulatedDisk) -> Self {
         Self {
             disk,
@@ -98,7 +101,8 @@ impl Server {
         if is_long { delay + self.snapshot_delay } else { delay }
     }
 
-    /// Returns how long the state machine needs for its next step, unless its job can end now.
+    /// Returns how much longer the current apply job must wait, because a query blocks the state machine or because the
+    /// job has another slow command. Returns `None` if the job can finish now.
     pub(crate) fn continue_applying(&mut self, now: Duration) -> Option<Duration> {
         if now < self.blocked_until {
             return Some(QUERY_POLL);
@@ -107,7 +111,7 @@ impl Server {
         (is_slow && self.process.as_mut()?.begin_command()).then_some(self.command_delay)
     }
 
-    /// Lets the clocks drift and jump for the true time since the last turn, and reads them.
+    /// Applies the drift since `last_turn` and any pending jump to the server's clocks, and returns their readings.
     pub(crate) fn read_clocks(&mut self, now: Duration, last_turn: Duration) -> Clocks {
         let percent = self.clock_percent;
         let true_time = now - last_turn;

@@ -1,8 +1,8 @@
-//! Finds the mistakes in a user's state machine.
+//! Finds bugs in a user's state machine by applying random logs to it.
 //!
-//! Faults of servers reach a state machine only as entries and snapshots, so the simulation needs
-//! no cluster: it generates logs, and takes a snapshot after each entry. That is faster, and a log
-//! can be shrunk.
+//! This simulation needs no cluster, because a state machine sees nothing but entries and snapshots, whatever faults
+//! the servers suffer. It therefore generates logs directly, and takes a snapshot after each entry. This is faster than
+//! simulating a cluster, and a failing log can be shrunk to a few entries.
 
 mod clock;
 mod copies;
@@ -102,7 +102,7 @@ pub struct Simulation<M: StateMachine> {
 
 type NewCommand<M, C> = dyn Fn(&M, &mut Rng) -> C;
 
-/// A generated log. It ends early if a check fails.
+/// A generated log, and the check that it failed, if any. The log ends at the entry that failed the check.
 struct Exploration {
     log: Vec<Step>,
     finding: Option<Finding>,
@@ -202,7 +202,9 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
                 if reproduce(&log, finding.check, |log| self.replay(log)).is_some() {
                     return Err(FailedLog { log, finding }.shrink(seed, |log| self.replay(log)));
                 }
-                // Perhaps a second just ended. The check of the clock can shrink that.
+                // The failure cannot be reproduced. The state machine may read the wall clock in whole seconds, and a
+                // second may have ended between two copies. `clock::check` below can reproduce and shrink such a
+                // failure, so keep this one only as a fallback.
                 unrepeatable.get_or_insert(Failure::new(seed, &log, finding));
             } else {
                 extremes.search(seed, &log)?;
@@ -222,7 +224,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         result.map_err(|finding| Failure::new(self.seeds.start, NO_ENTRIES, finding))
     }
 
-    /// Generates a log, up to the first failed check. Fails if a generated command is invalid.
+    /// Generates and checks a log, and stops at the first failed check. Returns an error only if a generated command is
+    /// itself invalid, for example because it cannot be encoded.
     fn explore(&self, seed: u64) -> Result<Exploration, Failure> {
         let mut copies = Copies::new(&self.subject);
         let mut generator = Generator::new(seed, copies.version(), self.entries);
@@ -241,7 +244,7 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         Ok(Exploration { log, finding: None })
     }
 
-    /// Returns the log up to the first failed check.
+    /// Replays a log with all checks. If a check fails, returns the log up to and including the failing entry.
     fn replay(&self, log: &[Step]) -> Option<FailedLog> {
         let mut copies = Copies::new(&self.subject);
         for (position, step) in log.iter().enumerate() {
@@ -252,7 +255,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         None
     }
 
-    /// Returns the log up to the first entry that a single copy cannot apply.
+    /// Replays a log on a single copy, without comparisons or invariants. If an entry fails, for example with a panic,
+    /// returns the log up to and including that entry.
     fn replay_alone(&self, log: &[Step]) -> Option<FailedLog> {
         let mut machine = (self.subject.machine)();
         for (position, step) in log.iter().enumerate() {

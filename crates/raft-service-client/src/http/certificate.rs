@@ -11,12 +11,13 @@ pub(super) fn explain_refusal(error: &ureq::Error) -> Option<String> {
     };
     let rustls::Error::InvalidCertificate(cause) = cause else { return None };
     let explanation = match cause {
-        // A signature is also bad if the server's certificate names a trusted issuer, but another key has signed it.
+        // `BadSignature` needs the same advice as an unknown issuer. It occurs if the certificate's issuer has the same
+        // name as a trusted authority, but a different key.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "no authority that this client trusts has signed it; pass the certificate of its issuer to \
              `Builder::root_certificate`, or the certificate itself if it is self-signed"
         }
-        // rustls passes this error on from its verifier without a variant of its own.
+        // rustls has no variant for this error of its certificate verifier, so recognize the error by its `Debug` text.
         CertificateError::Other(cause) if format!("{cause:?}").contains("CaUsedAsEndEntity") => {
             "it is marked as a certificate authority, which `openssl req -x509` does by default; issue it again with \
              `-addext basicConstraints=CA:FALSE`"

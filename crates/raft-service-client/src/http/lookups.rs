@@ -1,4 +1,4 @@
-//! Runs the system's resolver on background threads, because it blocks and cannot time out.
+//! Runs DNS lookups on background threads, because the system's resolver blocks and accepts no timeout.
 
 use std::io;
 use std::net::ToSocketAddrs;
@@ -13,13 +13,15 @@ use crate::url::Url;
 
 #[derive(Default)]
 pub(super) struct Lookups {
-    /// Contains at most one element for each url, since its next lookup starts only after this one was taken.
+    /// The results that have not been taken yet. There is at most one for each url, because the next lookup of a url
+    /// starts only after the previous result was taken.
     finished: Mutex<Vec<FinishedLookup>>,
     has_finished: Condvar,
 }
 
 impl Lookups {
-    /// Starts a thread that ends with its lookup. Nothing joins it, so a dead name server cannot block a drop.
+    /// Starts a thread that performs one lookup and then exits. The thread is never joined, so dropping the client does
+    /// not block even if a name server never answers.
     pub(super) fn start(self: &Arc<Self>, index: usize, url: Url) -> io::Result<()> {
         let lookups = Arc::clone(self);
         thread::Builder::new().name("raft-service-client-dns".to_owned()).spawn(move || {

@@ -1,7 +1,7 @@
 //! Keeps a pool of connections for each address.
 //!
-//! `ureq` pools connections by host name, and chooses among the addresses by itself. To let the client choose, each
-//! address gets its own agent, whose resolver knows only that address.
+//! `ureq` pools connections by host name, and decides by itself which address of the host it connects to. This client
+//! needs to choose the address, so each address gets its own `ureq` agent, whose resolver returns only that address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,13 +18,16 @@ use ureq::unversioned::transport::{
     ConnectionDetails, Connector, NextTimeout, RustlsConnector, TcpConnector, Transport,
 };
 
-/// Up to this many threads can share a client, and each still finds an open connection.
+/// How many idle connections are kept for each address. Up to this many threads can share a client without having to
+/// reconnect for their requests.
 const MAX_IDLE_CONNECTIONS: usize = 64;
 
-/// Many load balancers close a connection after 60 s. A request that crosses their close would be ambiguous.
+/// How long an idle connection is kept. Many load balancers close an idle connection after 60 s, so the client stops
+/// using it earlier. If a command were sent just as the load balancer closes the connection, the client could not tell
+/// whether the command arrived.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(50);
 
-/// Each connection uses two buffers of this size. They also limit the headers.
+/// The size of each connection's input buffer and output buffer. The HTTP headers must fit into these buffers.
 const BUFFER_BYTES: usize = 32 << 10;
 
 pub(super) struct Pools {
@@ -41,7 +44,8 @@ struct Pool {
 #[derive(Debug)]
 struct FixedAddress(SocketAddr);
 
-/// Gives all connections one TLS configuration, so that they parse the roots once and can resume sessions.
+/// Gives all connections one TLS configuration, so that the root certificates are parsed only once and TLS sessions can
+/// be resumed.
 #[derive(Clone, Debug, Default)]
 struct SharedTls(Arc<RustlsConnector>);
 
@@ -110,7 +114,8 @@ impl<In: Transport> Connector<In> for SharedTls {
         tcp: Option<In>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
         let details = ConnectionDetails {
-            // `ureq` caches nothing for a request with settings of its own. Ours differ only in their timeouts.
+            // `ureq` does not cache the TLS configuration for a request that overrides any of the agent's settings. Our
+            // requests override only timeouts, which do not affect TLS, so clear this flag to enable the cache.
             request_level: false,
             addrs: details.addrs.clone(),
             current_time: Arc::clone(&details.current_time),

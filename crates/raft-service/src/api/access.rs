@@ -30,7 +30,7 @@ pub enum Access {
     Anyone,
 }
 
-/// The authorization that the sender of a request proved.
+/// The result of authenticating a request. It tells who the caller is, and what the caller may do.
 pub(super) enum Grant<'a> {
     /// The server runs without tokens.
     Open,
@@ -76,8 +76,8 @@ impl Grant<'_> {
         }
     }
 
-    /// Reads a body, unless the token is revoked first. A client could otherwise outlast its revocation by sending
-    /// slowly.
+    /// Awaits `read_body`, but fails as soon as the token is revoked. Otherwise a client could begin a request, send
+    /// the body slowly, and have the request executed well after its token was revoked.
     pub(super) async fn unless_revoked<T>(
         &self,
         read_body: impl Future<Output = Result<T, Failure>>,
@@ -99,16 +99,19 @@ impl Grant<'_> {
     }
 }
 
-/// Refuses requests from web pages of other sites. Browsers always send `Host`, and `Origin` with each POST.
+/// Refuses requests from web pages of other sites. A missing header is accepted, because browsers send `Host` with
+/// every request and `Origin` with every POST.
 fn check_site(headers: &HeaderMap, public_urls: &[Uri], origins: &Origins) -> Result<(), Failure> {
     if let Some(host) = headers.get(HOST) {
-        // A page can only rebind a name, so each address is safe here.
+        // This check prevents DNS rebinding, in which a hostile page makes its own host name resolve to this machine.
+        // That attack needs a name, so any IP address is accepted as the `Host`.
         if !is_socket_address(host) && !is_own(host, public_urls, |_| true) {
             let detail = "the Host must be localhost, an IP address, or that of a `public_url`";
             return Err(Failure::new(Code::Forbidden, detail));
         }
     }
-    // The content type does not protect `/v1/ids`, which has no body.
+    // Check the origin too. Commands and queries require a content type that a browser sends to another site only with
+    // that site's consent. But `/v1/ids` requires no content type, so any web page could call it.
     if let Some(origin) = headers.get(ORIGIN) {
         let is_allowed = origins.find(headers).is_some();
         if !is_allowed && !is_own(origin, public_urls, |address| address.is_loopback()) {
@@ -118,7 +121,8 @@ fn check_site(headers: &HeaderMap, public_urls: &[Uri], origins: &Origins) -> Re
     Ok(())
 }
 
-/// Recognizes the most common `Host` without parsing a URI.
+/// Returns whether the `Host` is an IP address with a port. This is a fast path for the most common case, which avoids
+/// parsing a URI.
 fn is_socket_address(host: &HeaderValue) -> bool {
     host.to_str().is_ok_and(|host| host.parse::<SocketAddr>().is_ok())
 }

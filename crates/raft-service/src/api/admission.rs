@@ -11,17 +11,18 @@ use crate::format::Payload;
 /// How long a request waits for the cluster and for the user's code.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How much of that time a request may spend in a queue. It is refused after that, since an overloaded server
-/// would otherwise work only on requests whose clients are about to give up.
+/// How much of `REQUEST_TIMEOUT` a request may spend in a queue. A request that waits longer is refused. Otherwise an
+/// overloaded server would work only on requests whose clients are about to give up.
 pub(super) const MAX_QUEUE_TIME: Duration = Duration::from_secs(2);
 
-/// The limits for commands, and separately for plain queries.
+/// The limits for commands, for plain queries, and for requests for ids. Each of the three kinds is counted separately.
 pub(super) const REQUEST_LIMITS: Limits = Limits { small_requests: 8_192, large_bytes: 32 << 20 };
 
 /// The largest body of a small request.
 const SMALL_BYTES: usize = 4 << 10;
 
-/// Small and large requests count against separate limits. Otherwise a few large ones could keep out all others.
+/// Limits the requests that wait in the server. Small requests are limited by their number, and large requests by their
+/// total size. With a single limit, a few large requests could use it up and keep out all other requests.
 #[derive(Debug)]
 pub(super) struct RequestLimiter {
     small_requests: Arc<Semaphore>,
@@ -32,11 +33,11 @@ pub(super) struct RequestLimiter {
 pub(super) struct Limits {
     /// How many small requests may wait.
     pub small_requests: usize,
-    /// The limit in bytes for the bodies of all other requests.
+    /// How many bytes the bodies of all waiting large requests may have in total.
     pub large_bytes: usize,
 }
 
-/// A body that counts towards a limit, for as long as a task or a queue holds it.
+/// The body of an admitted request. It counts towards the limits of its `RequestLimiter` until it is dropped.
 #[derive(Debug)]
 pub(super) struct Admitted {
     pub payload: Payload,

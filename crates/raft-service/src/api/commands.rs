@@ -1,7 +1,8 @@
-//! Admits commands, and sees each admitted one through to its response.
+//! Queues commands, proposes them, and waits for their responses.
 //!
-//! A command waits in a queue before it is proposed, because that is the last moment at which a refusal is harmless.
-//! Once it is proposed, the server keeps its response, which may be the only copy.
+//! Under load, a command waits in a queue before it is proposed. Up to that point the server can refuse the command
+//! without harm, because the command has had no effect. Once a command is proposed, the server accepts its response
+//! even if the memory budget for responses is exhausted, because there may be no other copy of that response.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,22 +20,27 @@ use crate::failure::{Applied, Failure};
 use crate::format::Payload;
 use crate::pool::Pool;
 
-/// A server that finishes none of its commands for this long is not merely slow. Its disk or its `apply` may hang.
+/// If commands are in flight and none of them finishes for this long, the server counts as stalled rather than slow.
+/// For example, its disk or the user's `apply` may hang.
 const MAX_STALL: Duration = REQUEST_TIMEOUT.saturating_sub(MAX_QUEUE_TIME);
 
-/// How long a command waits even though other commands finish. Its own decoding or its `check` may hang.
+/// How long a request waits for its response while other commands keep finishing. This limit is needed because a single
+/// command can hang on its own, in the user's code that decodes or checks it.
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(35);
 
-/// How long a command waits in the queue while others are being refused. A queue absorbs a burst, but under lasting
-/// overload it never drains, and every command would spend [`MAX_QUEUE_TIME`] of its client's patience in it.
+/// The shorter limit on the time in the queue, which applies if another command has recently timed out there.
+///
+/// A long queue helps to absorb a burst. Under lasting overload, however, the queue never drains, and without this
+/// limit every command would wait in it for the full [`MAX_QUEUE_TIME`].
 const OVERLOAD_QUEUE_TIME: Duration = Duration::from_millis(500);
 
-/// Commands share no limit and no thread with queries, so that readers cannot keep out writers.
+/// Executes commands. Commands have their own limits and threads, separate from those of queries, so that a flood of
+/// queries cannot starve them.
 pub(super) struct Commands {
     backend: Arc<dyn Backend>,
     pool: Pool,
     admission: RequestLimiter,
-    /// When a command was last refused because it waited too long.
+    /// The last time at which a command was refused because it had waited too long in the queue.
     last_refusal: Mutex<Option<Instant>>,
     concurrency: Arc<ConcurrencyLimit>,
     responses: Arc<ResponseBudget>,
@@ -66,7 +72,8 @@ impl Commands {
             *self.last_refusal.lock() = Some(Instant::now());
             return Err(self.refusal());
         };
-        // The cluster keeps working on a command whose client gave up, so it must keep counting.
+        // Run the task to completion even if the client disconnects. The cluster keeps working on the command in that
+        // case, so the command must keep counting against the limits.
         let execution =
             self.pool.spawn_to_completion(self.execution(caller, id, command, in_flight));
         tokio::select! {
@@ -76,8 +83,11 @@ impl Commands {
         }
     }
 
-    /// Waits until a response to a proposed command becomes unlikely. As long as earlier commands finish, it will
-    /// finish too. Giving up then would discard its response, and the retry would add to the load.
+    /// Completes when the request should stop waiting for the response to its command.
+    ///
+    /// This waits for `REQUEST_TIMEOUT`, and then keeps waiting as long as other commands finish, up to about
+    /// `MAX_RESPONSE_TIME`. While the server makes progress, this command will probably finish too. A timeout would
+    /// only discard its response, and the client's retry would add to the load.
     async fn give_up(&self, arrival: Instant) {
         sleep_until(arrival + REQUEST_TIMEOUT).await;
         while self.concurrency.stall() < MAX_STALL && arrival.elapsed() < MAX_RESPONSE_TIME {
@@ -98,7 +108,8 @@ impl Commands {
         permit.start()
     }
 
-    /// Explains why a command never left the queue. The clients of a stalled server should move to another one.
+    /// Returns the error for a command that timed out in the queue. If this server is stalled, the error tells the
+    /// client to try another server. If it is only overloaded, the error tells the client to retry after a pause.
     fn refusal(&self) -> Failure {
         if self.concurrency.stall() >= MAX_STALL {
             return Failure::timed_out();
@@ -106,7 +117,8 @@ impl Commands {
         Failure::overloaded()
     }
 
-    /// Returns the future that runs the user's code.
+    /// Returns a future that proposes the command and waits for its response. The future runs the user's code, so it
+    /// must be spawned on the pool.
     fn execution(
         &self,
         caller: Caller,
@@ -118,11 +130,13 @@ impl Commands {
         let responses = Arc::clone(&self.responses);
         async move {
             let submitted = backend.submit(&caller, id, &command.payload)?;
-            // The replica owns this task while the command waits, so the task must not own the replica.
+            // While the command is pending, the replica holds the waker of this task, which keeps the task alive. Drop
+            // the task's reference to the replica, because the two would otherwise form a reference cycle.
             drop(backend);
             let Committed { response, index } = submitted.await?;
             let response_bytes = response.len();
-            // The response must count before the next command starts.
+            // Charge the response to the budget first. `finish` lets the next command start, and that command must see
+            // how much of the budget is really left.
             let response = responses.store(response);
             in_flight.finish(response_bytes);
             drop(command);

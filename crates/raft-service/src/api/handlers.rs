@@ -35,13 +35,15 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 
 pub(super) struct Handlers {
     pub leader: Leader,
-    /// Clients should move to other servers, but are still served.
+    /// Requested when the server begins to drain. The server keeps serving its clients, but asks them to move to other
+    /// servers.
     pub drain: Stop,
-    /// Watches must end.
+    /// Requested when the server stops listening. This ends all watches.
     pub stop: Stop,
     backend: Arc<dyn Backend>,
     commands: Commands,
-    /// Writers need ids, so readers must not be able to use up this limit.
+    /// Limits the requests for new ids. This is separate from the limit for queries, because clients need ids to send
+    /// commands, and a flood of queries must not block commands.
     id_admission: RequestLimiter,
     query_admission: RequestLimiter,
     queries: Arc<Queries>,
@@ -126,7 +128,8 @@ impl Handlers {
         let format = query.format;
         let news = tokio::select! {
             () = self.stop.requested() => return Err(Failure::stopping()),
-            // The other servers may have changed the state meanwhile, and the client must learn that from them.
+            // End the watch if this server is cut off from the cluster. The other servers may keep changing the state,
+            // and the client can see those changes only if it moves to one of those servers.
             () = self.leader.lost() => return Err(Failure::cut_off()),
             failure = grant.revoked() => return Err(failure),
             news = self.watches.watch(grant.caller(), query, watch) => news?,
@@ -142,7 +145,8 @@ impl Handlers {
         request: &mut Request,
         grant: &Grant<'_>,
     ) -> Result<Response, Failure> {
-        // Some clients send `{}`. The connection stays usable only if that is read.
+        // This path needs no body, but some clients send `{}`. Read the body anyway, because the connection cannot be
+        // reused otherwise.
         grant.unless_revoked(request::take_body(request)).await?;
         self.check_contact()?;
         let _permit = self.id_admission.reserve(0)?;
@@ -157,7 +161,8 @@ impl Handlers {
         self.backend.cluster_time()
     }
 
-    /// Sends clients to other servers, and tells the cluster not to count on this one.
+    /// Starts asking clients to move to other servers, and announces to the cluster that this server will soon shut
+    /// down.
     pub(super) fn begin_drain(&self) {
         self.drain.request();
         self.backend.announce_shutdown();
@@ -168,7 +173,8 @@ impl Handlers {
             return Err(Failure::stopping());
         }
         if !self.readiness.is_ready(&*self.backend) || self.leader.is_cut_off() {
-            // The cause may name files and addresses, and the client presented no token.
+            // Do not reveal the cause. It may contain file names and addresses, and anyone can call this path without a
+            // token.
             let detail = "this server is not ready; `raftctl ready` says why";
             return Err(Failure::new(Code::Unavailable, detail));
         }
@@ -189,7 +195,8 @@ impl Handlers {
         Ok(response::ok(OPEN_METRICS, self.scrapes.scrape().await?))
     }
 
-    /// Refuses a request at once if it would only wait for its timeout.
+    /// Fails if this server is cut off from the cluster. The request could only time out here, so the client is better
+    /// off trying another server at once.
     fn check_contact(&self) -> Result<(), Failure> {
         if self.leader.is_cut_off() {
             return Err(Failure::cut_off());

@@ -1,4 +1,4 @@
-//! Follows the events of the replica: who leads, and whether the replica still runs.
+//! Follows the replica's events to track which server is the leader, and whether the replica is still running.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -12,7 +12,8 @@ use tokio::sync::watch;
 
 use crate::error::{Context, Error};
 
-/// A server that knows of no leader for this long is cut off. A failover usually takes less than a second.
+/// A server that has known no leader for this long considers itself cut off from the cluster. For comparison, a
+/// failover usually takes less than a second.
 const MAX_ELECTION_TIME: Duration = Duration::from_secs(3);
 
 /// The `public_url`s of a configuration.
@@ -47,14 +48,15 @@ impl PublicUrls {
     }
 }
 
-/// The leader, as far as this server knows it. The sender is dropped when the replica stops.
+/// Tells which server this server currently knows as the leader. The channel inside closes when the replica stops.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader(watch::Receiver<Contact>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Contact {
     Leader(Pid),
-    /// There is no leader, but an ordinary election may still be under way. Requests wait for it.
+    /// No leader is known, but an ordinary election may still be under way. Requests are accepted, and wait for the new
+    /// leader.
     Election,
     /// There has been no leader for [`MAX_ELECTION_TIME`].
     CutOff,
@@ -81,7 +83,8 @@ impl Leader {
         self.0.borrow().leader()
     }
 
-    /// Waits until the leader is as wanted. If the replica stops before that, this waits forever.
+    /// Waits until `is_wanted` returns true for the current leader, which is `None` while no leader is known. If the
+    /// replica stops first, this waits forever.
     pub(crate) async fn wait_until(&self, is_wanted: impl Fn(Option<Pid>) -> bool) {
         let has_stopped =
             self.0.clone().wait_for(|contact| is_wanted(contact.leader())).await.is_err();
@@ -110,7 +113,7 @@ impl Leader {
     }
 }
 
-/// Runs until the replica stops.
+/// Updates `contact` from the replica's events, until the replica stops.
 fn follow(events: &Receiver<Event>, contact: &watch::Sender<Contact>) {
     let mut election_end = after(MAX_ELECTION_TIME);
     loop {

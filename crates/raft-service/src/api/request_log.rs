@@ -18,14 +18,16 @@ use crate::listener::ClientAddress;
 
 const TARGET: &str = "raft_service::requests";
 
-/// How many refusals are logged as warnings in each [`WINDOW`]. Anyone can cause them, so they must not fill the disk.
+/// How many denied requests are logged as warnings in each [`WINDOW`]. Anyone can send a request with a wrong token, so
+/// without this limit an attacker could fill the disk with warnings.
 const MAX_WARNINGS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct RequestLog(Mutex<WarningLimit>);
 
-/// The line of one request. Dropping it writes it, so the log also records the commands of clients that disconnected.
+/// Collects the fields of the log line for one request. The line is written when this value is dropped, so a request is
+/// logged even if its client disconnects and the handler is cancelled.
 pub(super) struct LogLine<'a> {
     log: &'a RequestLog,
     endpoint: Endpoint,
@@ -33,7 +35,9 @@ pub(super) struct LogLine<'a> {
     pub arrival: Instant,
     pub caller: Option<Caller>,
     pub request_id: Option<RequestId>,
-    /// The position of a successful attempt in the log. It is the command's `Entry::index` unless this is a retry.
+    /// For a successful command, the index in the Raft log of the entry that this request proposed. This is the
+    /// `Entry::index` with which the command was applied, unless the request is a retry of a command that was applied
+    /// earlier.
     pub index: Option<u64>,
     pub status: Option<StatusCode>,
     pub failure: Option<Code>,
@@ -43,7 +47,7 @@ pub(super) struct LogLine<'a> {
 struct WarningLimit {
     window_start: Option<Instant>,
     warnings: u32,
-    /// The refusals since the last warning.
+    /// How many denied requests were not logged as warnings since the last warning.
     suppressed: u64,
 }
 
@@ -75,11 +79,11 @@ impl LogLine<'_> {
 
 impl Drop for LogLine<'_> {
     fn drop(&mut self) {
-        // The probes are open to anyone, and would only hide the other lines.
+        // Do not log the health probes. Anyone may call them, and their lines would drown out the other requests.
         if self.endpoint.needed_right().is_none() {
             return;
         }
-        // The level of an event must be a constant.
+        // This is a macro because `tracing` requires the level of an event to be a constant.
         macro_rules! log {
             ($level:ident, $($rest:tt)+) => {
                 tracing::$level!(
@@ -106,8 +110,8 @@ impl Drop for LogLine<'_> {
 }
 
 impl WarningLimit {
-    /// Counts a refusal. If it should be logged as a warning, returns how many warnings were suppressed since the
-    /// previous one.
+    /// Counts a denied request. Returns `None` if the limit of warnings is reached. Otherwise the caller should log a
+    /// warning, and the result is the number of warnings that were suppressed since the previous one.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.window_start.is_none_or(|start| now >= start + WINDOW) {
             self.window_start = Some(now);

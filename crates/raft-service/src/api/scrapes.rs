@@ -1,4 +1,5 @@
-//! Collects the metrics on a thread of its own, once for all scrapes that wait together.
+//! Serves the requests for `/metrics`, which Prometheus calls scrapes. A dedicated thread collects the metrics, and
+//! scrapes that wait at the same time share one result.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use super::response_budget::{Content, ResponseBudget};
 use crate::failure::{Code, Failure};
 use crate::pool::Pool;
 
-/// Scrapes get their own thread and budget, because the metrics matter most when the server is overloaded.
+/// Serves scrapes with a thread and a response budget that no other requests use, because the metrics matter most when
+/// the server is overloaded.
 pub(super) struct Scrapes {
     pool: Pool,
     collector: Arc<Mutex<Collector>>,
@@ -45,7 +47,8 @@ impl Scrapes {
 }
 
 impl Collector {
-    /// Returns the first metrics that were finished after the arrival of a request.
+    /// Returns the metrics for a request that arrived at `arrival`. Reuses the latest result if it was completed after
+    /// that time, and collects the metrics again otherwise.
     fn collect(&mut self, arrival: Instant) -> Result<Content, Failure> {
         if let Some(latest) = self.latest.as_ref().filter(|latest| latest.finished > arrival) {
             return Ok(latest.content.clone());

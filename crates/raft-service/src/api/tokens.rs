@@ -24,7 +24,8 @@ pub struct Tokens {
     changes: watch::Sender<()>,
 }
 
-/// Reloads the tokens, and then wakes the waiting requests, whose tokens may be gone.
+/// Reloads the token file. After a change it wakes the requests that are in progress, so that each of them can check
+/// whether its token was revoked.
 pub(crate) struct TokenWatcher {
     pub file: Watcher<TokenFile>,
     changes: watch::Sender<()>,
@@ -39,14 +40,17 @@ pub(crate) struct Token {
     pub(super) caller: Caller,
 }
 
-/// The text of a token. The time of a lookup does not reveal how close a guess was, because a `HashMap` hashes with a
-/// random key, and secrets of the same length are compared in constant time.
+/// The text of a token.
+///
+/// Looking up a secret in the token table is safe against timing attacks: the duration does not reveal how close a
+/// guess was. This is because a `HashMap` hashes with a random key, and secrets of the same length are compared in
+/// constant time.
 #[derive(Clone)]
 pub(crate) struct Secret(Arc<str>);
 
 type TokenTable = HashMap<Secret, Arc<Token>>;
 
-/// The right that a request needs, or that a token grants. A greater right includes the lesser one.
+/// The right that a request needs, or that a token grants. `Write` includes `Read`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Right {
     Read,
@@ -99,7 +103,7 @@ impl Tokens {
         self.file.current().get(&token.secret).is_some_and(|listed| **listed == *token)
     }
 
-    /// Waits until [`contains`](Self::contains) is false.
+    /// Waits until the token is removed from the file, or until its right or its name changes.
     pub(super) async fn removed(&self, token: &Token) {
         // This cannot fail, since `self` holds a sender.
         let _ = self.changes.subscribe().wait_for(|()| !self.contains(token)).await;
@@ -157,7 +161,8 @@ fn warn_if_empty(tokens: &TokenTable) {
 
 fn parse(text: &str) -> Result<TokenTable, ParseError> {
     let lines = match secrets::lines(text) {
-        // Removing the last token must revoke it too, and must not prevent the next start.
+        // Accept a file without tokens. If that were an error, a reload would keep the old table, so the operator could
+        // not revoke the last token. The next start of the server would also fail.
         Err(SecretError::Missing) => Vec::new(),
         lines => lines?,
     };
@@ -182,7 +187,8 @@ fn parse_line(line: Line<'_>) -> Result<Token, ParseError> {
         [secret, name] => (secret, Right::Write, Some(name)),
         _ => return Err(ParseError::Syntax(line.number)),
     };
-    // `echo "$UNSET name=quality-assurance"` must not create a token that anyone can guess.
+    // Reject a line that begins with a name. A script that runs `echo "$TOKEN name=quality-assurance"` writes such a
+    // line if the variable is unset, and the name would otherwise become a token that is easy to guess.
     if secret.starts_with(NAME_PREFIX) {
         return Err(ParseError::Syntax(line.number));
     }

@@ -1,8 +1,11 @@
 //! Finds NaN and infinities in a value.
 //!
-//! Each comparison with NaN is false, so NaN passes a check such as `seconds < 1.0 || seconds > 60.0`, and may then
-//! make `apply` panic on all servers. It is not enough to look at the body of a request, because a large finite number
-//! becomes infinite in an `f32`. In a result, JSON would silently replace such a number by `null`.
+//! Requests must not contain such numbers. Every comparison with NaN is false, so a validation that rejects
+//! `seconds < 1.0 || seconds > 60.0` lets NaN through, and `apply` may then panic on all servers. The search runs on
+//! the decoded value rather than on the body, because a large finite number becomes infinite when it is decoded as an
+//! `f32`.
+//!
+//! Results are searched too if they are sent as JSON, because serde_json would silently encode such a number as `null`.
 
 use std::fmt::Display;
 
@@ -16,14 +19,15 @@ pub(super) fn has_only_finite_numbers(value: &impl Serialize) -> bool {
     !matches!(value.serialize(Search), Err(Error::NotFinite))
 }
 
-/// A serializer that looks at floats, and writes nothing.
+/// A serializer that produces no output, and fails at the first float that is not finite.
 struct Search;
 
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error("a number is not finite")]
     NotFinite,
-    /// The real encoder meets this error too, and reports it.
+    /// The value's `Serialize` implementation has failed. The search ignores this error, because the JSON or
+    /// MessagePack encoder will run into the same error and report it.
     #[error("the value cannot be encoded")]
     Unencodable,
 }
@@ -77,7 +81,8 @@ impl Serializer for Search {
         if number.is_finite() { Ok(()) } else { Err(Error::NotFinite) }
     }
 
-    /// The default would format each time or amount.
+    /// Skips values that serialize through `Display`, such as timestamps. The default implementation would format each
+    /// of them into a string, which the search would then ignore.
     fn collect_str<T: Display + ?Sized>(self, _: &T) -> Result<(), Error> {
         Ok(())
     }

@@ -1,8 +1,11 @@
-//! Looks at a body before the user's type decodes it, to refuse what that type must never see.
+//! Scans a request body before it is decoded into the user's type, and rejects two kinds of dangerous input.
 //!
-//! A body that nests too deeply could overflow the stack, and its client would repeat that on every server. A
-//! [private key of serde_json](PRIVATE_KEY_PREFIX) would make a `Value` parse the text behind it, so the service would get
-//! another value than the client sent.
+//! The first is deep nesting, which could overflow the stack. The client would then retry at the other servers, and
+//! crash them too.
+//!
+//! The second is a [private key of serde_json](PRIVATE_KEY_PREFIX), which is a map key that serde_json reserves for
+//! itself. A `serde_json::Value` parses the string under such a key as JSON, so the service would receive a different
+//! value than the client sent.
 
 use std::fmt;
 use std::io::Cursor;
@@ -16,15 +19,17 @@ use crate::failure::Failure;
 /// How deeply the arrays and maps of a request may nest.
 pub(super) const MAX_DEPTH: usize = 64;
 
-/// With the feature `arbitrary_precision`, a Rust client encodes each number of a `Value` as a MessagePack map with this
-/// key. If the service decodes it as anything but a number, the replica refuses the command.
+/// The only private key of serde_json that a MessagePack body may contain. A Rust client that enables serde_json's
+/// feature `arbitrary_precision` encodes each number in a `Value` as a map with this key. Allowing the key is safe,
+/// because the replica refuses a command in which such a map was decoded as anything but a number.
 const NUMBER_KEY: &str = "$serde_json::private::Number";
 
-/// Counts the brackets and reads the keys. The decoder finds all other mistakes.
+/// Rejects JSON that nests too deeply or contains a private key of serde_json. Syntax errors are left to the decoder.
 ///
-/// A visitor could not do this, because serde_json itself presents some numbers as maps with a private key.
+/// This scans the raw bytes instead of using a serde visitor. serde_json itself passes some numbers to a visitor as
+/// maps with a private key, and the visitor could not tell those from maps that the client sent.
 pub(super) fn check_json(json: &[u8]) -> Result<(), Failure> {
-    // Such a body has too few bytes for either mistake.
+    // A body this short can neither contain a private key nor exceed the maximum depth.
     if json.len() <= PRIVATE_KEY_PREFIX.len().min(MAX_DEPTH) {
         return Ok(());
     }
@@ -64,18 +69,22 @@ fn string_length(json: &[u8]) -> usize {
     json.len()
 }
 
-/// Takes a key with its quotes. Any of its characters may be written as an escape.
+/// Returns whether a JSON string, given with its quotes, begins with `PRIVATE_KEY_PREFIX`. The string is decoded before
+/// the comparison, because a client could write any character as an escape, such as `\u0024` for `$`.
 fn is_private_json_key(quoted: &[u8]) -> bool {
     matches!(quoted, [b'"', b'$' | b'\\', ..])
         && serde_json::from_slice::<String>(quoted)
             .is_ok_and(|key| key.starts_with(PRIVATE_KEY_PREFIX))
 }
 
-/// Walks the value without its type, since the decoder does not count the depth of the enums that it knows.
-/// This also proves that each array is as long as it claims, before a collection reserves space for it.
+/// Rejects MessagePack that is malformed, nests too deeply, or contains a private key of serde_json.
+///
+/// This needs a separate, untyped pass over the body, because rmp_serde does not count enums toward its depth limit
+/// when it decodes into the user's type. The pass also verifies that each array has as many elements as it declares, so
+/// a forged length cannot make the user's collection allocate a lot of memory.
 pub(super) fn check_message_pack(bytes: &[u8]) -> Result<(), Failure> {
     let mut from = rmp_serde::Deserializer::new(Cursor::new(bytes));
-    // This limit is exclusive.
+    // rmp_serde fails as soon as the depth reaches its limit, so add 1 to allow exactly `MAX_DEPTH` levels.
     from.set_max_depth(MAX_DEPTH + 1);
     match Part::deserialize(&mut from) {
         Err(rmp_serde::decode::Error::DepthLimitExceeded) => Err(too_deep()),
@@ -85,10 +94,11 @@ pub(super) fn check_message_pack(bytes: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// Any MessagePack value. Decoding it fails at a private key.
+/// The result of scanning one MessagePack value of any type. Deserializing a `Part` fails if the value contains a map
+/// with a private key of serde_json.
 #[derive(PartialEq, Eq)]
 enum Part {
-    /// A string that must not be a key.
+    /// A string that serde_json reserves for itself. It is allowed as a value, but not as a map key.
     PrivateName,
     Other,
 }
@@ -126,7 +136,7 @@ impl<'de> Visitor<'de> for Walker {
         Ok(if is_private { Part::PrivateName } else { Part::Other })
     }
 
-    /// MessagePack's extension types arrive here.
+    /// Skips a value of a MessagePack extension type, which rmp_serde presents as a newtype struct.
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Part, D::Error> {
         IgnoredAny::deserialize(from)?;
         Ok(Part::Other)

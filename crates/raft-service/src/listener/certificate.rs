@@ -26,7 +26,7 @@ pub(crate) struct CertificateFiles {
     key: PathBuf,
 }
 
-/// A certificate chain with the key of its first certificate.
+/// A certificate chain, together with the private key of its first certificate.
 pub(crate) struct Chain {
     certified: Arc<CertifiedKey>,
     /// The fields of each certificate, in the order of the file.
@@ -34,8 +34,10 @@ pub(crate) struct Chain {
 }
 
 impl Certificate {
-    /// Accepts a certificate that is not valid now. All servers share the file, so a refusal would keep all of them from
-    /// starting, and so would a wrong clock.
+    /// Loads the certificate chain and its private key.
+    ///
+    /// A certificate that is expired or not yet valid is accepted. All servers share the same certificate, so rejecting
+    /// it would prevent the whole cluster from starting. A wrong clock would also prevent a server from starting.
     pub(crate) fn load(chain: &Path, key: &Path) -> Result<Self, Error> {
         let files = CertificateFiles { chain: chain.to_owned(), key: key.to_owned() };
         Reloadable::load(files).map(Self)
@@ -103,7 +105,7 @@ impl fmt::Display for CertificateFiles {
 }
 
 impl Chain {
-    /// Returns when the first of the certificates expires, in seconds since 1970.
+    /// Returns the earliest expiry time of any certificate in the chain, in seconds since 1970.
     pub(crate) fn expiry_seconds(&self) -> u64 {
         let ends = self.fields.iter().map(|fields| fields.not_after.unix_duration().as_secs());
         ends.min().unwrap_or(u64::MAX)
@@ -125,7 +127,9 @@ impl Chain {
         Ok(())
     }
 
-    /// Protects a chain that clients accept. If they reject this one anyway, the files decide, as they do at a start.
+    /// Checks whether `new` may replace this chain. A chain that is currently valid must not be replaced by one that is
+    /// expired or not yet valid. If this chain is itself invalid, clients reject it anyway, so any replacement is
+    /// accepted, just as any chain is accepted at startup.
     fn check_successor(&self, new: &Self, now: UnixTime) -> Result<(), Error> {
         if self.check_validity(now).is_err() {
             return Ok(());
@@ -134,7 +138,8 @@ impl Chain {
     }
 }
 
-/// The first certificate determines the key.
+/// Compares only the certificates. The keys need no comparison, because each key was checked to match the first
+/// certificate of its chain.
 impl PartialEq for Chain {
     fn eq(&self, other: &Self) -> bool {
         self.certified.cert == other.certified.cert
@@ -151,7 +156,8 @@ fn parse_chain(certificates: &[CertificateDer<'_>]) -> Result<Vec<CertificateFie
 }
 
 fn signing_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
-    // rustls returns the same error for all keys that it cannot use, so it does not help the operator.
+    // Discard the error of rustls, which is the same for every unusable key, and tell the operator what is wrong with
+    // this particular key.
     provider().key_provider.load_private_key(key.clone_key()).map_err(|_| {
         let found = x509::unsupported_kind(key);
         let found = found.as_deref().unwrap_or("corrupt, or of an unsupported kind");

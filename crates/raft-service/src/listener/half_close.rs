@@ -1,7 +1,8 @@
 //! Lets a health checker close its sending side before it reads the response.
 //!
-//! hyper abandons a request when the input ends, which is how a watch learns that its client left. Its option
-//! `half_close` would turn that off for the whole connection, so this module does it for single requests.
+//! By default, hyper cancels the current request when the client closes its sending side. Watches, which are
+//! long-polling queries, rely on this to notice that their client has left. hyper's option `half_close` would disable
+//! the cancellation for all requests of a connection, so this module disables it only for individual requests.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -13,7 +14,8 @@ use hyper::body::{Body, Incoming};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Notify;
 
-/// Hides the end of a connection's input after a request that only reads, such as a `GET`.
+/// Hides the end of a connection's input from hyper if the latest request has no body and a read-only method, such as
+/// `GET`. As a result, hyper still sends the response to that request.
 #[derive(Default)]
 pub(super) struct HalfClose {
     is_allowed: AtomicBool,
@@ -35,8 +37,8 @@ impl HalfClose {
         self.is_allowed.store(is_allowed, Ordering::Relaxed);
     }
 
-    /// Waits until the end of the input was hidden. The caller must then shut the connection down, since the reader
-    /// stays pending.
+    /// Waits until the client has closed its sending side and the `Reader` has hidden that from hyper. The caller must
+    /// then shut the connection down, because hyper would otherwise wait for more input forever.
     pub(super) async fn happened(&self) {
         self.happened.notified().await;
     }
@@ -52,7 +54,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for Reader<'_, R> {
         let result = ready!(Pin::new(&mut self.input).poll_read(cx, buffer));
         let has_ended = match &result {
             Ok(()) => buffer.filled().len() == before,
-            // A TLS client may omit its `close_notify`.
+            // rustls returns this error if the client closes its side without sending the TLS `close_notify` alert.
             Err(error) => error.kind() == ErrorKind::UnexpectedEof,
         };
         if has_ended && self.half_close.is_allowed.load(Ordering::Relaxed) {

@@ -1,8 +1,11 @@
 //! Runs the TLS handshakes on threads of their own.
 //!
-//! A signature with a large RSA key takes milliseconds, and after a failover thousands of clients arrive at once. On
-//! the threads for HTTP, such a storm would delay all requests and probes. And a server that signed for every client in
-//! turn would soon sign only for clients that already gave up.
+//! Each handshake needs a signature, which takes milliseconds with a large RSA key, and after a failover thousands of
+//! clients connect at once. If those handshakes ran on the HTTP threads, they would delay all requests and health
+//! probes.
+//!
+//! A handshake that has waited too long for a thread is dropped. Otherwise the queue could grow so long that every
+//! client times out before its turn, and the server would compute only signatures that nobody waits for.
 
 use std::io;
 use std::num::NonZero;
@@ -19,12 +22,14 @@ use tokio_rustls::server::TlsStream;
 use crate::metrics::Metrics;
 use crate::pool::Pool;
 
-/// How long a handshake may wait for a thread. The server then closes the connection without signing anything.
+/// How long a handshake may wait for a thread. If it waits longer, the server closes the connection without computing a
+/// signature.
 ///
-/// The client's reply waits in the same queue again, so a handshake can take more than twice this time.
+/// The limit applies only to the first step of a handshake. The client's next message goes through the same queue
+/// again, so a whole handshake can take more than twice this time.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(1);
 
-/// How many encrypted bytes a connection keeps while its socket is full.
+/// The maximum number of encrypted bytes that rustls buffers for a connection while the socket cannot accept more.
 const SEND_BUFFER_BYTES: usize = 8 << 10;
 
 pub(super) struct Handshakes {
@@ -35,7 +40,7 @@ pub(super) struct Handshakes {
 
 impl Handshakes {
     pub(super) fn start(config: Arc<ServerConfig>) -> io::Result<Self> {
-        // The other cores keep serving the clients that are already connected.
+        // Use only about half of the cores, so that the rest can keep serving the clients that are already connected.
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let pool = Pool::start("service-tls", cores.div_ceil(2).min(8))?;
         Ok(Self { config, pool, max_queue_time: MAX_QUEUE_TIME })
@@ -48,7 +53,8 @@ impl Handshakes {
         let hello = match LazyConfigAcceptor::new(Acceptor::default(), socket).await {
             Ok(hello) => hello,
             Err(error) => {
-                // A health check that only connects and disconnects is not a failure.
+                // Count only invalid data as a failed handshake. A TCP health check, which connects and then
+                // disconnects without sending anything, also ends up here.
                 if error.kind() == io::ErrorKind::InvalidData {
                     metrics.handshake_failures.inc();
                 }

@@ -1,15 +1,18 @@
-//! Decides which connections to close, and which uploads may proceed. It uses neither sockets nor a clock.
+//! Decides which connections to close, and which uploads may proceed. This module does no I/O and never reads the
+//! clock.
 //!
-//! A full server that refused new connections would be easy to block, probes included. It therefore closes old ones
-//! instead: those that spent the longest time waiting for their clients. An honest request is young, since it arrives
-//! at once.
+//! At its connection limit, the server closes an old connection to make room for each new one. If it refused new
+//! connections instead, an attacker could easily lock out all clients, including health probes. The server prefers to
+//! close the connections that have waited longest for their clients. This rarely hits a legitimate request, which
+//! normally arrives in full right away.
 //!
-//! That does not hold for an *upload*, which is a large body. If many uploads share a slow line,
-//! the oldest one is the closest to its end. The server therefore reads only a few uploads at a
-//! time, and lets the others wait. Commands wait in a [`Lane`] of their own.
+//! An *upload*, which is a large request body, is different, because it legitimately takes time. If many uploads share
+//! a slow network link, closing the oldest one would discard the one that is closest to completion. The server
+//! therefore reads only a few uploads at a time, and queues the others. Commands have a queue of their own, called a
+//! [`Lane`].
 //!
-//! An idle connection never times out. Whatever deadline the server chose, some proxy would keep its connections for
-//! longer, and would now and then send a request just as the server closes.
+//! An idle connection never times out. Whatever timeout the server chose, some proxy would keep its idle connections
+//! for longer, and would occasionally send a request just as the server closes the connection.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -23,30 +26,34 @@ use tokio::sync::oneshot;
 use crate::metrics::Metrics;
 use crate::min_rate;
 
-/// How long a client may take to send a request, apart from an upload. An upload may also wait this long in the queue,
-/// and a stranger may leave a response unread for this long.
+/// The timeout for three situations: a client is sending a request that is not an upload, an upload is waiting in the
+/// queue, or a client that may be unauthenticated is not reading its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How far an upload may fall behind the minimum rate while others are queued.
+/// How far an upload may fall behind the minimum transfer rate while other uploads are queued in its lane.
 const MAX_LAG_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(2);
 
-/// How many bytes all incomplete requests and handshakes may buffer, apart from uploads.
+/// The total number of bytes that the server buffers for incomplete requests and TLS handshakes. Uploads have a
+/// separate limit.
 const MAX_RECEIVING_BYTES: usize = 32 << 20;
 
-/// How many bytes the uploads that proceed may buffer in each lane.
+/// The memory budget for the active uploads of each lane. Further uploads stay queued while it is used up.
 const MAX_UPLOADING_BYTES: usize = 16 << 20;
 
-/// The most that one upload reserves. It is also the reservation for a body of unknown length.
+/// The maximum number of bytes that one upload reserves from its lane's budget. A body of unknown length always
+/// reserves this much.
 pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 
-/// If fewer than one in this many connections are [`EXPENDABLE`], a full server closes a [`BUSY`] one. New connections
-/// would otherwise only replace each other.
+/// At its connection limit, the server normally closes an [`EXPENDABLE`] connection. It closes a [`BUSY`] one instead
+/// if fewer than one in `RESERVE_RATIO` connections are expendable. Otherwise busy connections could occupy almost all
+/// slots, and each new connection would evict the previous one before its request had arrived.
 const RESERVE_RATIO: usize = 16;
 
-/// Among how many of the oldest connections a full server chooses the one to close.
+/// When the server must evict an expendable connection, it chooses among this many of the oldest ones.
 const CANDIDATES: usize = 64;
 
-/// The phases of connections that are cheap to close, because the server has not yet done any work for the caller.
+/// The phases in which closing a connection loses little, because the server has no work in progress for an
+/// authenticated client.
 const EXPENDABLE: [Phase; 5] = [
     Phase::Receiving,
     Phase::Queued(Lane::Commands),
@@ -64,26 +71,28 @@ const BUSY: [Phase; 4] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ConnectionId(u64);
 
-/// The step that a connection is waiting for.
+/// What a connection is currently waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The client must complete a request. A new connection begins here.
+    /// The server waits for the client to send a complete request. A new connection starts in this phase.
     Receiving,
-    /// An upload waits in the queue.
+    /// The request has a large body, which waits in the queue of uploads until the server has memory for it.
     Queued(Lane),
-    /// The client must send its upload at the minimum rate.
+    /// The server is reading a large body, which the client must send at the minimum rate or faster.
     Uploading(Lane),
-    /// The server must respond. Each handler enforces its own deadline.
+    /// The server is handling the request. The table sets no timeout here, because each handler enforces its own.
     Working,
-    /// A caller, which is a client with a valid token, must read because the socket is full.
+    /// The socket is full, and the server waits for an authenticated client to read its response.
     Delivering,
-    /// The same for a client that may be a stranger.
+    /// The socket is full, and the server waits for a client that may be unauthenticated to read its response. The
+    /// timeout is shorter than in `Delivering`.
     Sending,
-    /// The client may begin another request.
+    /// The server has responded, and the client may send another request.
     Idle,
 }
 
-/// The uploads that share a queue and its memory. A client that may only read must not keep out commands.
+/// A class of uploads with its own queue and memory budget. Commands have a separate lane, so that a client with
+/// read-only access cannot block them by uploading large queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     Commands,
@@ -100,10 +109,12 @@ pub(super) enum Activity {
     Flushed,
 }
 
-/// The recipient of a response.
+/// Whether a response goes to an authenticated client. This determines how long the server waits for the client to read
+/// the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipient {
-    /// The request passed the check of its token, if there is one. The response may be that of an applied command.
+    /// The request was a POST that passed the token check, or the server requires no tokens. The response may report
+    /// the result of an applied command, so the server tries harder to deliver it.
     Caller,
     Anyone,
 }
@@ -125,12 +136,13 @@ pub(super) struct Table {
 struct Connection {
     client: IpAddr,
     phase: Phase,
-    /// When the phase began. During an upload, this is the last time that the client was known to
-    /// meet the minimum rate.
+    /// The time at which the current phase began. During an upload, received bytes advance this time by as long as they
+    /// would take at the minimum rate, but never beyond the present. Its age is therefore how far the upload lags
+    /// behind that rate.
     since: Instant,
-    /// The size of the incomplete request.
+    /// The number of bytes of the current request that have arrived in this phase.
     received_bytes: usize,
-    /// The expected size of the latest upload.
+    /// The number of bytes that the latest upload reserves from its lane's budget while it is active.
     reserved_bytes: usize,
     /// The recipient of the latest response.
     recipient: Recipient,
@@ -258,8 +270,11 @@ impl Table {
         }
     }
 
-    /// Chooses the oldest connection of the address that is most frequent among the candidates. The address for
-    /// monitoring allows so few connections that a flood would otherwise displace a probe within milliseconds.
+    /// Chooses an expendable connection to close. It takes the `CANDIDATES` oldest ones, finds the client address that
+    /// occurs most often among them, and returns the oldest connection from that address.
+    ///
+    /// Age alone is not enough. The monitoring listener allows so few connections that a flood from one address would
+    /// evict a health probe from another address within milliseconds.
     fn least_valuable_expendable(&self) -> Option<(Instant, ConnectionId)> {
         let oldest_of = |phase: Phase| self.queues[phase.index()].iter().take(CANDIDATES).copied();
         let mut candidates: Vec<_> = EXPENDABLE.into_iter().flat_map(oldest_of).collect();
@@ -273,8 +288,11 @@ impl Table {
         candidates.into_iter().min_by_key(|(_, id)| Reverse(counts[&self.connections[id].client]))
     }
 
-    /// A very old request is a watch, which loses nothing. Otherwise the oldest requests are the commands that were
-    /// already proposed, whereas the newest one probably still waits in a queue.
+    /// Chooses a busy connection to close.
+    ///
+    /// A request that has been handled for `REQUEST_TIMEOUT` or longer is presumably a watch. It is the first choice,
+    /// because its client can repeat it without losing anything. If there is no such request, the newest request is
+    /// chosen: it is probably still queued, whereas older requests may be commands that have already been proposed.
     fn least_valuable_busy(&self, now: Instant) -> Option<(Instant, ConnectionId)> {
         let working = &self.queues[Phase::Working.index()];
         match working.first() {
@@ -284,8 +302,11 @@ impl Table {
         }
     }
 
-    /// Lets queued uploads proceed, newest first. Under overload, the clients of the oldest ones are about to give up,
-    /// and an attacker could fill the queue with uploads that never come.
+    /// Starts queued uploads while their lane has memory left.
+    ///
+    /// The newest upload starts first, for two reasons. Under overload, the clients of the oldest uploads are about to
+    /// give up. And in a first-in, first-out queue, an attacker could delay everyone by announcing many uploads and
+    /// never sending them.
     fn start_uploads(&mut self, now: Instant) {
         for lane in Lane::ALL {
             while self.uploading_bytes[lane as usize] < MAX_UPLOADING_BYTES {
@@ -320,8 +341,8 @@ impl Table {
         self.metrics.count_disconnect(reason);
     }
 
-    /// Changes a connection, and keeps the queues and the sums in step with it. Each request comes here several times,
-    /// under a lock that all connections share.
+    /// Applies `change` to a connection, and updates `queues` and the byte counts to match. This must be fast, because
+    /// it runs several times per request under a lock that all connections share.
     fn update(&mut self, id: ConnectionId, change: impl FnOnce(&mut Connection)) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -396,8 +417,9 @@ impl Connection {
     fn record_upload(&mut self, bytes: usize, now: Instant) {
         self.received_bytes += bytes;
         self.since = now.min(self.since + min_rate::time_for(bytes));
-        // TLS and chunks add a few bytes. Only a route of the user's own accepts a body that is much larger than its
-        // reservation. Such a body loses its protection, and counts like any other incomplete request.
+        // If the body turns out to be much larger than its reservation, stop treating it as an upload. The timeout and
+        // the memory limit for ordinary incomplete requests then apply to it. This only happens on a user-defined
+        // route, because the API rejects such bodies. The factor 2 allows for the overhead of TLS and chunked encoding.
         if self.received_bytes > 2 * self.reserved_bytes {
             self.phase = Phase::Receiving;
         }

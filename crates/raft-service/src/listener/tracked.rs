@@ -1,4 +1,5 @@
-//! Tells the table what happens on a connection.
+//! Wrappers for sockets and request bodies that report a connection's activity to the `Table`, which enforces the
+//! timeouts and the memory limits.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -17,24 +18,26 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 use super::table::{Activity, ConnectionId, Lane, MAX_RESERVATION_BYTES, Table};
 
-/// A larger body is an upload, which must wait in a queue.
+/// A request body that is larger than this counts as an *upload*. The server reads only a few uploads at a time, and
+/// the others wait in a queue.
 const MAX_SMALL_BODY_BYTES: usize = 16 << 10;
 
-/// A connection's entry in the table, and what its socket and its requests must know about each other.
+/// A handle to one connection's entry in the `Table`. It also holds the flags that the connection's socket shares with
+/// the connection's requests.
 #[derive(Debug)]
 pub(super) struct Tracker {
     pub address: SocketAddr,
     table: Arc<Mutex<Table>>,
     id: ConnectionId,
-    /// A write blocked since the last flush.
+    /// Whether a write has found the socket full since the last flush.
     is_blocked: AtomicBool,
     flushed: Notify,
-    /// The body of the latest request was not read to its end.
+    /// Whether the latest request has a body that has not been read to its end.
     has_unread_body: AtomicBool,
 }
 
 impl Tracker {
-    /// Adds a connection. The table drops `keep_open` when it wants that connection closed.
+    /// Adds a connection to the table. To close the connection, the table drops `keep_open`.
     pub(super) fn new(
         table: Arc<Mutex<Table>>,
         address: SocketAddr,
@@ -64,14 +67,14 @@ impl Tracker {
         self.has_unread_body.load(Ordering::Relaxed)
     }
 
-    /// Waits until the socket accepts all earlier responses.
+    /// Waits until all earlier responses on this connection have been written to the socket.
     pub(super) async fn wait_until_flushed(&self) {
         while self.is_blocked.load(Ordering::Relaxed) {
             self.flushed.notified().await;
         }
     }
 
-    /// Returns a channel that disconnects when the upload may proceed.
+    /// Queues the upload of a large body. Returns a channel that disconnects once the server may read the body.
     fn queue_upload(&self, lane: Lane, bytes: usize) -> oneshot::Receiver<()> {
         let (hold, released) = oneshot::channel();
         self.table.lock().queue_upload(self.id, lane, bytes, hold, Instant::now());
@@ -85,11 +88,13 @@ impl Drop for Tracker {
     }
 }
 
-/// A socket that reports its traffic. It lies below TLS, so handshakes and incomplete records count too.
+/// A socket that reports its traffic to the table. TLS runs on top of this socket, so the reported bytes include
+/// handshakes and incomplete TLS records.
 pub(super) struct TrackedSocket {
     socket: TcpStream,
     tracker: Arc<Tracker>,
-    /// Counts the file descriptor, which closes a moment after the table drops the connection.
+    /// Counts this socket against the connection limit until its file descriptor is really closed. That happens a
+    /// moment after the table has removed the connection.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -159,9 +164,11 @@ impl AsyncWrite for TrackedSocket {
     }
 }
 
-/// The body of a request. It reports its end, and waits in the queue of uploads if it is large.
+/// The body of a request. It tells the table when it has been read to its end. If the body is large, reading it first
+/// waits for a turn in the queue of uploads.
 ///
-/// Only reading queues an upload, so a request that is refused for its token delays no other.
+/// The body joins that queue only when a handler starts to read it. A request that is rejected for a bad token is never
+/// read, so it cannot delay other uploads.
 pub(super) struct TrackedBody {
     body: Incoming,
     tracker: Arc<Tracker>,
@@ -182,7 +189,9 @@ impl TrackedBody {
     pub(super) fn new(body: Incoming, lane: Lane, tracker: Arc<Tracker>) -> Self {
         let is_empty = body.is_end_stream();
         tracker.has_unread_body.store(!is_empty, Ordering::Relaxed);
-        // A pipelined request arrived during an earlier one, so its deadline is not running yet.
+        // If a body is still to come, report zero received bytes, which starts the timeout for receiving the request.
+        // This matters for a pipelined request: its first bytes arrived while the previous request was being handled,
+        // so they did not start the timeout.
         let activity =
             if is_empty { Activity::RequestComplete } else { Activity::Received { bytes: 0 } };
         tracker.record(activity);
@@ -196,14 +205,15 @@ impl TrackedBody {
             }
         }
         if let Progress::Queued(released) = &mut self.progress {
-            // The channel carries no message, and only disconnects.
+            // The table sends no message. It releases the upload by dropping the sender, so the error is expected.
             let _ = ready!(Pin::new(released).poll(cx));
             self.progress = Progress::Uploading;
         }
         Poll::Ready(())
     }
 
-    /// Returns the expected size of the body if it is large. A body in chunks shows that only while it arrives.
+    /// Returns the number of bytes to reserve for the body, or `None` if the body is not known to be large. A chunked
+    /// body declares no length, so it counts as large only once more than `MAX_SMALL_BODY_BYTES` have arrived.
     fn upload_size(&self, received_bytes: usize) -> Option<usize> {
         match self.body.size_hint().exact() {
             Some(length) => {
@@ -239,7 +249,8 @@ impl Body for TrackedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        // A reader that stopped at the last byte would skip the report of the end.
+        // Return `false` until `poll_frame` has returned `None`. Otherwise the handler could stop polling after the
+        // last byte, and `poll_frame` would never tell the table that the request is complete.
         !self.tracker.has_unread_body()
     }
 

@@ -2,8 +2,10 @@
 //!
 //! - Each variant with fields gets a named schema. openapi-python-client derives the name of an inline object from its
 //!   position, and drops the variants whose derived names clash.
-//! - The variants without fields become one `enum`. That generator decodes only the first `const` of a union.
-//! - An alternative with several types becomes several alternatives, because Schemathesis crashes on it.
+//! - The variants without fields become one `enum`. If each were a separate `const`, openapi-python-client would
+//!   decode only the first one.
+//! - An alternative with several types becomes several alternatives, one per type, because the API fuzzer
+//!   Schemathesis crashes on a list of types.
 
 use std::collections::BTreeSet;
 
@@ -49,7 +51,7 @@ impl NamedSchemas {
         alternatives
     }
 
-    /// Adds a schema, and returns a reference to it. Its name gets a number if it is taken.
+    /// Adds a named schema, and returns a `$ref` to it. If the name is already taken, a number is appended to the name.
     fn add(&mut self, wanted_name: &str, schema: Value) -> Value {
         let mut name = wanted_name.to_owned();
         let mut number = 1;
@@ -63,7 +65,9 @@ impl NamedSchemas {
     }
 }
 
-/// Returns the variants without fields that an alternative allows. schemars lists those without a doc comment together.
+/// Returns the names of the unit variants that one alternative of an enum's schema allows. There may be several,
+/// because schemars combines all undocumented unit variants into a single `enum`, whereas each documented one gets its
+/// own `const`.
 fn unit_names(variant: &Value) -> Vec<&str> {
     match &variant["enum"] {
         Value::Array(names) if variant["type"] == "string" => {
@@ -94,7 +98,9 @@ fn split_types(variant: &Value) -> Vec<Value> {
     types.iter().map(with_type).collect()
 }
 
-/// Returns the name of a variant in camel case, as far as its encoding shows it.
+/// Derives the name of a variant from its schema, in upper camel case. The name is the value of the tag field if the
+/// enum is internally tagged, and otherwise the first required property. If the schema has neither, the name is
+/// `Variant`.
 fn tag(variant: &Value) -> String {
     let mut properties = variant["properties"].as_object().into_iter().flatten();
     let internal_tag = properties.find_map(|(_, property)| property["const"].as_str());

@@ -7,11 +7,13 @@ use fastrand::Rng;
 
 use super::route::Route;
 
-/// The longest additional delay of a frame that is repeated or overtaken. It is shorter than the peer
-/// timeout: a server that was silent for that long may be replaced by an older process.
+/// The longest delay of a duplicated or reordered frame. It must be shorter than the peer timeout. Once a peer has been
+/// silent for the peer timeout, a server accepts frames even from an older process of that peer, so a frame that was
+/// delayed for so long could bring back a process that has already been replaced.
 const DETOUR: Duration = Duration::from_secs(3);
 
-/// The faults of one direction. Each share is between 0.0 and 1.0.
+/// The faults that are injected into the traffic from one server to another. Each share is a probability between 0.0
+/// and 1.0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
     /// Until this time all frames are lost, and no attempt to connect is answered.
@@ -24,18 +26,19 @@ pub(crate) struct Faults {
     pub(crate) loss: f64,
     /// The share of frames that arrive twice.
     pub(crate) repeats: f64,
-    /// The share of frames that later ones may overtake.
+    /// The share of frames that get a random delay of up to `DETOUR`, which lets later frames overtake them.
     pub(crate) detours: f64,
     pub(crate) delay: Range<Duration>,
     /// The bandwidth in bytes per second. `None` if it is unlimited.
     pub(crate) rate: Option<u64>,
 }
 
-/// One direction between two servers. It uses its own random number generator, so the fate of its frames does not
-/// depend on what happens elsewhere.
+/// Simulates the network path from one server to another. Each line has its own random number generator, so traffic on
+/// other lines does not affect which frames this line loses or delays.
 pub(crate) struct Line {
     pub(crate) faults: Faults,
-    /// When the last frame arrives that later ones must not overtake.
+    /// The arrival time of the last frame that was sent in order, rather than on a detour. The next such frame cannot
+    /// arrive before this time.
     last_arrival: Duration,
     rng: Rng,
 }
@@ -43,7 +46,8 @@ pub(crate) struct Line {
 impl Line {
     pub(super) fn new(seed: u64, Route { from, to }: Route) -> Self {
         let route = u64::from(from.as_u32()) << 32 | u64::from(to.as_u32());
-        // `fork` keeps the generators of similar routes from having anything in common.
+        // The seeds of two routes may differ in only a few bits. `fork` scrambles the seed, so that the routes' random
+        // sequences are unrelated.
         let rng = Rng::with_seed(Rng::with_seed(seed).u64(..) ^ route).fork();
         Self { faults: Faults::default(), last_arrival: Duration::ZERO, rng }
     }
@@ -53,12 +57,14 @@ impl Line {
         self.forget_order();
     }
 
-    /// A new connection need not wait for the frames of the last one.
+    /// Allows the next frames to overtake those that are in flight. This is called when a connection is replaced,
+    /// because frames are ordered only within one connection.
     pub(super) fn forget_order(&mut self) {
         self.last_arrival = Duration::ZERO;
     }
 
-    /// Returns when a frame of this size arrives: never, once or twice.
+    /// Decides what happens to a frame of this size that is sent at `now`, and returns the arrival times of its copies.
+    /// A lost frame has no arrival time, a normal frame has one, and a duplicated frame has two.
     pub(super) fn transmit(&mut self, bytes: usize, now: Duration) -> [Option<Duration>; 2] {
         if now < self.faults.cut_until || self.happens(self.faults.loss) {
             return [None, None];
@@ -81,7 +87,7 @@ impl Line {
         [Some(self.last_arrival), repeat]
     }
 
-    /// Draws whether something with this probability happens.
+    /// Returns true with probability `share`.
     pub(super) fn happens(&mut self, share: f64) -> bool {
         self.rng.f64() < share
     }

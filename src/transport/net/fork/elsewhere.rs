@@ -1,4 +1,5 @@
-//! Does nothing. Only Linux lists the descriptors of a process in a way that a forked child may use.
+//! A stub of the `fork` module for systems other than Linux, where forked children keep the server's sockets. Only
+//! Linux offers a way to list a process's descriptors that is safe to use in a forked child.
 
 use std::os::fd::AsFd;
 

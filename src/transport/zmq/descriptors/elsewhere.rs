@@ -1,4 +1,5 @@
-//! Does nothing. Only Linux provides the system calls for this.
+//! A stub of the `descriptors` module for systems other than Linux. On Linux, that module rejects new connections while
+//! the process is out of file descriptors. Other systems lack the necessary system calls.
 
 use std::io;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Connects redb to a volume, or to a view of one.
 //!
-//! The header and the length stay in memory until redb syncs a header that names a new commit. The volume then commits. Because
-//! that is atomic, redb's other syncs have nothing to protect. They would only delay commands, for example when the file grows.
+//! The backend keeps redb's header and the length of the database in memory. When redb syncs and its header names a new
+//! commit, the backend commits the volume. All other syncs from redb, such as the one after growing the file, are
+//! ignored. They are unnecessary because the volume's commit is atomic, and they would delay commands.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -19,15 +20,18 @@ pub(super) struct Backend {
     length: Mutex<u64>,
 }
 
-/// Keeps the first error of a view, which redb may replace by one of its own.
+/// Stores the first error that reading a view has caused. The caller needs this copy, because redb may report a
+/// different error of its own instead.
 pub(super) type FirstError = Arc<Mutex<Option<io::Error>>>;
 
-/// The access of one instance of redb to a volume. Revoking it is the only way to end that instance's read transactions.
+/// A revocable handle through which one instance of redb accesses a volume. redb cannot abort a read transaction, so
+/// revoking this handle is the only way to stop that instance's reads.
 #[derive(Clone, Debug)]
 pub(super) struct VolumeAccess(Arc<RwLock<Option<Arc<Volume>>>>);
 
 impl VolumeAccess {
-    /// Waits for the reads and writes in progress, and makes all further ones fail. Returns the volume the first time.
+    /// Waits for the reads and writes in progress, and makes all further ones fail. Returns the volume, or `None` if
+    /// the access was already revoked.
     pub(super) fn revoke(&self) -> Option<Arc<Volume>> {
         self.0.write().take()
     }
@@ -42,7 +46,8 @@ impl VolumeAccess {
 #[derive(Debug)]
 enum Pages {
     Volume(VolumeAccess),
-    /// redb opens a checkpoint only for writing, but changes nothing except the header.
+    /// A read-only view. redb can open a checkpoint only in read-write mode, but it writes nothing except the header,
+    /// which the backend keeps in memory.
     View(View, FirstError),
 }
 
@@ -66,7 +71,9 @@ impl StorageBackend for Backend {
         Ok(*self.length.lock())
     }
 
-    /// redb shrinks after a commit, so the volume may keep the greater length. redb accepts that, since a crash can cause it.
+    /// Sets the length of the database. The volume records the length only at its next commit. redb shrinks a database
+    /// just after a commit, so the volume may still report the old, greater length when it is reopened. redb accepts
+    /// that, because a crash just before the shrinking has the same effect on a plain file.
     fn set_len(&self, length: u64) -> Result<(), BackendError> {
         if let Pages::Volume(access) = &self.pages {
             access.volume()?.grow(length)?;
@@ -98,7 +105,8 @@ impl StorageBackend for Backend {
             return Ok(());
         }
         match &self.pages {
-            // redb never recovers from a failed write, and the fence keeps its cause.
+            // redb never recovers from a failed write. Raise the fence, which stores the cause so that later errors can
+            // report it.
             Pages::Volume(access) => {
                 let volume = access.volume()?;
                 Ok(volume.write(offset, bytes).inspect_err(|error| volume.fence(error))?)

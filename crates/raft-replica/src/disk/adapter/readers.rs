@@ -1,4 +1,5 @@
-//! Notices read transactions that last too long. redb reuses no page while an older transaction is open.
+//! Detects read transactions that stay open for too long. They make the file grow, because redb cannot reuse a freed
+//! page while a transaction that began before the page was freed is still open.
 
 use std::mem;
 use std::sync::{Arc, Weak};
@@ -6,11 +7,12 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use redb::{ReadTransaction, TransactionError};
 
-/// Counts the open reads, grouped by the last checkpoint before their start.
+/// Tracks the open read transactions, grouped by the checkpoint that was the latest when each one began.
 #[derive(Debug, Default)]
 pub(super) struct Readers(Mutex<State>);
 
-/// Each open read holds a clone of the ticket that was current at its beginning.
+/// A reference-counted token that stands for the period between two checkpoints. Each open read transaction holds a
+/// clone of the ticket of the period in which it began, so the count shows whether any of them is still open.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TransactionTicket(Arc<()>);
 
@@ -19,7 +21,8 @@ struct State {
     current: TransactionTicket,
     previous: Weak<()>,
     older: Vec<Weak<()>>,
-    /// The transactions whose closures returned, but whose tables the application still holds.
+    /// The transactions that cannot be closed yet: the application's read closure has returned, but the application
+    /// still holds a table that it opened in the transaction.
     escaped: Vec<(TransactionTicket, ReadTransaction)>,
 }
 
@@ -34,7 +37,8 @@ impl Readers {
         state.close_unused();
     }
 
-    /// Records a commit. Returns the tickets of the reads that may have begun before it.
+    /// Records that a checkpoint was committed. Returns the tickets of the read transactions that may have begun before
+    /// that checkpoint.
     pub(super) fn handle_checkpoint(&self) -> Vec<Weak<()>> {
         let mut state = self.0.lock();
         state.close_unused();
@@ -52,7 +56,8 @@ impl Readers {
         !self.0.lock().older.is_empty()
     }
 
-    /// Ends the transactions whose tables the application dropped meanwhile.
+    /// Closes each transaction that was kept open only because the application held one of its tables, if the
+    /// application has since dropped those tables.
     pub(super) fn close_unused(&self) {
         self.0.lock().close_unused();
     }
@@ -61,7 +66,7 @@ impl Readers {
 impl State {
     fn close_unused(&mut self) {
         for (ticket, transaction) in mem::take(&mut self.escaped) {
-            // This is the only error of `close`.
+            // Keep the transaction if one of its tables is still in use. `close` cannot fail for any other reason.
             if let Err(TransactionError::ReadTransactionStillInUse(open)) = transaction.close() {
                 self.escaped.push((ticket, *open));
             }

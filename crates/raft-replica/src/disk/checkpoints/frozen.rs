@@ -16,17 +16,20 @@ use crate::storage::files::File;
 use crate::storage::piece::Piece;
 use crate::storage::{Outgoing, Pieces, RequestRows, SnapshotContent};
 
-/// A frozen view of a checkpoint. Its reads fail once the server has stopped. They fail with `StorageFull` if the view
-/// ended for lack of space, which says nothing about the database.
+/// A read-only view of a checkpoint, which stays valid while the database changes.
 ///
-/// All reads are verified. At a server, a read that finds corruption also marks the database.
+/// Reads fail once the server has stopped. They fail with `StorageFull` if the view had to be ended for lack of disk
+/// space. That error does not mean that the database is corrupt.
+///
+/// All reads verify checksums. In a running server, a read that finds corruption also marks the file as corrupt.
 #[derive(Debug)]
 pub(crate) struct FrozenCheckpoint {
     id: SnapshotId,
     database: Arc<DatabaseFile>,
     access: Access,
     view: View,
-    /// The first piece builds this, since other uses of a checkpoint must not take longer with a larger state.
+    /// The map of the pages that the checkpoint uses. Building it takes longer for a larger database, so it is built
+    /// only when `read` is first called. Callers that need only the header do not pay for it.
     pages: OnceLock<PageMap>,
 }
 
@@ -40,7 +43,8 @@ impl FrozenCheckpoint {
         Self { id, database, access, view, pages: OnceLock::new() }
     }
 
-    /// Ends the view of a snapshot's checkpoint, and returns its file. Returns `None` for the snapshot of a machine in memory.
+    /// Returns the database file that the snapshot `content` was opened from, and drops the view of its checkpoint.
+    /// Returns `None` if the snapshot belongs to a state machine in memory.
     pub(in crate::disk) fn into_database(content: SnapshotContent) -> Option<Arc<DatabaseFile>> {
         let pieces: Box<dyn Any> = content.pieces?;
         let checkpoint: Box<Self> = pieces.downcast().ok()?;
@@ -56,7 +60,8 @@ impl FrozenCheckpoint {
         self.examine(adapter::read_request_rows)
     }
 
-    /// Returns a part of the file. All readers of a checkpoint get the same pieces.
+    /// Returns a byte range of the database as a piece. The result depends only on the checkpoint and the range, so all
+    /// readers of one checkpoint get identical pieces.
     pub(crate) fn read(&self, offset: u64, length: u64) -> io::Result<Piece> {
         let pages = match self.pages.get() {
             Some(pages) => pages,
@@ -68,12 +73,13 @@ impl FrozenCheckpoint {
         self.examine(|view| piece::read(view, pages, offset, length))
     }
 
-    /// Verifies each page that the checkpoint reaches, against the checksum in its parent.
+    /// Verifies each page that the checkpoint uses, against the checksum stored in the parent page.
     pub(crate) fn check(&self) -> io::Result<()> {
         self.examine(tree::check)
     }
 
-    /// Verifies about this many bytes of these pages. Returns the position of the next page, or `None` at the end.
+    /// Verifies about `bytes` bytes of the checkpoint's pages, starting at `from`. Returns the position of the next
+    /// page to verify, or `None` if no page is left.
     pub(super) fn verify_part(&self, from: &Position, bytes: u64) -> io::Result<Option<Position>> {
         self.examine(|view| tree::verify_part(view, from, bytes))
     }
@@ -112,10 +118,14 @@ impl Outgoing for FrozenCheckpoint {
     }
 }
 
-/// Reads the pieces of a checkpoint, and verifies as many bytes of its trees with each piece.
+/// Iterates over the pieces of a checkpoint, and verifies the checkpoint's B+trees along the way. For each piece of N
+/// bytes, it verifies the next N bytes of tree pages.
 ///
-/// A check at the end would send nothing for hours if the database is large, and the client of a backup would time out.
-/// This one is complete after the last piece, because the [`PageMap`] proves that the pages do not overlap.
+/// Verifying all pages in a separate step would produce no output for hours if the database is large, and the client of
+/// a backup would time out.
+///
+/// The verification is finished by the last piece. This is because building the [`PageMap`] has shown that no pages
+/// overlap, so their total size is at most the size of the database.
 struct CheckedPieces<'a> {
     checkpoint: &'a FrozenCheckpoint,
     offset: u64,
@@ -130,7 +140,8 @@ impl CheckedPieces<'_> {
             self.unchecked = self.checkpoint.verify_part(position, length)?;
         }
         self.offset += length;
-        // As in `tree::check`, the pages are larger than the database.
+        // If pages remain unverified after the last piece, their total size exceeds that of the database. As in
+        // `tree::check`, this means that several parents refer to the same page.
         if self.offset == self.checkpoint.id.size && self.unchecked.is_some() {
             return Err(self.checkpoint.view.invalid_block(0));
         }

@@ -12,19 +12,23 @@ use crate::storage::files::Files;
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::piece::Piece;
 
-/// How many syncs of the incoming data there are for each commit.
+/// The number of syncs of the incoming file per commit of its volume. Only a commit records the progress of the
+/// transfer.
 const SYNCS_PER_COMMIT: u64 = 4;
 
-/// The first bytes of a database, in a volume of their own. After an I/O error, open it again.
+/// A partly received database, stored in its own volume. After an I/O error, the caller must drop this value and open
+/// the file again.
 ///
-/// The length in each commit of the volume says how much arrived. An interrupted transfer resumes from there.
+/// Each commit of the volume stores the number of bytes received so far as the length of the database. An interrupted
+/// transfer resumes from the length in the last commit.
 #[derive(Debug)]
 pub(super) struct IncomingDatabase {
     id: SnapshotId,
     volume: Arc<Volume>,
     header: Vec<u8>,
     received: u64,
-    /// The file is synced after this many written bytes. Otherwise the log would wait for all of it.
+    /// The file is synced each time this many bytes have been written. A single large sync at the end would keep the
+    /// disk busy for so long that writes to the Raft log would stall.
     sync_interval: u64,
     unsynced_bytes: u64,
     syncs: u64,
@@ -59,7 +63,8 @@ impl IncomingDatabase {
         self.received
     }
 
-    /// Writes a piece, unless it would leave a gap or contains nothing new.
+    /// Writes the piece that begins at `offset`. The piece is ignored if it begins after the end of the received data,
+    /// or if all of it was already received.
     pub(super) fn write(&mut self, offset: u64, piece: &Piece) -> io::Result<()> {
         let runs = piece::place(piece, offset)?;
         let end = offset.saturating_add(piece.length);
@@ -80,7 +85,8 @@ impl IncomingDatabase {
         Ok(())
     }
 
-    /// After a retransmission, this may replace committed blocks. That is safe, because their content is the same.
+    /// Writes one run of a piece. A retransmitted piece may overwrite blocks that the volume has already committed.
+    /// That is safe, because the new content is identical to the old.
     fn write_run(&mut self, run: &PlacedRun<'_>) -> io::Result<()> {
         let bytes = run.bytes;
         if run.offset == 0 {
@@ -126,7 +132,7 @@ fn name_of(id: SnapshotId) -> Name {
     Name::IncomingDatabase(id.last, id.size, id.nonce.unwrap_or_default())
 }
 
-/// Opens the volume of an earlier attempt, unless it is missing or unusable.
+/// Opens the file that an interrupted transfer left behind. Returns `None` if the file is missing or corrupt.
 fn resume(files: &MemberFiles<impl Files>, name: Name) -> io::Result<Option<Arc<Volume>>> {
     let Some(file) = if_found(files.open(name))? else { return Ok(None) };
     let open = || {

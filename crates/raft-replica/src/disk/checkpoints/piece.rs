@@ -1,4 +1,4 @@
-//! Cuts a checkpoint into [pieces](Piece), and checks those that arrive.
+//! Cuts a checkpoint into [pieces](Piece) for a transfer or a backup, and validates received pieces.
 
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -10,11 +10,12 @@ use crate::encoding::Slice;
 use crate::storage::piece::{Piece, Run};
 
 impl Piece {
-    /// The size of a chunk. It bounds what a single piece can make its receiver write.
+    /// The maximum length of a piece, which equals the default size of a snapshot chunk. The limit bounds how much a
+    /// receiver writes for a single piece.
     pub(in crate::disk) const MAX_BYTES: u64 = 256 << 10;
 }
 
-/// The bytes of a [`Run`], with their offset in the plain file.
+/// The bytes of a [`Run`], with their offset in the database as redb sees it, without the volume's own blocks.
 pub(in crate::disk) struct PlacedRun<'a> {
     pub offset: u64,
     pub bytes: &'a [u8],
@@ -37,7 +38,8 @@ pub(in crate::disk) fn read(
     Ok(Piece { length, runs })
 }
 
-/// Returns the runs of the piece at an offset. Fails with `InvalidData` if one lies outside of the piece.
+/// Computes where each run of a piece belongs in the database, given that the piece begins at `offset`. Fails with
+/// `InvalidData` if the piece is malformed, for example if a run lies outside the piece's range.
 pub(in crate::disk) fn place(
     piece: &Piece,
     offset: u64,

@@ -1,4 +1,5 @@
-//! Keeps the request ids of a machine on disk in its database. They change in the transaction of their commands.
+//! Stores the request ids of a state machine on disk in its database. An id is recorded in the same transaction that
+//! applies its command, so a crash cannot keep one without the other.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use crate::machine::requests::{ResponseKey, SortedMap};
 use crate::request_id::RequestId;
 use crate::timestamp::Timestamp;
 
-/// A table from numbers to encoded values.
+/// A sorted map that is stored in a redb table. Keys are converted to `u128`, and values are serialized.
 pub(super) struct StoredMap<'tx> {
     table: Table<'tx, u128, &'static [u8]>,
     database: Arc<Database>,
@@ -75,7 +76,7 @@ impl<K: NumericKey, V: Serialize + DeserializeOwned> SortedMap<K, V> for StoredM
     }
 }
 
-/// A key that is stored as a number with the same order.
+/// A key that can be converted to a `u128` and back. The numbers must sort in the same order as the keys.
 trait NumericKey: Sized {
     fn to_number(self) -> u128;
     fn from_number(number: u128) -> Option<Self>;

@@ -1,4 +1,4 @@
-//! Hides the types of the tables that an application declares.
+//! Erases the key and value types of the tables that an application declares, so that one list can hold them all.
 
 use redb::{
     Key, MultimapTableDefinition, MultimapTableHandle, ReadTransaction, ReadableMultimapTable,
@@ -14,7 +14,7 @@ pub(super) trait Table: Send + Sync {
     /// Returns a checksum of the bytes of all rows.
     fn checksum(&self, tx: &ReadTransaction) -> Result<u64, redb::Error>;
 
-    /// Adds a line for each row.
+    /// Appends one line of text to `lines` for each row of the table.
     #[cfg(feature = "testing")]
     fn describe(&self, tx: &ReadTransaction, lines: &mut Vec<String>) -> Result<(), redb::Error>;
 }

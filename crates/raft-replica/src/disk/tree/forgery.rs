@@ -1,4 +1,5 @@
-//! Corrects the checksums in a plain file of redb. Otherwise the parser would reject each page that a fuzzer changes.
+//! Recomputes the checksums in a redb file that a fuzzer has changed. Without this, the parser would reject every
+//! changed page because of its checksum, and the fuzzer would never reach the rest of the parser.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::format::{CommitHeader, Geometry, HEADER_BYTES, PageReference, primary_slot};
 use crate::disk::volume::blocks::BLOCK_BYTES;
 
-/// Corrects the checksums of the header, and of all pages that it reaches and that can be decoded.
+/// Corrects the checksum of the header, and the checksums of all reachable pages that can be decoded.
 pub(in crate::disk) fn correct_checksums(file: &mut [u8]) {
     correct_slot(file);
     let Some(CommitHeader { geometry, roots }) = CommitHeader::decode(file) else { return };
@@ -30,12 +31,13 @@ fn correct_slot(file: &mut [u8]) {
 struct Forger<'a> {
     file: &'a mut [u8],
     geometry: Geometry,
-    /// The first block of each page so far. The pages may form a cycle.
+    /// The first block of each page that was visited. This prevents endless recursion if forged pages form a cycle.
     visited: BTreeSet<u64>,
 }
 
 impl Forger<'_> {
-    /// Corrects the checksums below a page, and then its own, which these bytes of the file contain.
+    /// Corrects the checksums of a page's descendants, and then the checksum of the page itself. `parent` is the byte
+    /// range of the parent page or the header, which is where the page's own checksum is stored.
     fn correct_tree(&mut self, node: &PageReference, parent: Range<usize>) {
         let Some(bytes) = self.locate(node) else { return };
         if self.visited.insert(node.blocks.start) {
@@ -52,7 +54,7 @@ impl Forger<'_> {
         }
     }
 
-    /// Returns the position of a page in bytes, if it lies within the file.
+    /// Returns the byte range of a page, or `None` if the page does not lie within the file.
     fn locate(&self, node: &PageReference) -> Option<Range<usize>> {
         let offset = |block: u64| usize::try_from(block.checked_mul(BLOCK_BYTES)?).ok();
         let bytes = offset(node.blocks.start)?..offset(node.blocks.end)?;
@@ -60,7 +62,8 @@ impl Forger<'_> {
     }
 }
 
-/// Replaces the first occurrence of a checksum. Searching for it saves a second parser that knows its offset.
+/// Replaces the first occurrence of the checksum `old` in `bytes` with `new`. Searching for the value is simpler than
+/// writing a second parser that reports the offset of each checksum.
 fn replace(bytes: &mut [u8], old: u128, new: u128) {
     if old == new {
         return;

@@ -19,14 +19,16 @@ const REGION_HEADER_PAGES: usize = 16;
 const REGION_DATA_PAGES: usize = 20;
 const SLOTS: usize = 64;
 
-// Offsets in a commit slot. A flag for each root says whether it exists.
+// Offsets in a commit slot, the part of the header that describes one commit. Each root has a flag that says whether
+// the root exists.
 const SLOT_BYTES: usize = 128;
 const USER_ROOT: Optional = Optional { flag: 1, value: 8 };
 const SYSTEM_ROOT: Optional = Optional { flag: 2, value: 40 };
 const SLOT_CHECKSUM: usize = 112;
 const VERSION: u8 = 3;
 
-/// No page is larger than a region, which spans 4 GiB.
+/// The greatest valid order of a page, which takes `2^order` blocks. No page is larger than one of redb's regions,
+/// which spans 4 GiB.
 const MAX_ORDER: u64 = 20;
 
 // The first byte of a page.
@@ -40,65 +42,71 @@ const OFFSET: usize = 4;
 const PAGE_NUMBER: usize = 8;
 const CHECKSUM: usize = 16;
 
-// The first byte of the definition of a table, and offsets in it.
+// The values of the first byte of a table definition, and the offsets of the definition's fields.
 const PLAIN_TABLE: u8 = 3;
 const MULTIMAP_TABLE: u8 = 4;
 const TABLE_ROOT: Optional = Optional { flag: 9, value: 10 };
 const KEY_WIDTH: Optional = Optional { flag: 42, value: 43 };
 const VALUE_WIDTH: Optional = Optional { flag: 47, value: 48 };
 
-/// The first byte of the values of a key in a multimap, if they are stored in a tree of their own. Its root follows.
+/// The tag byte which says that the values of a multimap key are stored in a separate tree, rather than inline. The
+/// root of that tree follows the tag.
 const SUBTREE: u8 = 3;
 
 /// The part of the header that describes the latest commit.
 pub(super) struct CommitHeader {
     pub geometry: Geometry,
-    /// The directories of the application's tables, and of redb's own.
+    /// The roots of up to two directory trees. One lists the application's tables, and the other lists redb's internal
+    /// tables.
     pub roots: Vec<PageReference>,
 }
 
-/// How a database is divided into regions, in blocks.
+/// The sizes, in blocks, of the two parts of a region. redb divides its file into regions of equal size.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Geometry {
     region_header: u64,
     region_data: u64,
 }
 
-/// A page, as its parent describes it.
+/// A pointer to a page, as stored in the parent page or in the header.
 #[derive(Clone, Debug)]
 pub(super) struct PageReference {
     pub blocks: Range<u64>,
-    /// The XXH3-128 of the used bytes.
+    /// The XXH3-128 checksum of the bytes of the page that are in use.
     pub checksum: u128,
     pub tree: Tree,
 }
 
-/// The content of a tree's leaves.
+/// The kind of a B+tree, which determines what its leaves contain.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Tree {
     /// The names and the definitions of tables.
     Directory,
     /// The rows of a table, or the values of one key of a multimap.
     Rows(Widths),
-    /// The keys of a multimap, each with its values or the root of their tree.
+    /// The keys of a multimap. Each key is stored either with its values, or with the root of a separate tree that
+    /// holds its values.
     Multimap(Widths),
 }
 
-/// The sizes of keys and values in bytes. If one varies, each page lists where its keys or values end.
+/// The fixed sizes of a tree's keys and values, in bytes. `None` means that the size varies. In that case, each page
+/// lists the offsets at which its keys or values end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Widths {
     key: Option<usize>,
     value: Option<usize>,
 }
 
-/// The offsets of an optional field.
+/// The location of an optional field: the offset of the flag that says whether it is present, and the offset of its
+/// value.
 #[derive(Clone, Copy)]
 struct Optional {
     flag: usize,
     value: usize,
 }
 
-/// Returns the bytes of a header that change with each durable commit, and only then.
+/// Returns the header's primary commit slot, which describes the latest commit. These bytes change with each durable
+/// commit, and at no other time.
 pub(crate) fn primary_slot(header: &[u8]) -> Option<&[u8]> {
     let number = usize::from(header.get(FLAGS)? & 1);
     header.get(SLOTS + number * SLOT_BYTES..)?.get(..SLOT_BYTES)
@@ -136,8 +144,10 @@ impl Geometry {
         Some(PageReference { blocks, checksum: checksum_at(bytes, offset + PAGE_NUMBER)?, tree })
     }
 
-    /// Decodes a page number. From its lowest bit, it uses 20 bits each for the index and the region. The highest 5
-    /// bits are the order, and the page takes `2^order` blocks.
+    /// Decodes a page number into the range of blocks that the page occupies.
+    ///
+    /// The lowest 20 bits hold the index of the page within its region, and the next 20 bits hold the region. The
+    /// highest 5 bits hold the order. A page takes `2^order` blocks.
     fn blocks_at(self, bytes: &[u8], offset: usize) -> Option<Range<u64>> {
         const TWENTY_BITS: u64 = 0xf_ffff;
         let number = u64::from_le_bytes(array_at(bytes, offset)?);
@@ -154,7 +164,7 @@ impl Geometry {
 }
 
 impl Tree {
-    /// Returns the widths in the pages of this tree.
+    /// Returns the key and value sizes that are needed to decode the pages of this tree.
     pub(super) fn widths(self) -> Widths {
         match self {
             Self::Directory => Widths { key: None, value: None },
@@ -163,7 +173,7 @@ impl Tree {
         }
     }
 
-    /// Returns whether a leaf can refer to further trees.
+    /// Returns whether the leaves of this tree can contain the roots of other trees.
     pub(super) fn is_nested(self) -> bool {
         !matches!(self, Self::Rows(_))
     }
@@ -196,7 +206,8 @@ impl Tree {
         Some(roots)
     }
 
-    /// A branch stores the checksums of all its children, and then their page numbers.
+    /// Decodes the children of a branch page. The page stores the checksums of all children first, followed by their
+    /// page numbers.
     fn children_of_branch(self, page: &[u8], geometry: Geometry) -> Option<Vec<PageReference>> {
         let children = count(page)? + 1;
         let numbers = BRANCH_PREFIX + children * CHECKSUM;
@@ -222,10 +233,10 @@ impl Tree {
     }
 }
 
-/// A page begins with its *head*, which contains all numbers and offsets. All keys follow, and in a leaf then all
-/// values.
+/// A page begins with its *head*, which contains the number of keys, the offsets of variable-sized keys and values, and
+/// any child pointers. All keys follow the head. In a leaf, all values follow the keys.
 impl Widths {
-    /// Returns the size of the head. The first block of the page suffices for that.
+    /// Returns the size of the page's head in bytes. `page` needs to contain only the first block of the page.
     pub(super) fn head_length(self, page: &[u8]) -> Option<usize> {
         let count = count(page)?;
         match *page.first()? {
@@ -238,8 +249,8 @@ impl Widths {
         }
     }
 
-    /// Returns how many bytes of a page are in use. Its head suffices for that. The rest can contain remains of deleted
-    /// rows.
+    /// Returns how many bytes at the start of a page are in use. The bytes after them can contain remains of deleted
+    /// rows. `page` needs to contain only the head of the page.
     pub(super) fn used_length(self, page: &[u8]) -> Option<usize> {
         let last = count(page)? - 1;
         let end = if is_leaf(page) { self.value_end(page, last)? } else { self.keys_end(page)? };
@@ -281,13 +292,14 @@ impl Optional {
     }
 }
 
-/// Returns the number of keys in a page. No page is empty.
+/// Returns the number of keys in a page. Returns `None` if that number is zero, because a valid page is never empty.
 fn count(page: &[u8]) -> Option<usize> {
     let count = u16::from_le_bytes(array_at(page, 2)?);
     (count > 0).then_some(count.into())
 }
 
-/// Returns the size of the list that says where this many keys or values end.
+/// Returns the size in bytes of the list of end offsets for `count` keys or values. Items with a fixed width need no
+/// such list.
 fn offsets(width: Option<usize>, count: usize) -> usize {
     if width.is_some() { 0 } else { count * OFFSET }
 }

@@ -1,4 +1,4 @@
-//! Finds the pages that a checkpoint reaches, so that they can be read in the order of the file.
+//! Finds the pages that a checkpoint uses, so that they can be read in file order rather than in tree order.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,21 +9,22 @@ use super::format::{PageReference, Widths};
 use crate::disk::volume::View;
 use crate::disk::volume::blocks::{BLOCK, BLOCK_BYTES, BlockSet};
 
-/// The reachable pages of a view.
+/// The set of pages that are reachable from the roots of a view's database.
 #[derive(Debug, Default)]
 pub(crate) struct PageMap {
     blocks: BlockSet,
-    /// The first block of each page, by the widths that it takes to decode the page.
+    /// The first block of each page, grouped by the key and value sizes that are needed to decode the page.
     starts: BTreeMap<Widths, BlockSet>,
 }
 
 impl PageMap {
-    /// Reads the branches of all trees, which are typically a hundredth of the pages. It reads the leaves only of multimaps
-    /// and directories, since others refer to no page.
+    /// Builds the map by reading the branch pages of all trees, which are typically 1% of the pages. Leaves need to be
+    /// read only in multimaps and in the directories of tables, because no other leaves refer to further pages.
     pub(crate) fn new(view: &View) -> io::Result<Self> {
         let forest = Forest::open(view)?;
         let mut map = Self::default();
-        // All leaves of a B+tree are at the same depth. The height of a page is therefore known, except for a root.
+        // All leaves of a B+tree are at the same depth, so only the height of a root must be measured. The height of
+        // every other page is that of its parent minus one.
         let mut stack: Vec<_> = forest.roots.iter().map(|root| (root.clone(), None)).collect();
         while let Some((node, height)) = stack.pop() {
             forest.check_bounds(&node)?;
@@ -47,13 +48,14 @@ impl PageMap {
         &self.blocks
     }
 
-    /// Reads the used bytes of the pages, as far as they lie within some blocks. Returns each part with its first block.
+    /// Reads the bytes that are in use within the range of blocks `wanted`. Returns one item for each page that has
+    /// such bytes: the number of the block at which the bytes begin, and the bytes.
     pub(crate) fn read_used(
         &self,
         view: &View,
         wanted: Range<u64>,
     ) -> io::Result<Vec<(u64, Vec<u8>)>> {
-        // A large page may begin before the wanted blocks.
+        // A page of several blocks may begin before `wanted`. Search backwards for the start of that page.
         let mut earliest = wanted.start;
         while self.blocks.contains(earliest) && self.widths_at(earliest).is_none() {
             earliest -= 1;
@@ -88,7 +90,7 @@ impl PageMap {
         true
     }
 
-    /// Returns the widths of the page that begins at a block, if one does.
+    /// Returns the key and value sizes of the page that begins at `block`, or `None` if no page begins there.
     fn widths_at(&self, block: u64) -> Option<Widths> {
         let found = self.starts.iter().find(|(_, starts)| starts.contains(block));
         found.map(|(widths, _)| *widths)

@@ -1,4 +1,4 @@
-//! Blocks, and sets of their numbers.
+//! Defines the block size, and a set of block numbers.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ pub(in crate::disk) const BLOCK_BYTES: u64 = BLOCK as u64;
 const WORDS: usize = 8;
 const BLOCKS_PER_BITMAP: u64 = 64 * WORDS as u64;
 
-/// The numbers of some blocks. It is a sparse bitmap, which takes at most 8 MB for a file of 100 GB.
+/// A set of block numbers, stored as a sparse bitmap. It takes at most 8 MB of memory for a file of 100 GB.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BlockSet {
     bitmaps: BTreeMap<u64, [u64; WORDS]>,
@@ -34,7 +34,7 @@ impl BlockSet {
         (first..first + BLOCKS_PER_BITMAP).rfind(|&block| self.contains(block))
     }
 
-    /// Adds a block. Returns whether it is new.
+    /// Adds a block to the set. Returns `false` if the set already contained the block.
     pub(in crate::disk) fn insert(&mut self, block: u64) -> bool {
         let words = self.bitmaps.entry(block / BLOCKS_PER_BITMAP).or_default();
         let word = &mut words[word_of(block)];

@@ -4,9 +4,12 @@
 //! root ──▶ index ──▶ a table for each group ──▶ 512 blocks
 //! ```
 //!
-//! Each level stores the checksums of the next one, so an old block cannot pass for a new one unless the root is old as
-//! well. The volume then contains an earlier checkpoint, which the notes of the log reveal. The root and the index stay
-//! in memory. The index takes 4 KiB per GiB. All checksums are XXH3-64, and numbers are little-endian.
+//! Each level stores the checksums of the level below it. An outdated block therefore passes verification only if the
+//! root is outdated as well. In that case the whole volume is at an earlier checkpoint, which the server detects with
+//! the help of the log's notes file.
+//!
+//! The root and the index stay in memory. The index takes 4 KiB per GiB of database. All checksums are XXH3-64, and
+//! numbers are little-endian.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,7 +28,7 @@ use crate::storage::record;
 const ENTRY: usize = 8;
 const _: () = assert!(GROUP * ENTRY as u64 == BLOCK_BYTES);
 
-/// The bytes of the file: either the present ones, or those of a view.
+/// Provides the raw bytes of the file, either as they are now or as they were when a view was frozen.
 pub(super) trait BlockSource {
     fn read_unverified(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
 
@@ -40,10 +43,11 @@ pub(super) struct Commit {
     pub index: TableIndex,
 }
 
-/// The only part of a commit that changes in place. It is a [record] within one sector, so no power cut tears it.
+/// The root of the checksum tree, and the only part of a commit that is overwritten in place. It is stored as a
+/// [record] that fits into one disk sector, so a power cut cannot leave it half written.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Root {
-    /// The header of the database, which takes the place of its block 0.
+    /// The header of the database. The volume stores it here instead of in block 0 of the database.
     pub header: Vec<u8>,
     /// The length of the database in bytes.
     pub length: u64,
@@ -52,18 +56,20 @@ pub(super) struct Root {
     pub index_checksum: u64,
 }
 
-/// Names the table of each group. A group without a table consists of holes.
+/// Maps each group of blocks to the id of its checksum table. If a group has no entry, all its blocks are holes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TableIndex(BTreeMap<u64, TableId>);
 
-/// The checksum of a table. Its lowest bit is replaced by the slot of the table, and the next one is always set.
+/// Identifies a checksum table by its own checksum, with two bits changed. Bit 0 says which of the table's two slots in
+/// the file holds it. Bit 1 is always set, so that an id is never zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TableId(NonZeroU64);
 
 /// The checksums of the blocks of a group.
 pub(super) struct ChecksumTable([u8; BLOCK]);
 
-/// The checksum of a block, seeded with its number.
+/// The checksum of a block. It is seeded with the block number, so a block that was written to the wrong place fails
+/// verification.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BlockChecksum(u64);
 
@@ -86,7 +92,8 @@ impl Commit {
         Ok(Self { root, index: TableIndex::decode(&bytes) })
     }
 
-    /// Returns the next commit, whose index takes the other slot.
+    /// Builds the commit that follows this one. The new commit's index goes into the slot that this commit does not
+    /// use.
     pub(super) fn successor(&self, header: &[u8], length: u64, index: TableIndex) -> Self {
         let bytes = index.encode();
         let root = Root {
@@ -129,17 +136,18 @@ impl TableIndex {
         self.0.insert(group, id);
     }
 
-    /// Turns all groups from this one on into holes.
+    /// Keeps only the first `groups` groups. All blocks of the later groups then count as holes.
     pub(super) fn truncate(&mut self, groups: u64) {
         self.0.retain(|&group, _| group < groups);
     }
 
-    /// Returns the slot that this index does not use for the table of a group.
+    /// Returns the slot to which a new version of the group's table can be written, without overwriting the version
+    /// that this index refers to.
     pub(super) fn spare_slot(&self, group: u64) -> TableSlot {
         self.get(group).map_or(TableSlot::First, |id| id.slot().other())
     }
 
-    /// Returns whole blocks, with an entry for each group. It is zero if the group has no table.
+    /// Encodes the index as one entry per group, padded to whole blocks. The entry of a group without a table is zero.
     fn encode(&self) -> Vec<u8> {
         let end = self.0.last_key_value().map_or(0, |(last, _)| last + 1);
         let entries = (0..end).map(|group| self.get(group).map_or(0, |TableId(bits)| bits.get()));
@@ -168,7 +176,7 @@ impl TableId {
 }
 
 impl ChecksumTable {
-    /// Reads and verifies the table of a group. Without an id, all blocks are holes.
+    /// Reads and verifies the table of a group. If `id` is `None`, returns a table that lists every block as a hole.
     pub(super) fn read(
         source: &impl BlockSource,
         group: u64,
@@ -200,7 +208,8 @@ impl ChecksumTable {
         self.0[entry_of(block)].copy_from_slice(&bits.to_le_bytes());
     }
 
-    /// Reads and verifies blocks of this group. A hole reads as zeros, whatever the file contains in its place.
+    /// Reads and verifies blocks of this table's group. A block that the table lists as a hole is returned as zeros,
+    /// whatever the file contains at that offset.
     pub(super) fn read_blocks(
         &self,
         source: &impl BlockSource,

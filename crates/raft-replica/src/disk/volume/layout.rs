@@ -1,4 +1,4 @@
-//! Where the parts of a volume are in its file.
+//! Defines where the parts of a volume are stored in its file. The file begins with three blocks:
 //!
 //! | blocks of 4 KiB | content |
 //! |---|---|
@@ -14,7 +14,8 @@
 //! | 2 | the two copies of the table with the checksums of this group |
 //! | 512 | blocks of the database. Unused ones are holes |
 //!
-//! The volume always writes whole blocks. A partial write would fail on a block that is unreadable.
+//! The volume always writes whole blocks. To write only part of a block, the kernel would first have to read the rest,
+//! which fails if the block is unreadable.
 
 use std::io;
 use std::ops::Range;
@@ -37,7 +38,7 @@ const INDEX_COPIES: u64 = 0;
 const TABLE_COPIES: u64 = 2;
 const DATA: u64 = 4;
 
-/// The place of one of the two copies of a table, or of the index.
+/// Selects one of the two copies that the file keeps of each checksum table, and of the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum TableSlot {
     #[default]
@@ -62,12 +63,12 @@ pub(super) fn blocks_of(group: u64) -> Range<u64> {
     group * GROUP..(group + 1) * GROUP
 }
 
-/// Returns the groups that contain a database block within a file of this size.
+/// Returns the groups whose first database block begins within a file of `file_size` bytes.
 pub(super) fn groups_within(file_size: u64) -> impl Iterator<Item = u64> {
     (0..).take_while(move |&group| block(blocks_of(group).start) < file_size)
 }
 
-/// Returns the offset of a block of the database.
+/// Returns the file offset of the database block with this number.
 pub(super) fn block(number: u64) -> u64 {
     within(group_of(number), DATA + number % GROUP)
 }
@@ -86,7 +87,8 @@ fn within(group: u64, position: u64) -> u64 {
     PREAMBLE as u64 + (group * (DATA + GROUP) + position) * BLOCK_BYTES
 }
 
-/// Splits an access of the database at the borders of the groups. Returns the blocks of each run, and its part of the buffer.
+/// Splits a read or write of the database into *runs*, each of which lies within one group and is thus contiguous in
+/// the file. For each run, returns its block numbers and the corresponding byte range of the caller's buffer.
 pub(super) fn runs(
     offset: u64,
     length: usize,

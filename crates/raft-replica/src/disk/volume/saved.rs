@@ -1,4 +1,5 @@
-//! Keeps the blocks of a frozen view that the database overwrote after the freeze (copy-on-write).
+//! Implements copy-on-write for a frozen view: before the database overwrites a block, the old content is saved for the
+//! view.
 
 use std::fmt::Display;
 use std::io;
@@ -7,19 +8,22 @@ use std::ops::Range;
 use super::blocks::{BLOCK, BLOCK_BYTES, BlockSet, is_zero};
 use crate::storage::files::File;
 
-/// The old content of the changed blocks of a file. A failure ends the view, and never affects the database.
+/// The old content of the blocks that have changed since a view was frozen. If saving or restoring a block fails, the
+/// view ends, which means that all its further reads fail. The database itself is not affected.
 #[derive(Debug)]
 pub(super) struct Saved {
-    /// Stores the old blocks, at their offsets. It takes at most as much space as the database did.
+    /// The *side file*, which stores each old block at the same offset as in the database file. It takes at most as
+    /// much space as the database took when the view was frozen.
     side: Option<Box<dyn File>>,
     changed: BlockSet,
-    /// The changed blocks that the side file stores.
+    /// The changed blocks whose old content is in the side file.
     copied: BlockSet,
-    /// The changed blocks that had only zeros. Because of these, a database that grows costs its views no space.
+    /// The changed blocks whose old content was all zeros. They are not copied to the side file, so a view needs no
+    /// extra space when the database merely grows.
     zeroed: BlockSet,
-    /// The volume committed again after the view was frozen.
+    /// Whether the volume has committed again since the view was frozen.
     is_outdated: bool,
-    /// Why the view ended.
+    /// The reason why the view has ended, or `None` while it is still usable.
     failure: Option<String>,
 }
 
@@ -43,7 +47,8 @@ impl Saved {
         }
     }
 
-    /// Returns whether the view may still read blocks that the last commit does not reach.
+    /// Returns whether the view is still usable, and shows an older commit than the volume's last one. Such a view may
+    /// read blocks that are free in the last commit.
     pub(super) fn is_outdated(&self) -> bool {
         self.is_outdated && self.failure.is_none()
     }
@@ -57,7 +62,7 @@ impl Saved {
         self.changed.contains(offset / BLOCK_BYTES)
     }
 
-    /// Frees the saved blocks, and makes all further reads fail. Returns their error.
+    /// Ends the view: frees the saved blocks, and makes all further reads fail. Returns the error that those reads get.
     pub(super) fn end(&mut self, cause: impl Display) -> io::Error {
         let text = self.failure.take();
         let text = text.unwrap_or_else(|| format!("the view of the database has ended: {cause}"));
@@ -65,7 +70,7 @@ impl Saved {
         io::Error::other(text)
     }
 
-    /// Saves the blocks with these bytes, before they change.
+    /// Saves the current content of the blocks in the range `bytes` of the file. Call this before overwriting them.
     pub(super) fn save(&mut self, file: &dyn File, bytes: Range<u64>) {
         for number in bytes.start / BLOCK_BYTES..bytes.end / BLOCK_BYTES {
             if let Err(error) = self.save_block(file, number) {
@@ -81,7 +86,8 @@ impl Saved {
         let Some(side) = &self.side else { return Ok(()) };
         let mut old = [0; BLOCK];
         if file.read_at(&mut old, number * BLOCK_BYTES).is_err() {
-            // The block is probably free, so the view ends only if it needs the block.
+            // The old content cannot be read, but the view probably does not need it, because most overwritten blocks
+            // are free ones. If the view does read this block later, `restore` ends the view.
             return Ok(());
         }
         if is_zero(&old) {
@@ -93,7 +99,8 @@ impl Saved {
         Ok(())
     }
 
-    /// Undoes the changes in whole blocks of the file that were just read.
+    /// Replaces each changed block in `buffer` with the content that it had when the view was frozen. `buffer` must
+    /// hold whole blocks that the caller has just read from the file at `offset`.
     pub(super) fn restore(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.check()?;
         for (number, block) in (offset / BLOCK_BYTES..).zip(buffer.chunks_mut(BLOCK)) {

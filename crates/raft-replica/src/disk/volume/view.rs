@@ -12,7 +12,8 @@ use super::layout;
 use super::saved::Saved;
 use super::{InvalidPage, Volume};
 
-/// The state that a crash would have left at one moment. Only the blocks that its database reaches are readable.
+/// A read-only view of one commit of a volume. It shows what a restart would have found if the process had crashed when
+/// the view was frozen. Callers may read only the blocks that the database uses in that commit, not its free blocks.
 #[derive(Clone, Debug)]
 pub(crate) struct View {
     volume: Arc<Volume>,
@@ -60,13 +61,15 @@ impl View {
         io::Error::new(ErrorKind::InvalidData, page)
     }
 
-    /// Returns whether the view has lost a block that it needs, for example because the disk is full.
+    /// Returns whether the view has ended, so that all its reads fail. This happens, for example, if the disk is too
+    /// full to save a block for the view.
     pub(crate) fn has_ended(&self) -> bool {
         self.saved.lock().check().is_err()
     }
 
-    /// Turns the blocks of the volume into holes, unless they are needed or were changed after the freeze. No view of
-    /// an earlier commit may be open.
+    /// Frees the disk space of unused blocks by turning them into holes. A block is kept if it is in `needed`, or if it
+    /// was written after this view was frozen. The caller must ensure that no view of an earlier commit is open,
+    /// because such a view might still read the freed blocks.
     pub(crate) fn discard_all_but(&self, needed: &BlockSet) -> io::Result<()> {
         let volume = &*self.volume;
         let size = volume.file.size()?;
@@ -106,7 +109,8 @@ impl View {
         }
         drop(no_changes);
         if free.iter().any(has_checksum) {
-            // Otherwise the pending checksums of a large deletion would fill the memory.
+            // Write the table now. Each freed block adds a pending checksum, and after a large deletion these would
+            // fill the memory if they all waited for the next commit.
             volume.write_table(group)?;
         }
         Ok(())
@@ -119,10 +123,12 @@ impl View {
 
 impl BlockSource for View {
     fn read_unverified(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        // This needs no lock: a block that changes meanwhile is saved first, and the next step restores it.
+        // This read needs no lock against writers. A writer saves the old content of a block before overwriting it, so
+        // `restore` below repairs any block that changes during the read.
         let result = self.volume.stored().read_unverified(buffer, offset);
         self.saved.lock().restore(buffer, offset)?;
-        // Once the fence is up, another process may have written these bytes.
+        // Check the fence after the read. Once the fence is raised, the directory may be unlocked, so another process
+        // may have written the bytes that were just read.
         self.volume.check_fence()?;
         result
     }
@@ -131,7 +137,8 @@ impl BlockSource for View {
         let error = self.volume.stored().mismatch(offset);
         let mut saved = self.saved.lock();
         if saved.has_changed(offset) {
-            // The wrong bytes come from the side file, which says nothing about the database.
+            // The mismatching bytes were restored from the view's saved copy, so they do not show that the database is
+            // corrupt. End the view instead of reporting corruption.
             return saved.end(&error);
         }
         error

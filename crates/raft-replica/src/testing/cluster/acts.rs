@@ -14,10 +14,12 @@ use crate::testing::process::{Exit, Input, Worker};
 /// Something that happens to a server.
 #[derive(Debug)]
 pub(super) enum Act {
-    /// A packet arrives from a peer that uses this key. It may have been sent to an earlier process.
+    /// A packet arrives, with the pid and the key of its sender. The receiving server may have restarted since the
+    /// packet was sent.
     Receive(Pid, Option<Key>, Bytes),
     Turn,
-    /// A worker of the process with this start number ends a job.
+    /// A worker finishes its job. The number is the value of `Server::starts` when the job began, so that the act can
+    /// be ignored if the server has restarted since.
     Work(u64, Worker),
     /// The transport notices the state of its link with a peer.
     NoticeLink(Pid),
@@ -73,7 +75,7 @@ impl<M: Machine> Cluster<M> {
     }
 
     pub(super) fn end_process(&mut self, pid: Pid, exit: Exit) {
-        // A process that stops by itself says goodbye.
+        // A process that stops by itself notifies its peers, so they notice quickly. A killed process cannot do that.
         let delay = if exit == Exit::Killed {
             self.settings.peer_timeout() / 4
         } else {
@@ -105,7 +107,7 @@ impl<M: Machine> Cluster<M> {
         self.send(pid, output.packets);
         if let Some(stop) = stop {
             if let Some(process) = &mut self.server(pid).process {
-                // As in the runtime, only the first cause is reported.
+                // Ignore any error in the final writes. The real runtime also reports only the first cause of a stop.
                 drop(process.finish());
             }
             return self.end_process(pid, Exit::Stopped(stop));
@@ -146,7 +148,7 @@ impl<M: Machine> Cluster<M> {
         }
     }
 
-    /// Puts the next turn into the agenda, unless an earlier one is there.
+    /// Schedules the engine's next turn, unless a turn is already scheduled for the same time or earlier.
     fn plan_turn(&mut self, pid: Pid) {
         let server = self.server(pid);
         let next = server.process.as_ref().map_or(Duration::MAX, |process| process.next_turn);

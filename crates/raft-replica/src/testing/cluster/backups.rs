@@ -17,7 +17,7 @@ use crate::secret::Secret;
 use crate::storage::{Owner, SimulatedFiles};
 
 impl<M: Machine> Cluster<M> {
-    /// Backs up a server. If it does not run, reads its directory.
+    /// Returns a backup of a server. If the server is not running, the backup is made from its data directory.
     pub(crate) fn backup(&mut self, pid: Pid) -> Result<Vec<u8>, BackupError> {
         let source = match self.process(pid) {
             Some(_) => self.running_source(pid),
@@ -43,7 +43,7 @@ impl<M: Machine> Cluster<M> {
         if self.process(pid).is_some() {
             let directory = self.disk(pid).current_process();
             let source = self.running_source(pid)?;
-            // The server may delete old segments while the base is copied.
+            // Let the cluster run, because a real server may delete old segments while the base backup is being copied.
             self.run(Duration::from_millis(10));
             source.write_with_base(base, directory, &mut backup)?;
         } else {
@@ -63,13 +63,13 @@ impl<M: Machine> Cluster<M> {
             self.process(pid).ok_or(BackupError::Stopped)?.parts.snapshots.store().clone();
         Source::running(pid, &snapshots, |after| {
             let excerpt = self.process(pid)?.parts.engine.excerpt(after);
-            // The server may replace its snapshot before the caller continues.
+            // Let the cluster run, because a real server may replace its snapshot while the backup is in progress.
             self.run(Duration::from_millis(10));
             Some(excerpt)
         })
     }
 
-    /// Restores a backup on a server that does not run, with its configuration file.
+    /// Restores a backup on a stopped server. That server's configuration file lists the servers of the new cluster.
     pub(crate) fn restore(&mut self, pid: Pid, backup: &[u8]) -> Result<BackupInfo, BackupError> {
         self.restore_with(pid, backup, RestoreTime::Check)
     }
@@ -109,7 +109,8 @@ impl<M: Machine> Cluster<M> {
             .prepare(backup, server.disk.start_process())
     }
 
-    /// Replaces all machines by those of a file, and restores a backup on one. Starts none of them.
+    /// Kills all servers, and sets up those in `file` with empty disks. Then restores `backup` on the server `first`.
+    /// No server is started.
     pub(crate) fn rebuild(&mut self, file: &Servers, first: Pid, backup: &[u8]) {
         for pid in self.pids() {
             self.kill(pid);

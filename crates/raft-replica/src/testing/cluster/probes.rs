@@ -22,7 +22,7 @@ use crate::testing::process::Exit;
 use crate::testing::server::file;
 
 impl<M: Machine> Cluster<M> {
-    /// Asks a server to change the members. They get their usual urls, and no keys.
+    /// Asks a server to change the membership to `members`. Each member is listed with its default url and no keys.
     pub(crate) fn reconfigure(
         &mut self,
         server: Pid,
@@ -40,7 +40,8 @@ impl<M: Machine> Cluster<M> {
         self.claims.get(&ticket.number)?.index()
     }
 
-    /// Lets time pass until a call completes. Returns `None` if its process ends first.
+    /// Runs the cluster until a call completes. Returns `None` if the process that received the call ends first, or if
+    /// the wait times out.
     pub(crate) fn wait_for_result(&mut self, call: CallTicket) -> Option<Result<(), CallError>> {
         self.run_until(2 * TIMEOUT, |cluster| {
             cluster.result(call).is_some() || !cluster.can_answer(call.ticket)
@@ -50,7 +51,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Begins an inquiry at a running server, and returns its id.
     pub(crate) fn begin_inquiry(&mut self, pid: Pid, question: Question) -> InquiryId {
-        // A turn sets the time of the engine first.
+        // Let the engine take a turn first. That brings its clock up to date, from which the inquiry's timeout counts.
         self.wake(pid);
         self.run(self.servers[&pid].turn_delay);
         self.wake(pid);
@@ -62,7 +63,8 @@ impl<M: Machine> Cluster<M> {
         self.process(pid).unwrap().answers[&inquiry].clone()
     }
 
-    /// Asks a server for a snapshot, if it runs and knows of a committed entry. Returns the index that it will reach.
+    /// Asks a server for a snapshot, and returns the index that the snapshot will include. Returns `None` if the server
+    /// is not running, or knows of no committed entry.
     pub(crate) fn request_snapshot(&mut self, pid: Pid) -> Option<Index> {
         self.wake(pid);
         self.server(pid).process.as_mut()?.parts.engine.snapshot()
@@ -77,7 +79,8 @@ impl<M: Machine> Cluster<M> {
         process.parts.engine.handle_report(report);
     }
 
-    /// Delivers any bytes, if the receiver accepts the pid and the key of the sender.
+    /// Delivers arbitrary bytes to `to` as a packet from `from`. The packet is dropped unless the receiver accepts the
+    /// sender's pid and key.
     pub(crate) fn inject(&mut self, from: Pid, to: Pid, bytes: Bytes) {
         let key = self.servers.get(&from).and_then(|server| server.key.clone());
         self.inject_with_key(from, key, to, bytes);
@@ -119,7 +122,7 @@ impl<M: Machine> Cluster<M> {
         Some(self.process(pid)?.parts.engine.raft())
     }
 
-    /// Returns the kind of a running server's problem, and the servers that it is about.
+    /// Returns the kind of the problem that a running server reports, and the servers that the problem concerns.
     pub(crate) fn problem(&self, pid: Pid) -> Option<(ConditionKind, Vec<Pid>)> {
         let status = self.status(pid).expect("the server runs");
         status.problem().map(|problem| (problem.kind, problem.servers.clone()))
@@ -129,20 +132,20 @@ impl<M: Machine> Cluster<M> {
         self.problem(pid).map(|(kind, _)| kind)
     }
 
-    /// Returns the kind of each warning of a running server, and the servers that it is about.
+    /// Returns the warnings that a running server reports, each as its kind and the servers that it concerns.
     pub(crate) fn warnings(&self, pid: Pid) -> Vec<(ConditionKind, Vec<Pid>)> {
         let conditions = self.status(pid).expect("the server runs").conditions.into_iter();
         let warnings = conditions.filter(|condition| condition.severity == Severity::Warning);
         warnings.map(|warning| (warning.kind, warning.servers)).collect()
     }
 
-    /// Returns the servers that a running server's conditions of this kind are about.
+    /// Returns the servers that are named in the conditions of this `kind` that the running server `pid` reports.
     pub(crate) fn concerned(&self, pid: Pid, kind: ConditionKind) -> Vec<Pid> {
         let conditions = self.status(pid).expect("the server runs").conditions.into_iter();
         conditions.filter(|it| it.kind == kind).flat_map(|it| it.servers).collect()
     }
 
-    /// Returns the conditions of this kind that all processes of a server raised.
+    /// Returns all conditions of this kind that a server has ever raised, including those before a restart.
     pub(crate) fn raised(&self, pid: Pid, kind: ConditionKind) -> Vec<&Condition> {
         let conditions = self.events(pid).iter().filter_map(|event| match event {
             Event::ConditionRaised(condition) => Some(condition),
@@ -151,12 +154,12 @@ impl<M: Machine> Cluster<M> {
         conditions.filter(|condition| condition.kind == kind).collect()
     }
 
-    /// Returns the events of all processes of a server.
+    /// Returns all events that a server has published, including those before a restart.
     pub(crate) fn events(&self, pid: Pid) -> &[Event] {
         &self.servers[&pid].events
     }
 
-    /// Returns why a server does not run.
+    /// Returns why the last process of a server ended, or `None` if the server is running.
     pub(crate) fn exit(&self, pid: Pid) -> Option<&Exit> {
         self.servers[&pid].exits.last().filter(|_| self.process(pid).is_none())
     }

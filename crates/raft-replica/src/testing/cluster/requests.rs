@@ -32,7 +32,7 @@ pub(crate) struct ReadTicket {
     pub ticket: Ticket,
 }
 
-/// Identifies a call of an operator.
+/// Identifies an administrative call, such as a membership change or a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CallTicket {
     pub ticket: Ticket,
@@ -63,7 +63,8 @@ impl<M: Machine> Cluster<M> {
         self.propose_once_as::<M>(server, None, id, &command)
     }
 
-    /// Proposes a command for the owner of its id, if any, and in the encoding of [any version](Self::deploy).
+    /// Works like `propose_once`, but encodes the command as the program version `V` does (see
+    /// [`deploy`](Self::deploy)). If `owner` is given, the request id is scoped to that owner.
     pub(crate) fn propose_once_as<V: Machine>(
         &mut self,
         server: Pid,
@@ -99,7 +100,7 @@ impl<M: Machine> Cluster<M> {
         ticket
     }
 
-    /// Passes commands to the queue of a server, until that is full.
+    /// Moves the commands in a server's `retries` into its command queue, until none are left or the queue is full.
     pub(super) fn submit_commands(&mut self, server: Pid) {
         while let Some(process) = self.servers.get_mut(&server).and_then(|it| it.process.as_mut()) {
             let Some(next) = process.retries.front() else { return };
@@ -116,7 +117,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Returns the response to a command, if it has arrived.
     pub fn response(&self, ticket: Ticket) -> Option<M::Response> {
-        // `error` returns the other case.
+        // The error is dropped here, because callers get it from the method `error`.
         into_result(self.outcome(ticket)?).ok()
     }
 
@@ -194,7 +195,7 @@ impl<M: Machine> Cluster<M> {
         let Some(machine) = self.process(server)?.machine.downcast_ref::<V::Host>() else {
             panic!("server {server} runs another version; use `read_local_as` with its type")
         };
-        // A process whose state machine is unreadable has ended.
+        // A read fails only after the state machine has failed, which also ends the process.
         machine.read(Duration::ZERO, read).ok()
     }
 
@@ -211,7 +212,7 @@ impl<M: Machine> Cluster<M> {
         self.can_answer(read.ticket) && self.outcome(read.ticket).is_some()
     }
 
-    /// Begins a call. It never gets a result if the server does not run.
+    /// Sends an administrative call to a server. If the server is not running, the call never gets a result.
     pub(crate) fn call(&mut self, server: Pid, call: Call, timeout: Duration) -> CallTicket {
         let ticket = self.next_ticket(server);
         self.push(server, Input::Call(ticket.number, call, timeout));
@@ -222,7 +223,7 @@ impl<M: Machine> Cluster<M> {
         self.call(server, Call::TransferLeadership(to), self.settings.election_timeouts(10))
     }
 
-    /// Returns whether the process that got a request still runs.
+    /// Returns whether the process that received the ticket's request is still running.
     pub(crate) fn can_answer(&self, ticket: Ticket) -> bool {
         let server = self.servers.get(&ticket.server);
         server.is_some_and(|server| server.starts == ticket.start && server.process.is_some())

@@ -63,7 +63,8 @@ impl<'a> DiskCopy<'a> {
         self.read(|tx| self.program.rows(tx)).map_err(failed)
     }
 
-    /// Applies the next entries in one transaction. After a failure, `applied` is the position of its entry.
+    /// Applies the next entries in one transaction. If an entry fails, `self.applied` is left at that entry's position
+    /// in the log.
     pub(super) fn apply(&mut self, steps: &[Step]) -> Result<Vec<Effect>, Finding> {
         let tx = self.database.begin().expect("the disk works");
         let mut effects = Vec::new();
@@ -71,7 +72,7 @@ impl<'a> DiskCopy<'a> {
             effects.push(self.program.apply(&tx, step)?);
             self.applied += 1;
         }
-        // A server asks once more at the end of each transaction.
+        // A real server calls `deadline` once more at the end of each transaction, so check that this call works too.
         self.program.deadline(&tx).map_err(failed)?;
         tx.commit().map_err(failed)?;
         Ok(effects)
@@ -82,13 +83,14 @@ impl<'a> DiskCopy<'a> {
         self.database.checkpoint(&Checkpoint { last, header: Vec::new() }).expect("the disk works");
     }
 
-    /// Returns to the last checkpoint.
+    /// Reopens the database as after a crash, which discards all changes since the last checkpoint.
     pub(super) fn restart(&mut self) {
         *self = Self::open(self.program, self.disk.clone())
             .expect("the tables have their declared types");
     }
 
-    /// Continues with another version, as in an upgrade or a rollback.
+    /// Takes a checkpoint, and reopens the database with another version of the program, as an upgrade or a rollback
+    /// does.
     pub(super) fn deploy(&mut self, program: &'a dyn Program) -> Result<(), Finding> {
         self.checkpoint();
         *self =
@@ -97,7 +99,8 @@ impl<'a> DiskCopy<'a> {
     }
 }
 
-/// Hides the type of a machine, so that a copy can change its version.
+/// A type-erased `DiskMachine`. It lets a `DiskCopy` switch between the old and the new version of a machine, which are
+/// different types.
 pub(super) trait Program {
     fn version(&self) -> u32;
     fn open(&self, file: Arc<DatabaseFile>) -> io::Result<Database>;

@@ -1,8 +1,9 @@
-//! Finds uses of the wall clock that two copies in lockstep do not show: whole seconds, and comparisons.
+//! Detects a state machine that reads the wall clock. Comparing two copies that apply an entry at almost the same
+//! instant misses a clock reading that is rounded to whole seconds, or that is only compared with another time.
 //!
-//! A library cannot set the clock, so this check applies each log twice, a second apart. It moves
-//! the log to the present, so that some leases end within that second. All logs of a round share
-//! one pause.
+//! A library cannot set the clock, so this check applies each log twice, one second apart. It shifts the times of the
+//! entries to around the present, so that some times in the state, such as the end of a lease, fall within that second.
+//! To save time, many logs share one pause: all of them are applied before it, and all again after it.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -17,10 +18,12 @@ pub(super) const MAX_SAMPLES: usize = 500;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How many failed samples are shrunk together. A single one may not fail again, since the pause varies.
+/// How many failing logs are shrunk together. One log is not enough, because it may not fail again: the length of the
+/// pause varies from run to run.
 const MAX_FAILURES: usize = 4;
 
-/// Shrinking combines the last entry with up to two of this many entries before it.
+/// Limits the search for a short failing log. Shrinking keeps the last entry, and adds up to two others, which it
+/// chooses from this many preceding entries.
 const MAX_CAUSES: usize = 50;
 
 pub(super) struct Sample {
@@ -39,7 +42,8 @@ impl Sample {
         (1..self.log.len()).map(|length| self.select(0..length)).collect()
     }
 
-    /// Returns the logs of up to three entries that end with the last one.
+    /// Returns the candidates for a very short failing log. Each consists of this log's last entry, preceded by up to
+    /// two earlier entries.
     fn excerpts(&self) -> Vec<Self> {
         let last = self.log.len() - 1;
         let mut excerpts = vec![self.select([last])];
@@ -60,7 +64,8 @@ impl Sample {
     fn replay<M: Comparable>(&self, mut machine: M, start: SystemTime) -> Option<(M, Vec<Effect>)> {
         let effects =
             catch(|| self.log.iter().map(|step| apply(&mut machine, step, start)).collect());
-        // The generated log passed all checks. A moved or shrunk one may break the assumptions of its commands.
+        // Ignore a log that fails here. The original log passed all checks, but shifting its times or removing entries
+        // may have broken an assumption that its commands rely on.
         effects.ok().map(|effects| (machine, effects))
     }
 }
@@ -71,7 +76,8 @@ pub(super) fn check<M: Comparable>(
 ) -> Result<(), Failure> {
     let begun = Instant::now();
     let mut failed = round(machine, samples, PAUSE);
-    // A sample may have failed only because the replays of the others lengthened its pause.
+    // The real time between the two replays of a log was longer than `PAUSE`, because the other logs were replayed in
+    // between. A failure may depend on that, so shrinking pauses for as long as the whole first round took.
     let pause = begun.elapsed();
     for reduce in [Sample::prefixes, Sample::excerpts] {
         failed.truncate(MAX_FAILURES);
@@ -85,7 +91,7 @@ pub(super) fn check<M: Comparable>(
         .map_or(Ok(()), |(sample, finding)| Err(Failure::new(sample.seed, &sample.log, finding)))
 }
 
-/// Returns the samples whose result differs after the pause.
+/// Replays all samples, sleeps for `pause`, and replays them again. Returns the samples whose two results differ.
 #[expect(clippy::disallowed_methods, reason = "this looks for the effects of the wall clock")]
 fn round<M: Comparable>(
     machine: &dyn Fn() -> M,

@@ -5,8 +5,8 @@ use std::fmt::Debug;
 /// How many lines are shown for each value.
 const MAX_LINES: usize = 20;
 
-/// Returns the parts that only one of the values contains, so the order of a `HashMap` adds no noise. If they differ
-/// only in their order, returns both values.
+/// Returns a diff of the `Debug` output of two values. The diff lists only the lines that one value has and the other
+/// lacks, so the order of a `HashMap` adds no noise. If the values differ only in order, both are shown in full.
 pub(super) fn difference(left: &dyn Debug, right: &dyn Debug) -> String {
     let mut only_left = leaves(left);
     let mut only_right = leaves(right);
@@ -22,7 +22,7 @@ pub(super) fn difference(left: &dyn Debug, right: &dyn Debug) -> String {
     removed.chain(added).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns whether two values show the same parts, in any order.
+/// Returns whether the `Debug` output of two values has the same lines, ignoring their order.
 pub(super) fn is_alike(left: &dyn Debug, right: &dyn Debug) -> bool {
     let mut left = leaves(left);
     let mut right = leaves(right);
@@ -31,7 +31,8 @@ pub(super) fn is_alike(left: &dyn Debug, right: &dyn Debug) -> bool {
     left == right
 }
 
-/// Returns the innermost lines of `{:#?}`, each with the path that leads to it.
+/// Formats a value with `{:#?}`, and returns the innermost lines. Each is prefixed with the names that enclose it, as
+/// in `Store > writes: 1`.
 fn leaves(value: &dyn Debug) -> Vec<String> {
     let text = format!("{value:#?}");
     let mut path = Vec::new();

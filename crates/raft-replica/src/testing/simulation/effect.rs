@@ -12,7 +12,7 @@ use super::log::Step;
 use crate::machine::{Entry, Snapshot, State, StateMachine, codec};
 use crate::secret::Callback;
 
-/// A state machine that can be compared and shown.
+/// A state machine that the simulation can compare with another copy, and print in a report.
 pub(super) trait Comparable: StateMachine<Response: Debug> + PartialEq + Debug {}
 
 impl<M: StateMachine<Response: Debug> + PartialEq + Debug> Comparable for M {}
@@ -24,14 +24,15 @@ pub(crate) struct Effect {
     pub deadline: Option<SystemTime>,
 }
 
-/// Compares by the encoding, as the servers do.
+/// A state machine's response to a command. Two responses are equal if their encodings are, which is also how real
+/// servers compare them.
 pub(crate) struct Response {
     bytes: Vec<u8>,
     text: String,
 }
 
 impl Response {
-    /// Fails if the response does not survive encoding.
+    /// Encodes a response. Fails if the response cannot be encoded, or if decoding does not give the same value back.
     pub(crate) fn new<R: Serialize + DeserializeOwned + Debug>(
         response: &R,
     ) -> Result<Self, Finding> {
@@ -98,7 +99,7 @@ pub(super) fn handle_command<M: Comparable>(
     Ok(Effect { response: Some(response), deadline: machine.deadline() })
 }
 
-/// Writes a snapshot, and loads it. An error fails the given check.
+/// Encodes `snapshot`, and restores `machine` from the bytes. Any error is reported as a failure of `check`.
 pub(super) fn load_snapshot(
     machine: &mut impl State,
     snapshot: Snapshot,

@@ -137,7 +137,7 @@ impl Check {
         Finding { check: self, details: details.to_string() }
     }
 
-    /// Fails if two named values differ.
+    /// Fails this check if two values differ. Each value comes with a name that labels it in the report.
     pub(crate) fn compare<T: PartialEq + Debug>(
         self,
         (left_name, left): (&str, &T),
@@ -150,7 +150,7 @@ impl Check {
     }
 }
 
-/// Runs code of the user, and turns a panic into a finding.
+/// Runs the user's code, and converts a panic into a failure of `Check::Panic`.
 pub(crate) fn catch<R>(run: impl FnOnce() -> Result<R, Finding>) -> Result<R, Finding> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let formatted = panic.downcast_ref::<String>().map(String::as_str);

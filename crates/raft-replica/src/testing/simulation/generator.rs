@@ -15,16 +15,18 @@ use crate::secret::Secret;
 /// Each log uses one of these limits for the time between two entries, in milliseconds.
 const PACES: [u64; 6] = [10, 300, 3_000, 10_000, 60_000, 3_600_000];
 
-/// The log does not jump to a deadline that is further away.
+/// The generator sometimes advances the time straight to the state machine's next deadline, but only if that deadline
+/// is less than this far away.
 const MAX_JUMP: Duration = Duration::from_secs(400 * 86_400);
 
-/// A client repeats a command within this time, and within this many entries.
+/// A simulated client repeats a command only within this time, and this number of entries, after the original.
 const REPEAT_WITHIN: (Duration, usize) = (Duration::from_secs(10), 4);
 
 pub(crate) struct Generator {
     random: Rng,
     pace: u64,
-    /// An old server refuses new commands until the log reaches this length.
+    /// The length of the log at which the simulated rolling upgrade completes. Until then, commands that require the
+    /// new version are left out, because a cluster with an old server would refuse them.
     upgraded_at: usize,
     last: Step,
 }
@@ -46,7 +48,8 @@ impl Generator {
         }
     }
 
-    /// Returns the next entry for a log. `deadline` belongs to the state at the end of that log.
+    /// Generates the entry that follows `log`. `deadline` is the state machine's next deadline after it has applied
+    /// `log`.
     pub(crate) fn next<M: Machine<Command: Debug>>(
         &mut self,
         log: &[Step],

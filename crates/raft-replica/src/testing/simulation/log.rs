@@ -12,22 +12,23 @@ use crate::secret::{Callback, RandomFields, Secret};
 use crate::testing::server::EPOCH;
 use crate::timestamp::Timestamp;
 
-/// The log of a failure that no entry caused.
+/// An empty log, for reporting a failure that was not caused by applying an entry.
 pub(crate) const NO_ENTRIES: &[Step] = &[];
 
-/// An entry of the log. It stays the same when others are removed.
+/// An entry of a simulated log. It stores its own index, time and randomness, so that it stays the same when shrinking
+/// removes other entries.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub index: u64,
     /// The time since the start of the log.
     pub elapsed: Duration,
-    /// Determines the random fields of its entries.
+    /// The secret from which `Entry::seed` and `Entry::tag` are derived for this step.
     pub secret: Secret,
     pub version: u32,
     pub request: Option<Rc<Request>>,
 }
 
-/// A command. Its repetitions share it.
+/// An encoded command. If a simulated client repeats the command, several steps share the same `Request`.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub id: usize,
@@ -44,7 +45,8 @@ impl Request {
 }
 
 impl Step {
-    /// Returns the entry for a log that begins at `start`. Only its time depends on that.
+    /// Returns the `Entry` that the state machine's `callback` receives for this step, in a log that begins at `start`.
+    /// `start` affects only `Entry::time`, not the random fields.
     pub(crate) fn entry_for(&self, callback: Callback, start: SystemTime) -> Entry {
         let RandomFields { seed, tag } =
             self.secret.derive(callback, Index(self.index), Timestamp(0));
@@ -69,7 +71,8 @@ pub(crate) fn final_version(log: &[Step]) -> u32 {
     log.last().map_or(0, |step| step.version)
 }
 
-/// Returns the log without each of its halves, then without each quarter, down to single entries.
+/// Returns shorter versions of a log, for shrinking. Each version leaves out one run of consecutive entries: first runs
+/// of half the log, then of a quarter, and so on down to single entries. The last entry is always kept.
 pub(super) fn reductions(log: &[Step]) -> impl Iterator<Item = Vec<Step>> {
     let sizes = successors(Some(log.len() / 2), |size| Some(size / 2)).take_while(|size| *size > 0);
     sizes.flat_map(move |size| {
@@ -78,7 +81,8 @@ pub(super) fn reductions(log: &[Step]) -> impl Iterator<Item = Vec<Step>> {
     })
 }
 
-/// Gives an entry another command. The version of the cluster rises there if the command requires that.
+/// Replaces the command of the entry at `position`. If the new command requires a higher cluster version, this also
+/// raises the version of that entry and of all later ones.
 pub(super) fn replace_request(log: &mut [Step], position: usize, request: Rc<Request>) {
     for step in &mut log[position..] {
         step.version = step.version.max(request.command.version);

@@ -1,4 +1,4 @@
-//! Turns commands into requests, with the checks of the server that proposes them.
+//! Encodes commands for a simulated log, with the checks that a real server makes before it proposes a command.
 
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +13,7 @@ use super::upgrade;
 use crate::machine::{Host, Machine, TextExcerpt, codec, encode_command};
 
 pub(crate) struct Proposer<M: Machine> {
-    /// Refuses the commands that clients cannot send.
+    /// The user's validation function. It rejects the commands that the user's program would never propose.
     pub check: Box<CheckCommand<M::Command>>,
     pub may_repeat: fn(&M::Command) -> bool,
     /// Fails if the old version would misread a command.
@@ -39,8 +39,9 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
         self.old_version = Some(Old::Host::VERSION);
     }
 
-    /// Fails if the new program has a higher version than the old one, but no log has reached it. The code behind
-    /// `Entry::version` would then pass without ever running.
+    /// Fails if the new program has a higher version than the old one, but no log has raised the cluster to the new
+    /// version. `reached` is the highest version in any log. Without this check, the simulation would pass without ever
+    /// running the code that waits for a higher `Entry::version`.
     pub(crate) fn check_version_rose(&self, reached: u32) -> Result<(), Finding> {
         let new = M::Host::VERSION;
         match self.old_version {
@@ -54,7 +55,7 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
         }
     }
 
-    /// Encodes a command of the user's generator. `id` is its position in the log.
+    /// Encodes and checks a command that the user's generator produced. `id` is the command's position in the log.
     pub(super) fn request(&self, id: usize, command: &M::Command) -> Result<Rc<Request>, Finding> {
         let request = self.encode(id, command, format!("{command:?}"))?;
         check_unchanged(command, &request)?;
@@ -62,7 +63,8 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
         Ok(Rc::new(request))
     }
 
-    /// Takes an encoded command from a client. Returns `None` if a server would refuse it, so that it does no harm.
+    /// Decodes and validates `bytes` as a server does with a client's command. Returns `None` if a server would refuse
+    /// the command, which then could never reach the state machine.
     pub(crate) fn admit(&self, bytes: &[u8]) -> Result<Option<Rc<Request>>, Finding> {
         let admit = || {
             let command = codec::decode_command(bytes).ok()?;
@@ -70,7 +72,7 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
             let text = TextExcerpt::of_text(format_args!("{command:?}"));
             self.encode(0, &command, text.to_string()).ok()
         };
-        // Each error, and even a panic, would fail only this request.
+        // On a real server, an error or even a panic at this stage fails only the one request, so it is no finding.
         let Ok(Some(request)) = catch_unwind(AssertUnwindSafe(admit)) else { return Ok(None) };
         self.check_versions(&request)?;
         Ok(Some(Rc::new(request)))
@@ -92,7 +94,9 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
     }
 }
 
-/// Finds the changes that a server cannot notice, because they show in `Debug` but not in `Serialize`.
+/// Fails if the `Debug` output of a command changes when the command is encoded and decoded. This finds data that
+/// `Serialize` leaves out, such as a skipped field. A server cannot detect such a loss, because it sees a command only
+/// through `Serialize`.
 fn check_unchanged<C: DeserializeOwned + Debug>(
     command: &C,
     request: &Request,

@@ -1,4 +1,5 @@
-//! Reads certificates and keys in PEM, and reports what a file contains if it is something else.
+//! Reads certificates and keys from PEM files. If a file contains something other than expected, the error says what
+//! was found.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +14,7 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The first byte of each certificate, key and PKCS #12 archive in DER.
 const DER_SEQUENCE: u8 = 0x30;
 
-/// Returns at least one certificate.
+/// Reads all certificates in the file. Fails if there are none.
 pub(super) fn read_chain(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let content = read(file)?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&content).collect();
@@ -46,7 +47,8 @@ pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 
 fn read(file: &Path) -> Result<Vec<u8>, Error> {
     let mut content = fs::read(file).context("cannot read the file")?;
-    // The parser would skip the first section, since its line would not begin with dashes.
+    // Strip a byte order mark. The parser only recognizes a `-----BEGIN` at the very start of a line, so the mark would
+    // make it skip the first section of the file.
     if content.starts_with(BYTE_ORDER_MARK) {
         content.drain(..BYTE_ORDER_MARK.len());
     }
@@ -62,7 +64,8 @@ fn read(file: &Path) -> Result<Vec<u8>, Error> {
     Ok(content)
 }
 
-/// Replaces the parser's message, which can quote a line of the file. That line may be a whole key.
+/// Converts a parser error into a message that is safe to log. The parser's own message can quote a line of the file,
+/// and that line may contain a whole private key.
 fn explain(error: &pem::Error) -> Error {
     Error::new(match error {
         pem::Error::MissingSectionEnd { .. } | pem::Error::IllegalSectionStart { .. } => {
