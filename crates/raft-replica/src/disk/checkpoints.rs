@@ -180,8 +180,11 @@ impl<F: Files> SnapshotStore<F> for Checkpoints<F> {
         let Some(database) = self.in_use() else { return Ok(()) };
         // Sync twice, because the state machine keeps writing during the first sync. The second sync writes only those
         // new pages, so it is quicker and leaves even less for the checkpoint.
-        database.volume().prepare_commit()?;
-        database.volume().prepare_commit()?;
+        let volume = database.volume();
+        volume.run_until_closed(|| {
+            volume.prepare_commit()?;
+            volume.prepare_commit()
+        })?;
         let last = database.checkpoint().last;
         self.files.remove_if(|name| name.is_superseded_by(last))
     }

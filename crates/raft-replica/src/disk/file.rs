@@ -168,7 +168,8 @@ impl DatabaseFile {
 
         let volume = Arc::clone(&self.volume);
         Ok(Box::new(move || {
-            let result = volume.confirm(|| PageMap::new(&view)).and_then(|pages| {
+            let result = volume.run_until_closed(|| {
+                let pages = volume.confirm(|| PageMap::new(&view))?;
                 needed.extend(pages.blocks());
                 view.discard_all_but(&needed)
             });

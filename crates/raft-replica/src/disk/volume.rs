@@ -547,6 +547,16 @@ impl Volume {
         self.fence.get_or_init(|| Fence::Closed);
     }
 
+    /// Runs background work, such as a trim, which is no longer needed once the volume is closed. An error of the work
+    /// is therefore dropped if the volume is closed by then. That happens when a database from the leader replaces this
+    /// one, or when the server stops.
+    pub(super) fn run_until_closed(&self, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        match work() {
+            Err(_) if matches!(self.fence.get(), Some(Fence::Closed)) => Ok(()),
+            result => result,
+        }
+    }
+
     pub(crate) fn check_fence(&self) -> io::Result<()> {
         match self.fence.get() {
             Some(Fence::Closed) => Err(io::Error::other("the database is closed")),

@@ -199,6 +199,34 @@ fn an_open_read_postpones_a_trim_without_a_warning() {
     assert!(cluster.disk(ONE).used_space() < before - 900_000, "{cluster:#?}");
 }
 
+#[test]
+fn a_trim_does_not_fail_if_a_transfer_replaces_its_database() {
+    let mut cluster = start(3, Settings { history_bytes: 0, ..settings() });
+    append(&mut cluster, ONE, 0..10);
+    checkpoint(&mut cluster, THREE);
+    for other in [ONE, TWO] {
+        cluster.cut(other, THREE);
+    }
+    append(&mut cluster, ONE, 10..100);
+    checkpoint(&mut cluster, ONE);
+    let store = cluster.process(THREE).unwrap().parts.snapshots.store();
+    let finish_trim = store.begin_trim().unwrap();
+
+    cluster.repair();
+    assert_has(&mut cluster, THREE, 100);
+    assert_eq!(count_events(&cluster, THREE, is_transfer), 1);
+    finish_trim().unwrap();
+}
+
+#[test]
+fn preparing_a_checkpoint_does_not_fail_if_its_database_is_closed() {
+    let mut cluster = start(1, settings());
+    append(&mut cluster, ONE, 0..10);
+    let store = cluster.process(ONE).unwrap().parts.snapshots.store();
+    store.close();
+    store.prepare().unwrap();
+}
+
 /// Each command changes a row of 16 kB. A deletion leaves the rest of that row, just as it usually leaves the rest of a page.
 struct LargeRows;
 
