@@ -187,7 +187,8 @@ impl Threads {
 
 impl Drop for Threads {
     /// Shuts the server down, and waits for all threads to end. Threads that are still blocked after the shutdown
-    /// timeout are left running, and their names are recorded in a `Failure::Blocked`.
+    /// timeout are left running. Their names are recorded in a `Failure::Blocked`, unless the server has already
+    /// failed for another reason.
     fn drop(&mut self) {
         self.shared.control.shutdown();
         if !self.running.wait(self.shutdown_timeout) {

@@ -147,8 +147,8 @@ impl CallTimer {
     /// Ends a round, in which the call has tried each address once. Doubles the connect timeout for the next round if
     /// an attempt to connect has timed out in this round.
     ///
-    /// The timeout does not grow within a round. A host name may resolve to many addresses that drop all packets, and
-    /// the call should get past them quickly.
+    /// A failure to connect does not raise the timeout within a round. A host name may resolve to many addresses that
+    /// drop all packets, and the call should get past them quickly.
     pub(crate) fn finish_round(&mut self) {
         if self.has_connect_timed_out {
             self.connect = MAX_CONNECT_TIMEOUT.min(self.connect * 2);

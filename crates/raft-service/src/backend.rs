@@ -25,9 +25,9 @@ use crate::format::{Format, Payload, unencodable};
 /// A replica that takes its commands and queries as encoded bytes, and returns encoded results. The methods catch
 /// panics in the user's code, and return them as failures.
 ///
-/// Some calls may block, so they must not run on a thread of the async runtime. These are [`ready`](Self::ready) and
-/// all calls that run the user's code: [`submit`](Self::submit), polling the future that `submit` returns, and the
-/// methods that take a query.
+/// Some calls may block, so they must not run on a thread of the async runtime. These are [`ready`](Self::ready),
+/// `shutdown`, and all calls that run the user's code: [`submit`](Self::submit), polling the future that `submit`
+/// returns, and the methods that take a query.
 pub(crate) trait Backend: Send + Sync {
     /// Decodes, checks and proposes a command.
     fn submit(

@@ -1,5 +1,6 @@
 //! The minimum rate at which a client must send a large request or read a large response. Such a transfer occupies
-//! memory on the server that other clients may be waiting for.
+//! memory on the server that other clients may be waiting for. For responses, the rate is enforced only when that
+//! memory is needed.
 
 use std::time::Duration;
 

@@ -222,8 +222,8 @@ fn main_without_options(serve: Serve) -> ExitCode {
 fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> ExitCode {
     raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
         log_panics_of_requests();
-        // With `--local`, log only errors. Otherwise the warnings about servers that are still starting would bury the
-        // example `curl` commands in the output.
+        // With `--local`, log only errors by default. Otherwise the warnings about servers that are still starting
+        // would bury the example `curl` commands in the output.
         let filter = if args.local.is_some() { "error" } else { "info" };
         args.log.start(filter).context("cannot start the log")?;
         let serve = build(args.own)?;

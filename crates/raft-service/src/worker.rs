@@ -128,8 +128,8 @@ impl<S: AnyService> Worker<S> {
             tokio::select! {
                 biased;
                 () = self.leader.wait_until(|leader| leader != Some(self.pid)) => {}
-                // An error is ignored. It means that this server has stopped or that its state has diverged. In both
-                // cases the server is about to give up its leadership, and the branch above then completes.
+                // An error is ignored. It means that this server has stopped or that its state has diverged. The wait
+                // then ends when the server gives up its leadership, or when the worker is told to stop.
                 Ok(found) = self.replica.wait_for_async(&mut find) => return found,
             }
         }

@@ -46,8 +46,9 @@ pub fn steps_to_json(plan: &Plan) -> Value {
     plan.steps.iter().map(ToString::to_string).collect()
 }
 
-/// Replaces the cluster's list of servers with the list in `config`. Fails if the current list is no longer `base`.
-/// Returns as soon as the cluster has accepted the new list, without waiting for the membership to change.
+/// Replaces the cluster's list of servers with the list in `config`. Fails if the current list is neither `base` nor
+/// the new list. Returns as soon as the cluster has accepted the new list, without waiting for the membership to
+/// change.
 pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
     let _progress = spinner("changing the list of servers");
     client

@@ -40,7 +40,8 @@ pub fn describe(cluster: &ClusterStatus) -> Outcome {
 }
 
 /// Adds the likely cause to the error of a failed request: the problem that the server reports, or else what its
-/// membership change is waiting for. Returns the error unchanged if the server reports neither, or cannot be asked.
+/// membership change is waiting for. Returns the error unchanged if the server reports neither, has stopped, or cannot
+/// be asked.
 pub fn explain(error: AdminError, client: &Client) -> anyhow::Error {
     if !matches!(error, AdminError::Failed(_)) {
         return error.into();

@@ -5,8 +5,8 @@
 //!
 //! We cannot keep a list of the descriptors to release, because libzmq accepts connections on a thread of its own.
 //! Instead, the child goes through all its descriptors, and picks the TCP sockets whose local address is one at which a
-//! server listens. This never picks a socket of the application, because the kernel lets no other TCP socket bind to
-//! that address while the server listens.
+//! server listens. The address identifies the server's sockets, because the kernel lets no other TCP socket bind to it
+//! while the server listens.
 //!
 //! The child does not close such a descriptor, but redirects it to a directory. The descriptor therefore stays valid
 //! for whichever value owns it.
@@ -22,8 +22,8 @@ use rustix::net::{getsockname, ipproto, sockopt};
 /// The addresses at which the servers of this process listen.
 static LISTENERS: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
 
-/// A guard for one listening socket. While the guard exists, every forked child releases that socket and the
-/// connections that were accepted on it.
+/// A guard for one listening socket. While the guard exists, forked children release that socket and the connections
+/// that were accepted on it. This applies only to a TCP socket: children keep a Unix socket.
 ///
 /// Drop the guard before closing the listener. Once the listener is closed, the application may bind a socket of its
 /// own to the address, and children must keep that socket.

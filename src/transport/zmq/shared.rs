@@ -14,7 +14,7 @@ const READ: usize = 8 * 1024;
 
 /// Converts a received message into `Bytes`. A large message is wrapped without a copy. A small message is copied,
 /// because it would otherwise keep libzmq's whole read buffer allocated until the application consumes the message.
-/// Flow control counts only the message's own size, so it would not limit that memory.
+/// Flow control does not count the read buffer, so it would not limit that memory.
 pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
     struct Owner(zmq::Message);
 

@@ -16,8 +16,8 @@ pub(super) struct Manifest {
     pub member: MemberId,
     pub machine: MachineKind,
     pub snapshot: Option<LogId>,
-    /// The index of the last command that the snapshot includes, or 0 if there is no snapshot. This is greater than the
-    /// index in `snapshot` if a checkpoint was taken in the middle of a batch.
+    /// The last log index that the snapshot includes, or 0 if there is no snapshot. This is greater than the index in
+    /// `snapshot` if a checkpoint was taken in the middle of a batch.
     pub snapshot_index: Index,
     /// The size of the database file, if the snapshot is a checkpoint. Otherwise 0.
     pub database_bytes: u64,

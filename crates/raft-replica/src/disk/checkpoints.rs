@@ -334,7 +334,7 @@ impl<F: Files> Checkpoints<F> {
     }
 
     /// Verifies a completely received database, gives its file the final name, and adds it to the member's databases.
-    /// If the verification fails, the file is deleted.
+    /// If the verification fails, the file is deleted, unless the volume has been closed in the meantime.
     fn finish(&self, incoming: IncomingDatabase) -> io::Result<()> {
         let id = incoming.id();
         let name = incoming.name();

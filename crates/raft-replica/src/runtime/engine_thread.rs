@@ -1,4 +1,4 @@
-//! The thread that drives the engine. In each *turn* of its loop, it passes the time and all new inputs to the engine,
+//! The thread that drives the engine. In each *turn* of its loop, it passes the time and new inputs to the engine,
 //! and then distributes the engine's output to the network, the worker threads and the waiting callers.
 
 use std::sync::atomic::Ordering;

@@ -167,8 +167,8 @@ impl Shared {
         self.snapshots.lock().clone().ok_or(BackupError::Stopped)
     }
 
-    /// Passes the result of a job to the engine. The engine is woken only if the result is urgent. Other results stay
-    /// in the channel until the engine wakes up for another reason.
+    /// Passes the result of a job to the engine. The engine is woken if the result is urgent, or if entries were
+    /// applied while reads are waiting. Other results stay in the channel until the engine wakes up for another reason.
     pub(crate) fn report(&self, report: JobResult) {
         let is_urgent = report.is_urgent(&self.settings);
         let is_applied = matches!(report, JobResult::Applied(_));

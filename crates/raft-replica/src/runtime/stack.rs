@@ -16,8 +16,8 @@ const MAX_STACK_BYTES: usize = if usize::BITS >= 64 { 256 << 20 } else { 16 << 2
 const MIN_STACK_BYTES: usize = 8 << 20;
 
 /// If the process has a resource limit such as `ulimit -v`, the size of a large stack is the limit divided by this
-/// number. Each stack counts in full towards the limit, even if it is unused. A service has about a dozen large stacks,
-/// so together they take about a fifth of the limit.
+/// number, but stays between `MIN_STACK_BYTES` and `MAX_STACK_BYTES`. Each stack counts in full towards the limit, even
+/// if it is unused. A service has about a dozen large stacks, so together they take about a fifth of the limit.
 const LIMIT_DIVISOR: u64 = 64;
 
 /// Returns a builder for a thread whose stack is as large as those on which the server clones and drops the state.

@@ -56,7 +56,8 @@ fn new_failure(before: ConnectionFailures, now: ConnectionFailures) -> Option<Pe
 }
 
 /// Returns the fault that a rejection indicates, and the current count of rejections of that kind. Returns `None` for
-/// the kinds that any port scanner can cause, because they do not point to a misconfigured peer.
+/// the kinds that are not reported as faults. For example, any port scanner can cause a malformed frame or a failed
+/// handshake, so these do not point to a misconfigured peer.
 fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(ConnectivityFault, u64)> {
     Some(match rejection {
         Rejection::UnlistedKey => (ConnectivityFault::UnlistedKey, counts.unlisted_key),

@@ -207,8 +207,8 @@ async fn respond(
     Ok(response)
 }
 
-/// Returns whether a POST without a valid token can result in this status. Any other status shows that the client has
-/// passed the token check.
+/// Returns whether a POST to the API without a valid token can result in this status. Any other status shows that the
+/// client has passed the token check, or that the route requires no token, as is the case for user-defined routes.
 fn is_turned_away(status: StatusCode) -> bool {
     matches!(
         status,

@@ -113,8 +113,8 @@ pub(super) enum Activity {
 /// the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipient {
-    /// The request was a POST that passed the token check, or the server requires no tokens. The response may report
-    /// the result of an applied command, so the server tries harder to deliver it.
+    /// The request was a POST, and it passed the token check if there is one. The response may report the result of an
+    /// applied command, so the server tries harder to deliver it.
     Caller,
     Anyone,
 }
@@ -292,7 +292,8 @@ impl Table {
     ///
     /// A request that has been handled for `REQUEST_TIMEOUT` or longer is presumably a watch. It is the first choice,
     /// because its client can repeat it without losing anything. If there is no such request, the newest request is
-    /// chosen: it is probably still queued, whereas older requests may be commands that have already been proposed.
+    /// chosen: it is probably still queued, whereas older requests may be commands that have already been proposed. If
+    /// no request is being handled at all, the oldest upload or delivery is chosen.
     fn least_valuable_busy(&self, now: Instant) -> Option<(Instant, ConnectionId)> {
         let working = &self.queues[Phase::Working.index()];
         match working.first() {

@@ -99,8 +99,7 @@ fn split_types(variant: &Value) -> Vec<Value> {
 }
 
 /// Derives the name of a variant from its schema, in upper camel case. The name is the value of the tag field if the
-/// enum is internally tagged, and otherwise the first required property. If the schema has neither, the name is
-/// `Variant`.
+/// enum has one, and otherwise the first required property. If the schema has neither, the name is `Variant`.
 fn tag(variant: &Value) -> String {
     let mut properties = variant["properties"].as_object().into_iter().flatten();
     let internal_tag = properties.find_map(|(_, property)| property["const"].as_str());

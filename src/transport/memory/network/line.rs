@@ -8,8 +8,8 @@ use fastrand::Rng;
 use super::route::Route;
 
 /// The longest delay of a duplicated or reordered frame. It must be shorter than the peer timeout. Once a peer has been
-/// silent for the peer timeout, a server accepts frames even from an older process of that peer, so a frame that was
-/// delayed for so long could bring back a process that has already been replaced.
+/// silent for the peer timeout, a server may accept frames even from an older process of that peer, so frames that were
+/// delayed for so long could make an older process take the place of the current one.
 const DETOUR: Duration = Duration::from_secs(3);
 
 /// The faults that are injected into the traffic from one server to another. Each share is a probability between 0.0

@@ -32,7 +32,8 @@ pub(crate) struct Response {
 }
 
 impl Response {
-    /// Encodes a response. Fails if the response cannot be encoded, or if decoding does not give the same value back.
+    /// Encodes a response. Fails if the response cannot be encoded and decoded again, or if that changes its `Debug`
+    /// output in more than the order of the lines.
     pub(crate) fn new<R: Serialize + DeserializeOwned + Debug>(
         response: &R,
     ) -> Result<Self, Finding> {
