@@ -26,7 +26,7 @@ impl Limits {
     /// The limits that most unit tests use.
     pub(crate) const TEST: Self = Self {
         window: 10_000,
-        min_backlog: 10_000,
+        min_window: 10_000,
         frames: FrameSizes::DEFAULT,
         max_message: 1_000,
         large_message: LARGE_MESSAGE,

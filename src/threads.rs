@@ -7,12 +7,13 @@
 //! never blocks. Because the threads wait only between turns, the simulation can run the same turns in virtual time,
 //! without real threads.
 
+mod back_off;
+pub(crate) mod busy_poll;
 pub(crate) mod change;
 pub(crate) mod clock;
 pub(crate) mod counters;
 pub(crate) mod events;
 pub(crate) mod feedback;
-pub(crate) mod idle;
 pub(crate) mod input;
 pub(crate) mod lifecycle;
 pub(crate) mod output;

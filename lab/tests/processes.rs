@@ -8,32 +8,17 @@ use std::{iter, process, thread};
 use anyhow::Result;
 use lab::BOUND;
 use lab::servers::{ONE, Servers, TWO};
-use lab::waits::{await_all_up, await_peers};
+use lab::waits::await_all_up;
 use lab::worker::{self, Worker};
 use nix::sys::resource::{Resource, setrlimit};
 use nix::unistd::fork;
-use raft_cluster::{PeerState, Server};
+use raft_cluster::Server;
 use serde::{Deserialize, Serialize};
 
 #[test]
-fn a_forked_child_does_not_keep_the_port_of_its_parent() -> Result<()> {
-    restart_after_fork(&Servers::on_loopback(2))?;
-    restart_after_fork(&Servers::on_loopback(2).with_keys())
-}
-
-fn restart_after_fork(servers: &Servers) -> Result<()> {
-    let (_mailbox, one) = servers.start(ONE)?;
-    let mut two = Worker::spawn(&(servers, Scenario::Fork))?;
-    two.receive::<()>()?;
-    await_all_up(&one);
-    two.kill()?;
-    await_peers(&one, |peer| peer.state == PeerState::Down);
-
-    let (mailbox, successor) = servers.start(TWO)?;
-    await_all_up(&successor);
-    drop(mailbox);
-    drop(successor);
-    let failure_in_child: String = two.call(&())?;
+fn a_forked_child_learns_that_it_cannot_use_the_server() -> Result<()> {
+    let mut two = Worker::spawn(&(&Servers::on_loopback(2), Scenario::Fork))?;
+    let failure_in_child: String = two.receive()?;
     assert!(failure_in_child.contains("forked after the start"), "{failure_in_child}");
     Ok(())
 }
@@ -136,8 +121,6 @@ fn shut_down_in_child(server: Server) -> Result<()> {
             thread::park();
         }
     }
-    worker::respond(&())?;
-    worker::request::<()>()?;
     worker::respond(&server.shutdown().failure.map(|failure| failure.to_string()))?;
     process::exit(0)
 }

@@ -17,7 +17,7 @@ pub(crate) struct Limits {
     pub(crate) window: usize,
     /// The minimum number of unacknowledged bytes that a stream to a live peer may hold before the application has to
     /// wait. That limit normally follows the congestion window, and this value keeps it from becoming too small.
-    pub(crate) min_backlog: usize,
+    pub(crate) min_window: usize,
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
     pub(crate) max_message: u32,

@@ -70,7 +70,7 @@ impl Threads {
             own: side.pid(),
             peers: vec![peer],
             incarnation,
-            limits: Limits { window: 1 << 20, min_backlog: 1 << 20, frames, ..Limits::TEST },
+            limits: Limits { window: 1 << 20, min_window: 1 << 20, frames, ..Limits::TEST },
             inbox_capacity: 1,
             linger: scope.linger,
             ..fixtures::plan()

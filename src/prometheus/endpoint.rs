@@ -46,7 +46,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A dedicated thread answers the requests, even after the server ends. With port 0 the system picks a free port, which
 /// [`Endpoint::address`] returns.
 ///
-/// The path `/live` is for liveness probes. It responds with 200 at once, without collecting any metrics.
+/// The path `/live` is for liveness checks. It responds with 200 at once, without collecting any metrics.
 ///
 /// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A connection lasts ten
 /// seconds at most. If more than 64 are open, the endpoint closes the oldest one of the address with the most
@@ -166,7 +166,7 @@ impl Service {
                 Ok(ready) if ready.is_stopped => return,
                 Ok(ready) => {
                     if ready.has_metrics {
-                        // After the panic of a collector, the closed port fails scrapes and probes alike.
+                        // After the panic of a collector, the closed port fails scrapes and liveness checks alike.
                         let Some(response) = self.worker.take_response() else { return };
                         self.share(&response);
                     }
@@ -241,7 +241,7 @@ impl Service {
         };
         self.connections.push(Connection::new(socket, address.ip(), now)?);
         if self.connections.len() > self.max_connections {
-            // Waiting scrapes count separately. Otherwise a flood of them could displace a probe from the
+            // Waiting scrapes count separately. Otherwise a flood of them could displace a liveness check from the
             // same address, and a flood of idle connections could displace a scrape.
             let group =
                 |connection: &Connection| (connection.address(), connection.awaits_metrics());
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn a_liveness_probe_fails_if_the_application_says_so() {
+    fn a_liveness_check_fails_if_the_application_says_so() {
         let endpoint = serve_with_liveness("127.0.0.1:0", Registry::default(), || false).unwrap();
         let response = respond(endpoint.address(), "GET /live HTTP/1.1\r\n\r\n");
         assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
@@ -340,9 +340,9 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_is_served_during_a_flood_of_scrapes_whose_collection_hangs() {
+    fn a_liveness_check_is_served_during_a_flood_of_scrapes_whose_collection_hangs() {
         let (endpoint, _permits) = gated_endpoint();
-        let mut slow_probe = send(endpoint.address(), "GET /li");
+        let mut slow_check = send(endpoint.address(), "GET /li");
         let scrape = |_| send(endpoint.address(), "GET /metrics HTTP/1.1\r\n\r\n");
         let _flood: Vec<_> = (0..MAX_CONNECTIONS * 2).map(scrape).collect();
         let response = respond(endpoint.address(), "HEAD /live HTTP/1.1\r\n\r\n");
@@ -351,8 +351,8 @@ mod tests {
             "{response}"
         );
 
-        slow_probe.write_all(b"ve HTTP/1.1\r\n\r\n").unwrap();
-        assert!(io::read_to_string(slow_probe).unwrap().starts_with("HTTP/1.1 200 OK"));
+        slow_check.write_all(b"ve HTTP/1.1\r\n\r\n").unwrap();
+        assert!(io::read_to_string(slow_check).unwrap().starts_with("HTTP/1.1 200 OK"));
     }
 
     #[test]

@@ -7,8 +7,8 @@ use std::thread::{self, JoinHandle};
 
 use crate::id::Pid;
 use crate::report::{PeerReport, ShutdownCause};
+use crate::threads::busy_poll::BusyPoll;
 use crate::threads::clock::Clock;
-use crate::threads::idle::Idle;
 use crate::threads::input::Input;
 use crate::threads::output::Output;
 use crate::trace::{Scope, log};
@@ -37,7 +37,7 @@ impl Threads {
         input: Input,
         output: Output,
         clock: Clock,
-        idle: Idle,
+        busy_poll: BusyPoll,
     ) -> io::Result<Self> {
         let name = |direction| thread::Builder::new().name(format!("{direction}-{pid}"));
         let of_input = scope.clone();
@@ -51,7 +51,8 @@ impl Threads {
             ending
         };
         let input = name("input").spawn(move || of_input.within(run_input))?;
-        let output = name("output").spawn(move || of_output.within(|| output.run(clock, idle)))?;
+        let output =
+            name("output").spawn(move || of_output.within(|| output.run(clock, busy_poll)))?;
         Ok(Self { output, input, process: process::id() })
     }
 

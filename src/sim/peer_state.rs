@@ -185,18 +185,18 @@ impl PeerStates {
             Event::Restarted { peer, incarnation } => (peer, incarnation, State::Restarted),
             Event::Left { peer, incarnation } => (peer, incarnation, State::Left),
             Event::OneWay { peer, incarnation } => (peer, incarnation, State::OneWay),
-            Event::Absent(pid) => {
+            Event::Absent { peer: pid } => {
                 let peer = self.peer(pid);
                 assert!(peer.state == State::Unknown && peer.silence > PEER_TIMEOUT / 2);
                 return;
             }
-            Event::Stalled(pid) => {
+            Event::Stalled { peer: pid } => {
                 let peer = self.peer(pid);
                 assert!(!peer.stalled, "{event} twice");
                 peer.stalled = true;
                 return;
             }
-            Event::Flowing(pid) => {
+            Event::Flowing { peer: pid } => {
                 let peer = self.peer(pid);
                 assert!(peer.stalled, "{event} and was not stalled");
                 peer.stalled = false;

@@ -227,9 +227,9 @@ impl Plan {
         let has_large_messages = self.is_bulk() || self.chunk > Some(LARGE);
         let max_message =
             if has_large_messages { self.largest } else { pick(rng, &[120, 400, LARGEST]) };
-        let min_backlog = window / pick(rng, &[1, 2, 4]);
+        let min_window = window / pick(rng, &[1, 2, 4]);
         let frames = self.frames;
-        Limits { window, min_backlog, frames, max_message, large_message: LARGE, ..Limits::TEST }
+        Limits { window, min_window, frames, max_message, large_message: LARGE, ..Limits::TEST }
     }
 }
 

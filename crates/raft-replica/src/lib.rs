@@ -125,7 +125,7 @@ pub use machine::{
 };
 pub use position::LogPosition;
 pub use raft_cluster::{
-    self, Config, ConfigError, Idle, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
+    self, BusyPoll, Config, ConfigError, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
 };
 /// The database of a [`DiskMachine`].
 #[cfg(feature = "redb")]

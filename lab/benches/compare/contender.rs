@@ -7,7 +7,7 @@ use anyhow::Result;
 use lab::servers::Servers;
 use lab::waits::await_all_up;
 use parking_lot::Mutex;
-use raft_cluster::{Bytes, Envelope, Idle, Mailbox, Pid, Recipient, Server};
+use raft_cluster::{Bytes, Envelope, BusyPoll, Mailbox, Pid, Recipient, Server};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Endpoint, Inbox, Layout, Received};
@@ -39,7 +39,7 @@ impl Contender {
         match self {
             Self::Library => "no keys",
             Self::WithKeys => "keys",
-            Self::Sleep => "no keys, `Idle::Sleep`",
+            Self::Sleep => "no keys, `BusyPoll::Never`",
             Self::Libzmq | Self::LibzmqPair => "raw libzmq",
             Self::LibzmqBehindThreads => "libzmq behind two threads",
             #[cfg(feature = "rivals")]
@@ -52,9 +52,9 @@ impl Contender {
         drop(black_box(Vec::<u8>::with_capacity(LARGE_BLOCK_BYTES)));
         let servers = Servers::on_loopback(layout.servers);
         match self {
-            Self::Library => library(layout, &servers, Idle::default()),
-            Self::WithKeys => library(layout, &servers.with_keys(), Idle::default()),
-            Self::Sleep => library(layout, &servers, Idle::Sleep),
+            Self::Library => library(layout, &servers, BusyPoll::default()),
+            Self::WithKeys => library(layout, &servers.with_keys(), BusyPoll::default()),
+            Self::Sleep => library(layout, &servers, BusyPoll::Never),
             Self::Libzmq => libzmq::connect(layout, &servers),
             Self::LibzmqPair => libzmq::connect_pair(layout, &servers),
             Self::LibzmqBehindThreads => {
@@ -67,10 +67,10 @@ impl Contender {
     }
 }
 
-fn library(layout: Layout, servers: &Servers, idle: Idle) -> Result<Vec<Endpoint>> {
+fn library(layout: Layout, servers: &Servers, busy_poll: BusyPoll) -> Result<Vec<Endpoint>> {
     let mut endpoints = Vec::new();
     for &pid in servers.config()?.pids() {
-        let (mailbox, server) = servers.start_with(pid, |builder| builder.idle(idle))?;
+        let (mailbox, server) = servers.start_with(pid, |builder| builder.busy_poll(busy_poll))?;
         endpoints.push(from_mailbox(layout, mailbox, server));
     }
     for endpoint in &endpoints {

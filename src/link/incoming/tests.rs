@@ -15,7 +15,7 @@ use crate::link::frame::{Epoch, Position, Sequence};
 const PEER: u64 = 8;
 
 fn incoming(window: usize) -> Incoming {
-    let limits = Limits { window, min_backlog: window, max_message: 100, ..Limits::TEST };
+    let limits = Limits { window, min_window: window, max_message: 100, ..Limits::TEST };
     Incoming::new(ends(), limits, at(0))
 }
 

@@ -2,26 +2,31 @@
 
 use std::time::Duration;
 
-use super::probe::Probe;
+use super::reminder::ReminderTimer;
 use super::streams::Streams;
 use crate::link::frame::{STREAMS, StreamId};
 
-/// Holds the timers for heartbeats and for probes, which are heartbeats that ask for an overdue acknowledgement. It
+/// Holds the timers for heartbeats and for reminders, which are heartbeats that ask for an overdue acknowledgement. It
 /// also tracks which streams still have to send such a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Heartbeats {
-    /// The heartbeat interval: the longest time without sending a frame. It also caps the wait between two probes.
+    /// The heartbeat interval: the longest time without sending a frame. It also caps the wait between two reminders.
     interval: Duration,
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,
-    probe: Probe,
+    reminder: ReminderTimer,
     /// Whether each stream needs to request an acknowledgement.
     ack_requests: [bool; STREAMS],
 }
 
 impl Heartbeats {
     pub(super) fn new(interval: Duration) -> Self {
-        Self { interval, last_sent: None, probe: Probe::default(), ack_requests: [false; STREAMS] }
+        Self {
+            interval,
+            last_sent: None,
+            reminder: ReminderTimer::default(),
+            ack_requests: [false; STREAMS],
+        }
     }
 
     /// Returns the time at which the next heartbeat is due. Sending any other frame postpones it.
@@ -29,29 +34,29 @@ impl Heartbeats {
         self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
     }
 
-    /// Returns the time at which the next probe is due. `timeout` is the wait before the first probe, and each
-    /// unanswered probe doubles the wait.
-    pub(super) fn probe_due(&self, timeout: Duration) -> Duration {
-        self.probe.due(timeout, self.interval)
+    /// Returns the time at which the next reminder is due. `timeout` is the wait before the first reminder, and each
+    /// unanswered reminder doubles the wait.
+    pub(super) fn reminder_due(&self, timeout: Duration) -> Duration {
+        self.reminder.due(timeout, self.interval)
     }
 
     pub(super) fn handle_sent(&mut self, now: Duration) {
         self.last_sent = Some(now);
     }
 
-    /// Restarts the probe timer.
+    /// Restarts the reminder timer.
     pub(super) fn handle_progress(&mut self, now: Duration) {
-        self.probe.handle_progress(now);
+        self.reminder.handle_progress(now);
     }
 
     pub(super) fn handle_pause(&mut self, pause: Duration) {
-        self.probe.handle_pause(pause);
+        self.reminder.handle_pause(pause);
     }
 
-    /// Starts a probe: every stream with unacknowledged frames will request an acknowledgement. The wait before the
-    /// next probe doubles.
-    pub(super) fn probe(&mut self, streams: &Streams, now: Duration) {
-        self.probe.handle_probe(now);
+    /// Starts a reminder: every stream with unacknowledged frames will request an acknowledgement. The wait before the
+    /// next reminder doubles.
+    pub(super) fn remind(&mut self, streams: &Streams, now: Duration) {
+        self.reminder.handle_reminder(now);
         self.request_acks(streams);
     }
 

@@ -19,7 +19,7 @@ const MAILBOX: StreamId = StreamId::MAILBOX;
 const OTHER: StreamId = StreamId::QUESTIONS;
 
 fn outgoing() -> Outgoing {
-    let limits = Limits { window: 1_000, min_backlog: 1_000, max_message: 100, ..Limits::TEST };
+    let limits = Limits { window: 1_000, min_window: 1_000, max_message: 100, ..Limits::TEST };
     Outgoing::new(ends(), limits, at(0))
 }
 
@@ -114,8 +114,8 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     );
     // The link wakes blocked outboxes at this time.
     outgoing.handle_reconnect();
-    for probe in 0..4 {
-        drop(sent(&mut outgoing, 4_300 + 2_000 * probe));
+    for reminder in 0..4 {
+        drop(sent(&mut outgoing, 4_300 + 2_000 * reminder));
     }
     sent(&mut outgoing, 4_400);
     assert_eq!(outgoing.poll_timeout(at(4_400)), Some(at(5_001)));
@@ -174,7 +174,7 @@ fn frames_that_may_be_lost_are_resent_immediately() {
 }
 
 #[test]
-fn only_probes_request_an_acknowledgement() {
+fn only_reminders_request_an_acknowledgement() {
     let mut outgoing = outgoing();
     let wants_ack = |outgoing: &mut Outgoing, millis| {
         let frame = outgoing.poll_transmit(at(millis))?;
@@ -184,7 +184,7 @@ fn only_probes_request_an_acknowledgement() {
     assert_eq!(wants_ack(&mut outgoing, 1), Some(false));
     outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 2), [1]);
-    // A status without progress does not postpone the probe.
+    // A status without progress does not postpone the reminder.
     outgoing.handle_status(&ack(100, 1)).unwrap();
     assert_eq!(wants_ack(&mut outgoing, 151), None);
     assert_eq!(wants_ack(&mut outgoing, 152), Some(true));

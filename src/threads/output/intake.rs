@@ -9,22 +9,16 @@ use super::channel::try_next;
 use super::dispatcher::Dispatcher;
 use super::outbox::{Amount, OutboxReceiver};
 use super::packer::MAX_BATCH;
-use crate::event::Event;
 use crate::link::frame::StreamId;
 use crate::message::Envelope;
 use crate::threads::counters::Counters;
 use crate::threads::shared::Shared;
-use crate::trace::log;
 
 /// If one turn takes at least this many envelopes, the application is assumed to be sending in bulk.
 const BULK: usize = 256;
 
 /// Once a turn has taken this many bytes, it leaves the remaining outboxes for the next turn.
 const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
-
-/// The application gets a `Backlog` event when the outboxes hold more than this many bytes. A backlog can grow this
-/// large because an outbox limits the number of its messages, but not their size.
-const LARGE_BACKLOG: usize = 128 << 20;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
 pub(crate) struct OutboxIntake {
@@ -36,8 +30,6 @@ pub(crate) struct OutboxIntake {
     taken: Taken,
     /// Whether a peer blocks an outbox.
     any_stall: bool,
-    /// Whether the current backlog was reported.
-    has_backlog: bool,
     counters: Arc<Counters>,
 }
 
@@ -63,7 +55,6 @@ impl OutboxIntake {
             next_outbox: 0,
             taken: Taken::default(),
             any_stall: false,
-            has_backlog: false,
             counters: Arc::clone(&shared.counters),
         }
     }
@@ -91,7 +82,6 @@ impl OutboxIntake {
         }
         self.outboxes.retain(|outbox| !outbox.has_ended());
         self.report_stalls(dispatcher, now);
-        self.report_backlog(dispatcher);
     }
 
     /// Returns whether another turn could take more envelopes at once.
@@ -208,22 +198,6 @@ impl OutboxIntake {
             let blocks_outbox = is_blocked && self.is_blocked_by(peer, dispatcher, now);
             self.any_stall |= blocks_outbox;
             dispatcher.peers_mut()[peer].note_stall(blocks_outbox, now);
-        }
-    }
-
-    /// Emits a `Backlog` event if the outboxes hold more than `LARGE_BACKLOG` bytes. After one such event, the backlog
-    /// must shrink to half of that size before another event can be emitted.
-    fn report_backlog(&mut self, dispatcher: &mut Dispatcher) {
-        if !self.has_backlog && !self.has_deferred() {
-            return;
-        }
-        let bytes: usize = self.outboxes.iter().map(OutboxReceiver::waiting_bytes).sum();
-        let was_large = self.has_backlog;
-        let threshold = if was_large { LARGE_BACKLOG / 2 } else { LARGE_BACKLOG };
-        self.has_backlog = bytes > threshold;
-        if self.has_backlog && !was_large {
-            log!(warn, "server", "the outboxes hold much memory", bytes = bytes);
-            dispatcher.events().emit(Event::Backlog { bytes });
         }
     }
 }

@@ -9,8 +9,7 @@ use crate::id::Pid;
 use crate::link::frame::StreamId;
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::message::{Envelope, Recipient};
-use crate::threads::idle::back_off;
-use crate::threads::output::backlog::Sizes;
+use crate::threads::back_off::back_off;
 use crate::threads::output::dispatcher::{Dispatched, Dispatcher, Needed};
 use crate::threads::output::packer::MAX_BATCH;
 
@@ -30,8 +29,6 @@ pub(crate) struct OutboxReceiver {
     deferred: VecDeque<Envelope>,
     /// How much space the first deferred envelope needs, if it is blocked by a full link.
     waits_for: Option<Needed>,
-    /// The sizes of recently dispatched envelopes, which are used to estimate how many bytes the channel holds.
-    sizes: Sizes,
     /// How many of the next envelopes are exempt from the quota of unread events. If an exempt envelope is
     /// undeliverable, the application gets an `Undeliverable` event even if the quota is used up. The exemption covers
     /// the envelopes that were in the outbox when a peer last went down, stopped, restarted or was removed.
@@ -55,7 +52,6 @@ impl OutboxReceiver {
             stream,
             deferred: VecDeque::new(),
             waits_for: None,
-            sizes: Sizes::default(),
             protected: 0,
             has_ended: false,
         }
@@ -91,7 +87,6 @@ impl OutboxReceiver {
             }
         }
         dispatcher.flush(self.stream, now);
-        self.sizes.add(envelopes, bytes);
         self.protected = self.protected.saturating_sub(envelopes);
         Amount { envelopes, bytes }
     }
@@ -178,12 +173,6 @@ impl OutboxReceiver {
     /// envelopes, because those must be dispatched before the thread takes more.
     pub(super) fn source(&self) -> Option<&Receiver<Envelope>> {
         self.deferred.is_empty().then_some(&self.envelopes)
-    }
-
-    /// Estimates how many bytes the channel holds.
-    pub(super) fn waiting_bytes(&self) -> usize {
-        let next = self.deferred.front().map_or(0, |envelope| envelope.msg.len());
-        self.sizes.estimate(self.envelopes.len(), next)
     }
 
     /// Waits briefly for the application to fill half of the channel. Gives up early if the application sends slowly.

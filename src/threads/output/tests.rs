@@ -35,26 +35,6 @@ fn a_turn_is_bounded_even_if_no_envelope_has_a_valid_recipient() {
     assert!((1..envelopes).contains(&outbox.len()), "{} are left", outbox.len());
 }
 
-/// The messages share their memory here. Those of an application do not.
-#[test]
-fn much_memory_in_the_outboxes_is_reported_once() {
-    let (mut server, _departures) = server(1_000);
-    let message = bytes::Bytes::from(vec![0; 1 << 20]);
-    let mut events = |messages: usize| -> Vec<_> {
-        for _ in 0..messages {
-            server.mailbox.outbox.try_send(Envelope::to(PEER, message.clone())).unwrap();
-        }
-        for _ in 0..10 {
-            server.output.turn(HEARTBEAT);
-        }
-        server.events.try_iter().map(|event| event.to_string()).collect()
-    };
-    assert_eq!(events(100), [""; 0]);
-    let [event] = &events(100)[..] else { panic!("not one event") };
-    assert!(event.starts_with("about 19") && event.contains("MiB"), "{event}");
-    assert_eq!(events(100), [""; 0]);
-}
-
 /// Sends this many empty messages to a server, and lets the thread take them.
 fn flood(server: &mut ServerParts, to: Pid, messages: usize) {
     for _ in 0..messages {

@@ -10,7 +10,7 @@ use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::stream;
 use crate::trace::log;
-use crate::transport::net::{ClosedInChildren, PathLock, bind};
+use crate::transport::net::{PathLock, bind};
 
 /// How long to wait before retrying after `accept` has failed, for example because the process is out of file
 /// descriptors. A timer is necessary because no event signals that descriptors are available again.
@@ -18,8 +18,6 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A non-blocking socket that listens at a port or at a path.
 pub(super) struct Listener {
-    /// Declared before `socket`, because this guard must be dropped before the socket is closed.
-    _closed_in_children: ClosedInChildren,
     socket: Socket,
     state: State,
     /// Declared last, so that the path stays locked until the socket has been closed.
@@ -55,9 +53,7 @@ impl Listener {
         };
         socket.set_nonblocking(true)?;
         socket.listen(bind::LISTEN_BACKLOG)?;
-        let closed_in_children = ClosedInChildren::new(&socket);
-        let state = State::Drained;
-        Ok(Self { socket, state, _closed_in_children: closed_in_children, _lock: lock })
+        Ok(Self { socket, state: State::Drained, _lock: lock })
     }
 
     pub(super) fn socket(&self) -> &Socket {

@@ -23,7 +23,7 @@ pub(super) fn set_tcp_options(socket: &Socket) -> io::Result<()> {
     socket.set_keepalive(true)?;
     sockopt::set_tcp_keepidle(socket, seconds(keepalive::IDLE_SECONDS))?;
     sockopt::set_tcp_keepintvl(socket, seconds(keepalive::INTERVAL_SECONDS))?;
-    sockopt::set_tcp_keepcnt(socket, keepalive::PROBES.into())?;
+    sockopt::set_tcp_keepcnt(socket, keepalive::COUNT.into())?;
     Ok(())
 }
 

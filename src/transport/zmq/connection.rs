@@ -28,10 +28,10 @@ const MAX_RECEIVED: i64 = 4_096;
 
 /// Opens libzmq connections to one peer.
 ///
-/// The connection attempt first resolves the peer's name and probes the address with a plain socket. The opener then
-/// closes the probe, and lets libzmq connect to the same numeric address. This avoids two problems. First, libzmq
+/// The connection attempt first resolves the peer's name and tests the address with a plain socket. The opener then
+/// closes that socket, and lets libzmq connect to the same numeric address. This avoids two problems. First, libzmq
 /// aborts the process if connecting fails with an error that it does not expect, and a remote firewall can cause such
-/// an error. The probe normally hits that error before libzmq can. Second, libzmq would resolve a host name on its I/O
+/// an error. The test normally hits that error before libzmq can. Second, libzmq would resolve a host name on its I/O
 /// thread, which stalls all other connections until DNS answers.
 pub(super) struct ZmqOpener {
     pub(super) context: Arc<zmq::Context>,
@@ -42,12 +42,12 @@ pub(super) struct ZmqOpener {
 impl Opener for ZmqOpener {
     fn open(
         &self,
-        probe: Socket,
+        test_socket: Socket,
         candidate: &Candidate,
         _keys: Option<&Arc<Keyring>>,
         timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError> {
-        drop(probe);
+        drop(test_socket);
         let held = Held::new(self.max_held);
         let connection = ZmqConnection::open(&self.context, &candidate.url, held, timeout)?;
         Ok(Box::new(connection))

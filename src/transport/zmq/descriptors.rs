@@ -19,7 +19,6 @@ use rustix::net::{SocketFlags, accept_with};
 
 use super::monitor::SocketMonitor;
 use crate::trace::log;
-use crate::transport::net::ClosedInChildren;
 
 /// The time between two checks of whether the process has run out of descriptors.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,10 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REJECT_FOR: Duration = Duration::from_secs(2);
 
 /// Holds a duplicate of libzmq's listening descriptor, in order to reject connections when the process is out of
-/// descriptors, and to make forked children release the listener. The owner must drop this value before unbinding the
-/// socket.
+/// descriptors. The owner must drop this value before unbinding the socket.
 pub(super) struct Descriptors {
-    _closed_in_children: ClosedInChildren,
     /// A duplicate of libzmq's listening descriptor. The duplicate stays valid even if libzmq closes the original.
     listener: OwnedFd,
     next_check: Instant,
@@ -49,12 +46,7 @@ impl Descriptors {
         // SAFETY: libzmq keeps the descriptor open until the socket is unbound or closed. Neither can
         // happen during this call, because it borrows the socket, and `zmq::Socket` is not `Sync`.
         let listener = unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?;
-        Ok(Self {
-            _closed_in_children: ClosedInChildren::new(&listener),
-            listener,
-            next_check: Instant::now(),
-            is_exhausted: false,
-        })
+        Ok(Self { listener, next_check: Instant::now(), is_exhausted: false })
     }
 
     /// Returns how long the caller may wait before it calls [`check`](Self::check) again, or `None` if there is no

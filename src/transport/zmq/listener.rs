@@ -150,13 +150,13 @@ fn check_free_descriptors() -> io::Result<()> {
     Ok(())
 }
 
-/// Fails unless the process can spawn `count` more threads. Each probe thread spawns the next one and waits for it, so
+/// Fails unless the process can spawn `count` more threads. Each thread spawns the next one and waits for it, so
 /// that all of them exist at the same time.
 fn check_free_threads(count: usize) -> io::Result<()> {
     if count == 0 {
         return Ok(());
     }
-    let thread = spawn("probe", move || check_free_threads(count - 1))?;
+    let thread = spawn("thread check", move || check_free_threads(count - 1))?;
     thread.join().map_err(|_| io::Error::other("the thread has panicked"))?
 }
 

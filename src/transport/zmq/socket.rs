@@ -14,7 +14,7 @@ pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
     socket.set_tcp_keepalive(1)?;
     socket.set_tcp_keepalive_idle(keepalive::IDLE_SECONDS.into())?;
     socket.set_tcp_keepalive_intvl(keepalive::INTERVAL_SECONDS.into())?;
-    socket.set_tcp_keepalive_cnt(keepalive::PROBES.into())?;
+    socket.set_tcp_keepalive_cnt(keepalive::COUNT.into())?;
     Ok(())
 }
 

@@ -18,7 +18,7 @@ fn a_slow_peer_holds_one_window_and_then_blocks_the_outbox() {
     let message = || Envelope::to(TWO, vec![0; 10_000]);
     let outbox = one.outbox.clone();
     thread::spawn(move || while outbox.send(message()).is_ok() {});
-    await_event(&server_one, |event| *event == Event::Stalled(TWO));
+    await_event(&server_one, |event| matches!(event, Event::Stalled { peer: TWO, .. }));
     await_stats(&server_one, TWO, |peer| peer.acknowledged == 4);
 
     harness::wait_until(|| matches!(one.outbox.try_send(message()), Err(TrySendError::Full(_))));
@@ -62,7 +62,7 @@ fn a_peer_that_does_not_read_delays_only_its_own_outbox() {
             to_three.send(Envelope::to(THREE, vec![0; 10_000]).with_id(id)).unwrap();
         }
     });
-    await_event(&server_one, |event| *event == Event::Stalled(THREE));
+    await_event(&server_one, |event| matches!(event, Event::Stalled { peer: THREE, .. }));
     for id in 0..100 {
         one.outbox.send(Envelope::to(TWO, "past it").with_id(id)).unwrap();
         assert_eq!(receive(&two).msg_id, id);
@@ -74,5 +74,5 @@ fn a_peer_that_does_not_read_delays_only_its_own_outbox() {
     assert!(received.contains(&-1));
     assert!(received.into_iter().filter(|id| *id >= 0).eq(0..LARGE));
     sender.join().unwrap();
-    await_event(&server_one, |event| *event == Event::Flowing(THREE));
+    await_event(&server_one, |event| matches!(event, Event::Flowing { peer: THREE, .. }));
 }

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use raft_cluster::{Envelope, Event, Idle, Mailbox, Pid, Recipient};
+use raft_cluster::{BusyPoll, Envelope, Event, Mailbox, Pid, Recipient};
 
 use crate::support::{Cluster, ONE, THREE, TWO, join, receive, shut_down, until_end};
 
@@ -52,10 +52,10 @@ fn messages_arrive_in_the_order_they_were_sent() {
 
 #[test]
 fn messages_arrive_with_every_idle_strategy() {
-    for idle in [Idle::Adaptive, Idle::Sleep] {
+    for busy_poll in [BusyPoll::Adaptive, BusyPoll::Never] {
         for cluster in [Cluster::new(2), Cluster::new(2).with_keys()] {
             let [(one, _server_one), (two, _server_two)] =
-                cluster.start_all_with(|builder| builder.idle(idle));
+                cluster.start_all_with(|builder| builder.busy_poll(busy_poll));
             for id in 0..10 {
                 one.outbox.send(Envelope::to(TWO, "ping").with_id(id)).unwrap();
                 two.outbox.send(receive(&two).reply("pong")).unwrap();

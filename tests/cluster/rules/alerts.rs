@@ -222,7 +222,7 @@ const BACKUPS: &[Case] = &[
 ];
 
 const SERVICES: &[Case] = &[
-    // Mistakes of clients, failed probes and rare errors do not count.
+    // Mistakes of clients, failed health checks and rare errors do not count.
     Case {
         alert: "RaftServiceErrors",
         fires: &[

@@ -129,11 +129,10 @@ fn event_fields(event: &Event) -> (&'static str, Vec<Field>) {
         Event::Down { peer: pid, .. } => ("down", vec![peer(pid)]),
         Event::Restarted { peer: pid, .. } => ("restarted", vec![peer(pid)]),
         Event::Left { peer: pid, .. } => ("left", vec![peer(pid)]),
-        Event::Absent(pid) => ("absent", vec![peer(pid)]),
+        Event::Absent { peer: pid, .. } => ("absent", vec![peer(pid)]),
         Event::OneWay { peer: pid, .. } => ("one_way", vec![peer(pid)]),
-        Event::Stalled(pid) => ("stalled", vec![peer(pid)]),
-        Event::Flowing(pid) => ("flowing", vec![peer(pid)]),
-        Event::Backlog { bytes, .. } => ("backlog", vec![("bytes", json!(bytes))]),
+        Event::Stalled { peer: pid, .. } => ("stalled", vec![peer(pid)]),
+        Event::Flowing { peer: pid, .. } => ("flowing", vec![peer(pid)]),
         Event::Missed { from, count, .. } => {
             ("missed", vec![("from", json!(from)), ("count", json!(count))])
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use raft_cluster::{Config, Idle, Pid, SecretKey};
+use raft_cluster::{BusyPoll, Config, Pid, SecretKey};
 
 use super::Replica;
 use super::error::StartError;
@@ -138,9 +138,10 @@ impl<M: Machine> Builder<M> {
         self
     }
 
-    /// Sets how the two network threads wait for packets. The default is [`Idle::Adaptive`].
-    pub fn idle(mut self, idle: Idle) -> Self {
-        self.options.idle = idle;
+    /// Sets whether the network polls briefly for the next packet before it sleeps. The default is
+    /// [`BusyPoll::Adaptive`].
+    pub fn busy_poll(mut self, busy_poll: BusyPoll) -> Self {
+        self.options.busy_poll = busy_poll;
         self
     }
 

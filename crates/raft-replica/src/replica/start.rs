@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use raft_cluster::{Config, Idle, Mailbox, Pid, SecretKey, Server};
+use raft_cluster::{BusyPoll, Config, Mailbox, Pid, SecretKey, Server};
 
 use super::admin;
 use super::error::StartError;
@@ -38,7 +38,7 @@ pub(super) struct StartOptions {
     pub machine: MachineKind,
     pub secret_key: Option<SecretKey>,
     pub listen: Option<String>,
-    pub idle: Idle,
+    pub busy_poll: BusyPoll,
     pub is_join_only: bool,
     pub leader_priority: u8,
     pub settings: Settings,
@@ -81,7 +81,7 @@ impl StartOptions {
             machine,
             secret_key: None,
             listen: None,
-            idle: Idle::default(),
+            busy_poll: BusyPoll::default(),
             is_join_only: false,
             leader_priority: 0,
             settings: default_settings(machine),
@@ -180,7 +180,7 @@ impl StartOptions {
             .reconnect_grace(peer_timeout / 5)
             .linger(peer_timeout.min(SHUTDOWN_TIMEOUT) / 5)
             .min_window(2 * self.settings.raft.max_inflight_bytes)
-            .idle(self.idle)
+            .busy_poll(self.busy_poll)
             .idle_timeout(None);
         if let Some(key) = &self.secret_key {
             builder = builder.secret_key(key.clone());

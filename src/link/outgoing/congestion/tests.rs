@@ -225,15 +225,15 @@ fn shared_connection_has_a_shorter_queue_but_still_fills_a_long_link() {
 }
 
 #[test]
-fn probe_timeout_grows_with_the_round_trip() {
+fn reminder_timeout_grows_with_the_round_trip() {
     let mut window = window();
-    assert_eq!(window.probe_timeout(), INITIAL_RTT * 3);
+    assert_eq!(window.reminder_timeout(), INITIAL_RTT * 3);
     send_and_acknowledge(&mut window, 0);
-    assert_eq!(window.probe_timeout(), INITIAL_RTT / 3 * 3);
+    assert_eq!(window.reminder_timeout(), INITIAL_RTT / 3 * 3);
     for _ in 0..100 {
         send_and_acknowledge(&mut window, 200);
     }
-    assert!((at(590)..=at(600)).contains(&window.probe_timeout()));
+    assert!((at(590)..=at(600)).contains(&window.reminder_timeout()));
 }
 
 #[test]

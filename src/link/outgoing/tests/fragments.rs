@@ -94,18 +94,18 @@ fn acknowledgement_of_unsent_bytes_is_rejected() {
 }
 
 #[test]
-fn probes_follow_soon_and_then_at_growing_intervals() {
+fn reminders_follow_soon_and_then_at_growing_intervals() {
     let mut outgoing = partly_sent();
-    let mut probes = Vec::new();
+    let mut reminders = Vec::new();
     for _ in 0..4 {
         let due = outgoing.poll_timeout(at(2)).unwrap();
-        let probe = outgoing.poll_transmit(due).unwrap();
-        assert_eq!(&probe.payload, &Payload::HEARTBEAT);
-        assert!(probe.header.wants_ack);
-        assert_eq!(probe.header.position.offset, 500);
-        probes.push(due);
+        let reminder = outgoing.poll_transmit(due).unwrap();
+        assert_eq!(&reminder.payload, &Payload::HEARTBEAT);
+        assert!(reminder.header.wants_ack);
+        assert_eq!(reminder.header.position.offset, 500);
+        reminders.push(due);
     }
-    assert_eq!(probes, [152, 452, 1_052, 2_052].map(at));
+    assert_eq!(reminders, [152, 452, 1_052, 2_052].map(at));
     outgoing.handle_status(&partial_ack(2_100, 1, 100)).unwrap();
     assert_eq!(sent_fragments(&mut outgoing, 2_100), [(1, 500, 100), (1, 600, 50)]);
     assert_eq!(outgoing.poll_timeout(at(2_100)), Some(at(2_250)));

@@ -43,7 +43,7 @@ fn a_gap_rewinds_one_stream_once_per_epoch() {
 #[test]
 fn a_full_stream_leaves_room_in_another() {
     let mut outgoing = with_small_frames();
-    outgoing.limits = Limits { window: 10_000, min_backlog: 700, ..outgoing.limits };
+    outgoing.limits = Limits { window: 10_000, min_window: 700, ..outgoing.limits };
     let capacities =
         |outgoing: &Outgoing| [MAILBOX, OTHER].map(|it| outgoing.capacity(100, it, at(2)));
     outgoing.push(single(650), MAILBOX, None, at(0));

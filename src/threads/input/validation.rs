@@ -8,7 +8,11 @@ use crate::transport::Received;
 
 /// Returns the frame, unless it is malformed, forged, or for another cluster or server.
 #[inline]
-pub(super) fn admit(received: Received, cluster: ClusterId, own: Pid) -> Result<Frame, Rejection> {
+pub(super) fn validate(
+    received: Received,
+    cluster: ClusterId,
+    own: Pid,
+) -> Result<Frame, Rejection> {
     let frame = received.frame.map_err(|error| match error {
         DecodeError::Version(version) => Rejection::Version(version),
         _ => Rejection::Malformed,

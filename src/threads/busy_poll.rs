@@ -1,23 +1,19 @@
-//! How a thread behaves when it is idle, or competes with another thread.
-
-mod back_off;
+//! Decides whether the output thread polls for work before it sleeps.
 
 use std::thread;
 use std::time::Duration;
 
-pub(crate) use self::back_off::back_off;
-
-/// How the threads of a server wait for work. Lower latency costs more CPU time. See
-/// [`Builder::idle`](crate::Builder::idle).
+/// Whether a server spends CPU time on lower latency, by polling for work before it sleeps. See
+/// [`Builder::busy_poll`](crate::Builder::busy_poll).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Idle {
+pub enum BusyPoll {
     /// The threads sleep while there is no work. If answers usually arrive quickly, the output
     /// thread first polls for up to 150 µs.
     #[default]
     Adaptive,
     /// The threads sleep as soon as there is no work.
-    Sleep,
+    Never,
 }
 
 /// How long a thread polls for work before it sleeps. The answer to a message often arrives within
@@ -33,8 +29,8 @@ const COOLDOWN: Duration = Duration::from_millis(500);
 /// Decides whether the idle output thread polls for work or goes to sleep. While the thread polls, it yields the
 /// processor after each attempt, so that other threads can run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct IdleStrategy {
-    idle: Idle,
+pub(crate) struct Poller {
+    mode: BusyPoll,
     /// When the thread ran out of work.
     since: Option<Duration>,
     yielded_at: Option<Duration>,
@@ -44,10 +40,10 @@ pub(crate) struct IdleStrategy {
     cooldown_until: Duration,
 }
 
-impl IdleStrategy {
-    pub(crate) fn new(idle: Idle) -> Self {
+impl Poller {
+    pub(crate) fn new(mode: BusyPoll) -> Self {
         Self {
-            idle,
+            mode,
             since: None,
             yielded_at: None,
             is_worthwhile: false,
@@ -66,9 +62,9 @@ impl IdleStrategy {
     /// Decides what the thread does when it has found no work. If the thread should keep polling, this method yields
     /// the processor and returns `true`. If the thread should sleep, it returns `false`.
     pub(crate) fn stays_awake(&mut self, now: Duration) -> bool {
-        let awake = match self.idle {
-            Idle::Adaptive => self.should_poll(now),
-            Idle::Sleep => false,
+        let awake = match self.mode {
+            BusyPoll::Adaptive => self.should_poll(now),
+            BusyPoll::Never => false,
         };
         if awake {
             self.yielded_at = Some(now);
@@ -97,33 +93,33 @@ mod tests {
 
     /// Returns how long a thread stays awake that runs out of work at `from` and polls every
     /// `step`.
-    fn awake_for(idle: &mut IdleStrategy, from: Duration, step: Duration) -> Duration {
+    fn awake_for(poller: &mut Poller, from: Duration, step: Duration) -> Duration {
         let mut now = from;
-        while idle.stays_awake(now) {
+        while poller.stays_awake(now) {
             now += step;
         }
-        assert!(!idle.stays_awake(now + micros(1)), "the thread sleeps until there is work");
+        assert!(!poller.stays_awake(now + micros(1)), "the thread sleeps until there is work");
         now - from
     }
 
     #[test]
     fn a_thread_polls_if_its_last_work_arrived_soon() {
-        let mut idle = IdleStrategy::new(Idle::Adaptive);
-        assert_eq!(awake_for(&mut idle, micros(0), micros(10)), micros(0));
-        idle.on_work(POLL_TIME - micros(1));
-        assert_eq!(awake_for(&mut idle, micros(210), micros(10)), POLL_TIME);
-        idle.on_work(micros(210) + POLL_TIME);
-        assert_eq!(awake_for(&mut idle, micros(1_010), micros(10)), micros(0));
+        let mut poller = Poller::new(BusyPoll::Adaptive);
+        assert_eq!(awake_for(&mut poller, micros(0), micros(10)), micros(0));
+        poller.on_work(POLL_TIME - micros(1));
+        assert_eq!(awake_for(&mut poller, micros(210), micros(10)), POLL_TIME);
+        poller.on_work(micros(210) + POLL_TIME);
+        assert_eq!(awake_for(&mut poller, micros(1_010), micros(10)), micros(0));
     }
 
     #[test]
     fn a_thread_does_not_poll_on_a_busy_machine() {
-        let mut idle = IdleStrategy::new(Idle::Adaptive);
+        let mut poller = Poller::new(BusyPoll::Adaptive);
         let mut run_out_at = |from: Duration, step| {
-            idle.on_work(from);
-            idle.stays_awake(from);
-            idle.on_work(from + micros(1));
-            awake_for(&mut idle, from + micros(2), step)
+            poller.on_work(from);
+            poller.stays_awake(from);
+            poller.on_work(from + micros(1));
+            awake_for(&mut poller, from + micros(2), step)
         };
         assert_eq!(run_out_at(micros(0), SLOW_YIELD), SLOW_YIELD, "a yield may take this long");
         assert_eq!(run_out_at(micros(500), SLOW_YIELD + micros(1)), SLOW_YIELD + micros(1));
@@ -132,8 +128,8 @@ mod tests {
     }
 
     #[test]
-    fn sleep_never_polls() {
-        let mut sleeping = IdleStrategy::new(Idle::Sleep);
+    fn polling_can_be_switched_off() {
+        let mut sleeping = Poller::new(BusyPoll::Never);
         for now in (0..1_000).map(micros) {
             sleeping.on_work(now);
             assert!(!sleeping.stays_awake(now));
