@@ -11,7 +11,7 @@ use crate::link::frame::{
     Acknowledgement, ClusterId, Epoch, Header, Kind, Payload, Position, Sequence, Stamp, StreamId,
 };
 use crate::link::wire::BatchBuilder;
-use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits};
+use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits, OnOutage};
 use crate::message::{Delivery, Envelope, Recipient, Role};
 use crate::server::assembly::{ServerParts, Transport};
 use crate::threads::feedback::Feedback;
@@ -27,6 +27,7 @@ impl Limits {
     pub(crate) const TEST: Self = Self {
         window: 10_000,
         min_window: 10_000,
+        on_outage: OnOutage::Return,
         frames: FrameSizes::DEFAULT,
         max_message: 1_000,
         large_message: LARGE_MESSAGE,

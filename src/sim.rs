@@ -24,6 +24,7 @@ mod faults;
 mod id;
 mod message;
 mod network;
+mod outages;
 mod peer_state;
 mod plan;
 mod process;

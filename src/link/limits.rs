@@ -10,6 +10,19 @@ pub(crate) const FRAME_OVERHEAD: usize = 128;
 /// the protocol, because sender and receiver must agree on it.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
+/// What an outbox does when the [window](crate::Builder::window) of a peer is full because that
+/// peer is away. See [`Builder::on_outage`](crate::Builder::on_outage).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum OnOutage {
+    /// Further messages for the peer return as [`Undeliverable`](crate::Event::Undeliverable), so
+    /// a dead peer does not stop the messages to the others.
+    #[default]
+    Return,
+    /// The outbox blocks until the peer is back, so an outage of any length leaves no gap.
+    Wait,
+}
+
 /// The limits of a link. Both halves use the same ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Limits {
@@ -18,6 +31,7 @@ pub(crate) struct Limits {
     /// The minimum number of unacknowledged bytes that a stream to a live peer may hold before the application has to
     /// wait. That limit normally follows the congestion window, and this value keeps it from becoming too small.
     pub(crate) min_window: usize,
+    pub(crate) on_outage: OnOutage,
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
     pub(crate) max_message: u32,

@@ -5,10 +5,10 @@
 //! | guarantee | what is checked | where |
 //! |---|---|---|
 //! | 1. Order | each process receives the envelopes of an outbox in order | [`Link::deliver`] |
-//! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for | [`Link::deliver`], [`Audit::check_acknowledged`] |
+//! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for. With `OnOutage::Wait`, no ordinary envelope returns for lack of space | [`Link::deliver`], [`Audit::check_acknowledged`], [`Link::return_to_sender`] |
 //! | 3. Restarts | an envelope waits for the next process while the window has space. What a cleanly stopped process received neither returns nor goes to its successor | [`Link::return_to_sender`], [`Link::check_clean_stops`] |
 //! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`] |
-//! | 5. Bounded memory | no stream exceeds its window by more than one payload. A silent or stopped peer blocks no outbox | `process/checks.rs` |
+//! | 5. Bounded memory | no stream exceeds its window by more than one payload. By default, a silent or stopped peer blocks no outbox | `process/checks.rs` |
 //! | 6. Late start | as for restarts: an envelope waits while the window has space | [`Link::return_to_sender`] |
 //! | 7. Bounded shutdown | `shutdown` and `join` end in time, and not too early | `process/checks.rs`, `world/phases.rs` |
 
@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::event::ReturnReason;
 use crate::id::Pid;
+use crate::link::OnOutage;
 use crate::sim::audit::questions::QuestionAudit;
 use crate::sim::id::{ProcessId, process_id};
 use crate::sim::message::{Mode, Record};
@@ -88,6 +89,7 @@ pub(super) struct Circumstances {
     pub(super) receiver: Option<ProcessId>,
     /// Whether the window certainly had space for the envelope.
     pub(super) had_space: bool,
+    pub(super) on_outage: OnOutage,
 }
 
 /// The deliveries and the gaps that one receiving process observed.
@@ -184,7 +186,8 @@ impl Link {
         };
         *count += 1;
         self.resolve(record, outcome);
-        let could_wait = mode == Mode::Plain && circumstances.had_space;
+        let waits = circumstances.on_outage == OnOutage::Wait;
+        let could_wait = mode == Mode::Plain && (circumstances.had_space || waits);
         match reason {
             ReturnReason::WindowFull => {
                 assert_eq!(mode, Mode::OrReturn, "{record:?} should have waited for space");
@@ -197,6 +200,7 @@ impl Link {
             }
             ReturnReason::PeerDown => {
                 assert!(!could_wait, "late start: {record:?} did not wait");
+                assert!(!waits || mode == Mode::OrReturn, "exactly once: {record:?} did not wait");
             }
             ReturnReason::InboxClosed if self.is_removed_by_peer => {
                 self.removed_at = self.entries.len();

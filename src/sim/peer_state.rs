@@ -124,6 +124,16 @@ impl PeerStates {
         self.peers[&pid].state == State::Up
     }
 
+    /// Whether the application knows that the peer blocks an outbox.
+    pub(super) fn is_stalled(&self, pid: Pid) -> bool {
+        self.peers[&pid].stalled
+    }
+
+    /// Whether the application knows that the peer has left.
+    pub(super) fn has_left(&self, pid: Pid) -> bool {
+        self.peers[&pid].state == State::Left
+    }
+
     /// How many times the application learned that a process of the peer was gone.
     pub(super) fn departures(&self, pid: Pid) -> u64 {
         self.peers[&pid].departures

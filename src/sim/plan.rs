@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::id::Pid;
-use crate::link::{FrameSizes, Limits};
+use crate::link::{FrameSizes, Limits, OnOutage};
 use crate::sim::faults::{FAULTS, Fault};
 
 pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
@@ -59,6 +59,8 @@ pub(super) struct Plan {
     /// The window of all servers, in bytes. Without it, each server draws its own, and a sender that exceeds the window
     /// of its peer must resend.
     pub(super) window: Option<usize>,
+    /// The option of all servers. Without it, each process draws its own.
+    pub(super) on_outage: Option<OnOutage>,
     /// The capacity of an outbox, in envelopes.
     pub(super) outbox: usize,
     /// The capacity of an inbox, in envelopes.
@@ -101,6 +103,7 @@ impl Plan {
             delay: millis(rng, &[1, 10, 200]),
             think_time: millis(rng, &[50, 200, 1_000]),
             window: if rng.u32(..4) != 0 { Some(draw_window(rng)) } else { None },
+            on_outage: pick(rng, &[Some(OnOutage::Return), Some(OnOutage::Wait), None]),
             outbox: pick(rng, &[1, 8, 1_000]),
             inbox: pick(rng, &[1, 4, 1_000]),
             idle_timeout: if rng.u32(..6) == 0 {
@@ -217,6 +220,11 @@ impl Plan {
         Self { servers: 2, think_time, rate: None, ..self.slowed_down(rng) }
     }
 
+    /// Two servers ask each other questions, and their inboxes fill up quickly.
+    pub(super) fn with_small_inboxes(self, rng: &mut Rng) -> Self {
+        Self { questions: true, inbox: pick(rng, &[1, 4]), outbox: 8, ..self.undisturbed(rng) }
+    }
+
     pub(super) fn pids(&self) -> impl Iterator<Item = Pid> + use<> {
         (1..=self.servers).map(Pid::new)
     }
@@ -229,7 +237,17 @@ impl Plan {
             if has_large_messages { self.largest } else { pick(rng, &[120, 400, LARGEST]) };
         let min_window = window / pick(rng, &[1, 2, 4]);
         let frames = self.frames;
-        Limits { window, min_window, frames, max_message, large_message: LARGE, ..Limits::TEST }
+        let either = pick(rng, &[OnOutage::Return, OnOutage::Wait]);
+        let on_outage = self.on_outage.unwrap_or(either);
+        Limits {
+            window,
+            min_window,
+            on_outage,
+            frames,
+            max_message,
+            large_message: LARGE,
+            ..Limits::TEST
+        }
     }
 }
 

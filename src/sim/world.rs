@@ -133,6 +133,24 @@ impl World {
         }
         self.run_processes();
         self.remove_ended();
+        if self.healed {
+            self.release_outboxes();
+        }
+    }
+
+    /// After the faults, no server restarts, so an outbox that waits for one would wait for ever.
+    /// Its application therefore removes that peer, as the documentation of `OnOutage` advises.
+    fn release_outboxes(&mut self) {
+        for at in 0..self.processes.len() {
+            for peer in self.processes[at].waits_for(self.now) {
+                let will_start = self.starts.iter().any(|(pid, _)| *pid == peer);
+                let receives =
+                    self.newest(peer).is_some_and(|at| self.processes[at].is_inbox_open());
+                if !will_start && !receives {
+                    self.processes[at].change(peer, Change::Remove(self.now), self.now);
+                }
+            }
+        }
     }
 
     fn inject_fault(&mut self) {
@@ -229,6 +247,12 @@ impl World {
         if !self.healed {
             self.starts.push((pid, start));
         }
+    }
+
+    /// Makes a server that has ended or is about to end start again at this time, and no earlier.
+    pub(super) fn start_again_at(&mut self, pid: Pid, start: Duration) {
+        self.starts.retain(|(starting, _)| *starting != pid);
+        self.kill(pid, start);
     }
 
     fn run_processes(&mut self) {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::capacity::Availability;
 use crate::id::IncarnationNumber;
 use crate::link::frame::{Acknowledgement, Intake, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
@@ -84,8 +85,18 @@ impl PeerView {
         self.confirmed.max(self.up_since)
     }
 
-    pub(super) fn is_up(&self) -> bool {
-        self.status.presence == Presence::Up
+    pub(super) fn availability(&self, now: Duration) -> Availability {
+        let is_reachable = self.is_reachable(now);
+        let is_two_way = is_reachable && self.listens();
+        let is_awaited = is_reachable && self.status.presence == Presence::Awaited;
+        match self.intake() {
+            Intake::Open if is_two_way => Availability::Receiving,
+            Intake::Open if is_awaited => Availability::Awaited,
+            Intake::Open => Availability::Away,
+            Intake::Closed if is_two_way => Availability::Closed,
+            Intake::Closed | Intake::Ended => Availability::Stopped,
+            Intake::Removed => Availability::Removed,
+        }
     }
 
     /// Returns whether frames from the peer are currently arriving.
@@ -108,17 +119,6 @@ impl PeerView {
 
     pub(super) fn unreachable_at(&self) -> Duration {
         self.confirmed_at() + self.peer_timeout
-    }
-
-    /// Returns whether the peer is up, receives this server's frames, and accepts envelopes.
-    pub(super) fn is_alive(&self, now: Duration) -> bool {
-        self.is_up() && self.is_reachable(now) && self.is_open()
-    }
-
-    /// Whether the peer can be expected to free space in a full window, so that an outbox should
-    /// wait for it.
-    pub(super) fn exerts_backpressure(&self, now: Duration) -> bool {
-        self.is_reachable(now) && !self.status.presence.is_down() && self.is_open()
     }
 
     /// Returns whether the peer accepts envelopes, according to its last acknowledgement.

@@ -11,6 +11,7 @@ use crate::fixtures::{self, at, ends, pair};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{Position, Progress, STREAMS, Sequence, Silence};
 use crate::link::{FRAME_OVERHEAD, FrameSizes, Presence};
+use crate::message::Delivery;
 
 const OWN: u64 = 7;
 const PEER: u64 = 8;
@@ -75,6 +76,11 @@ fn sent(outgoing: &mut Outgoing, millis: u64) -> Vec<u64> {
     data_frames(outgoing, millis).map(|frame| frame.header.position.sequence.to_wire()).collect()
 }
 
+/// Returns what happens to an ordinary payload of 100 bytes.
+fn verdict(outgoing: &Outgoing, stream: StreamId, millis: u64) -> Verdict {
+    outgoing.capacity(100, stream, at(millis)).verdict(Delivery::NONE)
+}
+
 fn dropped(outgoing: &mut Outgoing) -> Vec<ReturnReason> {
     std::iter::from_fn(|| outgoing.poll_dropped()).map(|returned| returned.reason).collect()
 }
@@ -100,18 +106,15 @@ fn acknowledgement_of_unsent_payloads_is_rejected_and_changes_nothing() {
 #[test]
 fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     let mut outgoing = connected();
-    while outgoing.capacity(100, MAILBOX, at(2)) == Capacity::Available {
+    while verdict(&outgoing, MAILBOX, 2) == Verdict::Queue {
         outgoing.push(pair(), MAILBOX, None, at(0));
     }
     assert_eq!(outgoing.stats(at(2)).window_bytes, 4 * (100 + FRAME_OVERHEAD as u64));
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(5_000)), Capacity::Wait);
+    assert_eq!(verdict(&outgoing, MAILBOX, 5_000), Verdict::Wait);
     // One payload may still cross the limit of the window.
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(5_001)), Capacity::Available);
+    assert_eq!(verdict(&outgoing, MAILBOX, 5_001), Verdict::Queue);
     outgoing.push(pair(), MAILBOX, None, at(0));
-    assert_eq!(
-        outgoing.capacity(100, MAILBOX, at(5_001)),
-        Capacity::Refuse(ReturnReason::PeerDown)
-    );
+    assert_eq!(verdict(&outgoing, MAILBOX, 5_001), Verdict::Return(ReturnReason::PeerDown));
     // The link wakes blocked outboxes at this time.
     outgoing.handle_reconnect();
     for reminder in 0..4 {
@@ -122,7 +125,7 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     // A pause of this process extends the timeout.
     outgoing.handle_pause(at(60_000));
     assert_eq!(outgoing.confirmed_at(), at(60_001));
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(65_000)), Capacity::Wait);
+    assert_eq!(verdict(&outgoing, MAILBOX, 65_000), Verdict::Wait);
 }
 
 #[test]
@@ -246,10 +249,10 @@ fn ended_peer_gets_no_frames_and_its_next_process_gets_the_rest_of_a_batch() {
 fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
     let mut outgoing = connected();
     outgoing.handle_status(&stopped(Intake::Closed, 0)).unwrap();
-    while outgoing.capacity(100, MAILBOX, at(3)) == Capacity::Available {
+    while verdict(&outgoing, MAILBOX, 3) == Verdict::Queue {
         outgoing.push(pair(), MAILBOX, None, at(3));
     }
-    assert_eq!(outgoing.capacity(100, MAILBOX, at(3)), Capacity::Refuse(ReturnReason::InboxClosed));
+    assert_eq!(verdict(&outgoing, MAILBOX, 3), Verdict::Return(ReturnReason::InboxClosed));
     assert_eq!(sent(&mut outgoing, 3), [0; 0]);
     outgoing.say_goodbye();
     assert!(outgoing.awaits_nothing());
@@ -269,8 +272,8 @@ fn peer_that_comes_up_late_can_receive_before_it_has_heard_this_server() {
     let mut outgoing = outgoing();
     let first_frame = PeerStatus { received_ack: Acknowledgement::NONE, ..ack(60_000, 1) };
     outgoing.handle_status(&first_frame).unwrap();
-    assert!(outgoing.can_receive(at(64_999)));
-    assert!(!outgoing.can_receive(at(65_000)));
+    assert_eq!(outgoing.availability(at(64_999)), Availability::Receiving);
+    assert_eq!(outgoing.availability(at(65_000)), Availability::Away);
 }
 
 #[test]
@@ -278,9 +281,9 @@ fn peer_that_left_and_came_back_between_two_statuses_can_receive() {
     let mut outgoing = connected();
     let unconfirmed = PeerStatus { received_ack: Acknowledgement::NONE, ..ack(60_000, 1) };
     outgoing.handle_status(&unconfirmed).unwrap();
-    assert!(!outgoing.can_receive(at(60_000)));
+    assert_eq!(outgoing.availability(at(60_000)), Availability::Away);
     outgoing.handle_status(&PeerStatus { came_up: true, ..unconfirmed }).unwrap();
-    assert!(outgoing.can_receive(at(60_000)));
+    assert_eq!(outgoing.availability(at(60_000)), Availability::Receiving);
 }
 
 /// If two servers restart at the same time, each may receive the last frame that was meant for the

@@ -93,7 +93,8 @@ impl Process {
         }
         let receiver = self.receivers.get(&peer).copied();
         let had_space = self.had_space(peer, bytes, world.now);
-        link.return_to_sender(record, reason, Circumstances { receiver, had_space });
+        let on_outage = self.limits.on_outage;
+        link.return_to_sender(record, reason, Circumstances { receiver, had_space, on_outage });
     }
 
     /// Whether all windows to a peer had space for a message of `bytes` throughout the last turn.

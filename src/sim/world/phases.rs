@@ -20,6 +20,12 @@ impl World {
         self.run_until(self.now + time, |_| false);
     }
 
+    /// Returns the newest process of a server, which must be running.
+    pub(crate) fn process(&mut self, pid: Pid) -> &mut Process {
+        let at = self.newest(pid).expect("the server runs");
+        &mut self.processes[at]
+    }
+
     /// Whether a server sees a peer as up.
     pub(crate) fn is_up(&self, pid: Pid, peer: Pid) -> bool {
         let process = self.newest(pid).map(|at| &self.processes[at]);
@@ -125,6 +131,24 @@ impl World {
         for (from, to) in self.healthy_pairs() {
             assert_eq!(from.app.asking.unanswered.get(&to.pid), None, "{}", self.describe());
         }
+    }
+
+    /// Checks that server 1 gets its answers while its full inbox blocks the outbox of server 2.
+    pub(crate) fn check_answers_at_full_inbox(&mut self) {
+        let asker = Pid::new(1);
+        let answerer = Pid::new(2);
+        self.process(asker).stop_reading();
+        for _ in 0..100 {
+            self.process(answerer).app.extra_writes = 50;
+            self.run_for(HEARTBEAT / 10);
+        }
+        assert!(self.process(answerer).peer_states.is_stalled(asker), "the inbox is not full");
+
+        self.process(asker).app.asking.final_questions.insert(answerer, 20);
+        self.expect_within(HEARTBEAT, |world| {
+            world.processes.iter().all(|process| !process.app.asking.awaits_final_answers())
+        });
+        assert_eq!(self.process(asker).app.asking.unanswered.get(&answerer), None);
     }
 
     fn healthy_pairs(&self) -> impl Iterator<Item = (&Process, &Process)> {

@@ -8,8 +8,8 @@ use crossbeam_channel::{Receiver, TryRecvError};
 use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
-use crate::link::{Capacity, FRAME_OVERHEAD, Returned};
-use crate::message::{Envelope, Recipient};
+use crate::link::{Availability, Capacity, FRAME_OVERHEAD, Returned, Verdict};
+use crate::message::{Delivery, Envelope, Recipient};
 use crate::report::PeerReport;
 use crate::threads::change::Change;
 use crate::threads::counters::Counters;
@@ -32,14 +32,16 @@ const MIN_RETURNED: usize = 1024 * 1024;
 /// application as undeliverable.
 pub(crate) struct Dispatcher {
     own: Pid,
-    max_message: u32,
     peers: Peers<PeerSender>,
     packer: Packer,
-    /// For each peer, whether its link had space for a batch of the maximum size when the current batch was started.
+    /// For each peer, its capacity for a batch of the maximum size when the current batch began.
     capacities: Vec<Capacity>,
-    /// Whether any peer lacks the space for a batch, in which case a broadcast must wait.
+    /// Whether an ordinary envelope would have to wait for any of the measured peers.
     any_full: bool,
-    any_unreachable: bool,
+    /// Whether any of the measured peers is not receiving.
+    any_unavailable: bool,
+    /// Whether envelopes wait for space. They no longer do once the outboxes are closed.
+    applies_backpressure: bool,
     /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. Such a change can make many
     /// envelopes in the outboxes undeliverable. The thread then exempts those envelopes from the quota of unread
     /// events, so that the application gets an `Undeliverable` event for each of them.
@@ -71,7 +73,8 @@ pub(super) enum Dispatched {
 pub(super) enum Needed {
     /// Space for a batch.
     Batch,
-    Bytes(usize),
+    /// Space for the envelope as a payload of its own.
+    Single,
 }
 
 impl Dispatcher {
@@ -87,12 +90,12 @@ impl Dispatcher {
         let peers = Peers::new(plan.peers.iter().zip(outlets).map(sender).collect());
         Self {
             own: plan.own,
-            max_message: plan.limits.max_message,
             packer: Packer::new(peers.len(), plan.limits.window, plan.limits.max_message as usize),
-            capacities: vec![Capacity::Available; peers.len()],
+            capacities: vec![Capacity::UNMEASURED; peers.len()],
             peers,
             any_full: false,
-            any_unreachable: false,
+            any_unavailable: false,
+            applies_backpressure: true,
             has_peer_change: false,
             feedback,
             events: shared.sink(Quota::Windows(plan.limits.window.max(MIN_RETURNED))),
@@ -157,7 +160,7 @@ impl Dispatcher {
         }
         // Resizing loses no envelopes, because the packer is always flushed before a turn ends.
         self.packer.resize(peers.len());
-        self.capacities = vec![Capacity::Available; peers.len()];
+        self.capacities = vec![Capacity::UNMEASURED; peers.len()];
     }
 
     /// Connects to the peers that are due, sends their frames, and reports the events that are due.
@@ -202,31 +205,31 @@ impl Dispatcher {
         reports
     }
 
-    /// Returns whether the peer at index `peer` blocks an envelope that is addressed to `to`. A peer blocks the
-    /// envelope if the peer is one of its receivers, and the link to that peer lacks the `needed` space on `stream`.
+    /// Returns whether the peer at index `peer` is a receiver of the envelope, and makes it wait
+    /// for the `needed` space on `stream`.
     pub(super) fn blocks(
         &self,
         peer: usize,
-        to: Recipient,
+        envelope: &Envelope,
         needed: Needed,
         stream: StreamId,
         now: Duration,
     ) -> bool {
-        let bytes = match needed {
-            Needed::Batch => self.packer.limit(Addressee::One(peer)) + FRAME_OVERHEAD,
-            Needed::Bytes(bytes) => bytes,
-        };
+        let batch = self.packer.limit(Addressee::One(peer)) + FRAME_OVERHEAD;
         let peer = &self.peers[peer];
-        let is_receiver = to == Recipient::Broadcast || to == Recipient::Peer(peer.pid());
-        is_receiver && peer.link.capacity(bytes, stream, now) == Capacity::Wait
+        let verdict = match needed {
+            Needed::Batch => peer.link.capacity(batch, stream, now).verdict(envelope.delivery),
+            Needed::Single => peer.link.verdict(envelope, stream, now),
+        };
+        let is_receiver =
+            [Recipient::Broadcast, Recipient::Peer(peer.pid())].contains(&envelope.to);
+        is_receiver && verdict == Verdict::Wait
     }
 
-    /// Dispatches an envelope, ignoring backpressure.
-    pub(super) fn force(&mut self, envelope: Envelope, stream: StreamId, now: Duration) {
-        match self.addressee(envelope.to) {
-            Some(addressee) => self.push_single(&envelope, addressee, stream, now),
-            None => self.return_unaddressed(envelope),
-        }
+    /// From now on, queues the envelopes that would have to wait, even beyond the windows.
+    pub(super) fn end_backpressure(&mut self) {
+        self.applies_backpressure = false;
+        self.packer.limit_copies();
     }
 
     /// Looks up the receivers of an envelope. Returns `None` if the envelope is addressed to a pid that is not a peer.
@@ -242,15 +245,17 @@ impl Dispatcher {
     /// has space for a batch of that size on `stream`.
     pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
-        self.any_unreachable = false;
+        self.any_full = false;
+        self.any_unavailable = false;
         for peer in indices.unwrap_or_default() {
             let link = &self.peers[peer].link;
-            let limit = self.packer.set_limit(peer, link.max_batch().unwrap_or(usize::MAX));
-            self.capacities[peer] = link.capacity(limit + FRAME_OVERHEAD, stream, now);
-            self.any_unreachable |= !link.can_receive(now);
+            let limit = self.packer.set_limit(peer, link.max_batch(now).unwrap_or(usize::MAX));
+            let capacity = link.capacity(limit + FRAME_OVERHEAD, stream, now);
+            self.capacities[peer] = capacity;
+            self.any_full |= capacity.verdict(Delivery::NONE) == Verdict::Wait;
+            self.any_unavailable |= capacity.availability != Availability::Receiving;
         }
         self.packer.share_limits();
-        self.any_full = self.capacities.contains(&Capacity::Wait);
     }
 
     #[inline]
@@ -267,10 +272,10 @@ impl Dispatcher {
         // Read pending feedback now, before the code below checks whether the envelope is meant for the peer's current
         // process. Feedback can reveal that the peer has restarted. If the feedback were read after the check, an
         // envelope for the old process could pass the check and then end up in a batch for the new process.
-        if self.any_unreachable {
+        if self.any_unavailable {
             self.refresh_capacities(stream, now);
         }
-        if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee, now) {
+        if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee) {
             self.flush(stream, now);
             // The peer may have restarted, and the application may already be replying to the new process, while the
             // news of the restart is still in the feedback channel. Read the feedback first, so that such a reply is
@@ -306,31 +311,24 @@ impl Dispatcher {
         self.measure_capacities(Recipient::Broadcast, stream, now);
     }
 
-    /// Returns whether the envelope must wait because the link to one of its receivers has no space for a batch. An
-    /// envelope that was sent with `or_return` never waits.
+    /// Returns whether one of the envelope's receivers makes it wait for space for a batch.
     #[inline]
     fn must_wait(&self, envelope: &Envelope, addressee: Addressee) -> bool {
-        let full = match addressee {
-            Addressee::All => self.any_full,
-            Addressee::One(peer) => self.capacities[peer] == Capacity::Wait,
-        };
-        full && !envelope.delivery.never_waits()
+        let waits = |peer: usize| self.capacities[peer].verdict(envelope.delivery) == Verdict::Wait;
+        self.any_full && self.applies_backpressure && addressee.indices(self.peers.len()).any(waits)
     }
 
     /// Checks an envelope that is addressed to one particular process of a peer. Returns `true` if that process is the
-    /// peer's current process and is able to receive.
+    /// peer's current process and is receiving. Only then may the envelope join a batch, because
+    /// a batch is bound to the process that is current when it is queued.
     #[inline]
-    fn is_for_current_process(
-        &self,
-        envelope: &Envelope,
-        addressee: Addressee,
-        now: Duration,
-    ) -> bool {
+    fn is_for_current_process(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let Addressee::One(peer) = addressee else { return false };
-        let link = &self.peers[peer].link;
-        link.peer_process() == envelope.incarnation.number() && link.can_receive(now)
+        let is_current = self.peers[peer].link.peer_process() == envelope.incarnation.number();
+        is_current && self.capacities[peer].availability == Availability::Receiving
     }
 
+    /// Dispatches an envelope as a payload of its own, unless one of its receivers makes it wait.
     fn dispatch_single(
         &mut self,
         envelope: &Envelope,
@@ -338,50 +336,26 @@ impl Dispatcher {
         stream: StreamId,
         now: Duration,
     ) -> Dispatched {
-        let bytes = envelope.msg.len();
-        let waits = |peer: &PeerSender| {
-            peer.link.capacity(bytes, stream, now) == Capacity::Wait
-                && !peer.is_too_late_for(envelope)
-        };
-        let may_wait = bytes <= self.max_message as usize && !envelope.delivery.never_waits();
-        let mut indices = addressee.indices(self.peers.len());
-        if may_wait && indices.any(|at| waits(&self.peers[at])) {
-            return Dispatched::Blocked(Needed::Bytes(bytes));
+        let receivers = addressee.indices(self.peers.len());
+        let blocks = |peer| self.blocks(peer, envelope, Needed::Single, stream, now);
+        if self.applies_backpressure && receivers.clone().any(blocks) {
+            return Dispatched::Blocked(Needed::Single);
         }
-        self.push_single(envelope, addressee, stream, now);
-        Dispatched::Single
-    }
-
-    /// Sends an envelope as a payload of its own, even if there is no space.
-    fn push_single(
-        &mut self,
-        envelope: &Envelope,
-        addressee: Addressee,
-        stream: StreamId,
-        now: Duration,
-    ) {
-        let limit = self.max_message;
-        let bytes = envelope.msg.len();
         let Envelope { to, incarnation, msg_id, ref msg, delivery, role, .. } = *envelope;
-        for position in addressee.indices(self.peers.len()) {
-            let peer = &mut self.peers[position];
+        for peer in receivers {
+            let link = &mut self.peers[peer].link;
             let kind = Kind::Single { to, msg_id, role: role.sent() };
             let payload = Payload::single(kind, delivery, msg.clone());
             let bound_to =
-                if delivery.is_bound() { incarnation.number() } else { peer.link.peer_process() };
-            if bytes > limit as usize {
-                let reason = ReturnReason::TooLarge { limit };
-                peer.link.refuse(Returned { payload, reason, bound_to }, stream);
-            } else if peer.is_too_late_for(envelope) {
-                peer.link.refuse(
-                    Returned { payload, reason: ReturnReason::Restarted, bound_to },
-                    stream,
-                );
-            } else {
-                let capacity = peer.link.capacity(bytes, stream, now);
-                peer.push(payload, stream, bound_to, capacity, now);
+                if delivery.is_bound() { incarnation.number() } else { link.peer_process() };
+            match link.verdict(envelope, stream, now) {
+                Verdict::Queue | Verdict::Wait => link.push(payload, stream, bound_to, now),
+                Verdict::Return(reason) => {
+                    link.refuse(Returned { payload, reason, bound_to }, stream);
+                }
             }
         }
+        Dispatched::Single
     }
 
     fn return_unaddressed(&mut self, mut envelope: Envelope) {
@@ -403,9 +377,7 @@ impl Dispatcher {
             // sent with `or_return` joins a batch even when the link is full, and is supposed to be handed back to the
             // application here. With a fresh measurement, it could take the freed space ahead of ordinary envelopes
             // that are already waiting.
-            let peer = &mut self.peers[at];
-            let bound_to = peer.link.peer_process();
-            peer.push(payload, stream, bound_to, self.capacities[at], now);
+            self.peers[at].link.push_batch(payload, stream, self.capacities[at], now);
         });
     }
 }

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use crossbeam_channel::never;
 
-use super::{Output, Wait};
+use super::{OutboxReceiver, Output, Wait};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::Outgoing;
 use crate::link::wire::Envelopes;
 use crate::message::Envelope;
 use crate::threads::lifecycle::{Stage, Step};
-use crate::threads::peers::Peer;
 
 /// A copy of the output thread's state, for a server with exactly one peer. The model checker compares these copies to
 /// recognize states that it has already visited, and restores them to explore further. The copy omits the contents of
@@ -28,6 +27,12 @@ pub(crate) struct Acknowledged {
     /// The process of the peer that acknowledged it.
     pub(crate) by: IncarnationNumber,
     pub(crate) envelope: Envelope,
+}
+
+/// An envelope that waits for space in a link.
+pub(crate) struct Blocked<'a> {
+    pub(crate) envelope: &'a Envelope,
+    pub(crate) link: &'a Outgoing,
 }
 
 impl Output {
@@ -64,20 +69,31 @@ impl Output {
     /// Returns whether the thread took every envelope from the outboxes.
     pub(crate) fn is_drained(&self) -> bool {
         let is_empty = self.intake.sources().all(|(_, source)| source.is_empty());
-        is_empty && !self.intake.has_deferred() && self.intake.new_outboxes().is_empty()
+        is_empty && !self.has_deferred() && self.intake.new_outboxes().is_empty()
     }
 
-    /// Returns the peers that block an outbox.
-    pub(crate) fn blocking_peers(&self, now: Duration) -> Vec<Pid> {
-        let peers = self.dispatcher.peers();
-        let blocks = |peer: &usize| self.intake.is_blocked_by(*peer, &self.dispatcher, now);
-        (0..peers.len()).filter(blocks).map(|peer| peers[peer].pid()).collect()
+    fn has_deferred(&self) -> bool {
+        self.intake.outboxes().iter().any(OutboxReceiver::has_deferred)
+    }
+
+    /// Returns each envelope that blocks an outbox, once for each peer that it waits for.
+    pub(crate) fn blocked(&self, now: Duration) -> Vec<Blocked<'_>> {
+        let mut blocked = Vec::new();
+        for outbox in self.intake.outboxes() {
+            let Some(envelope) = outbox.first_deferred() else { continue };
+            for (index, peer) in self.dispatcher.peers().iter().enumerate() {
+                if outbox.is_blocked_by(index, &self.dispatcher, now) {
+                    blocked.push(Blocked { envelope, link: &peer.link });
+                }
+            }
+        }
+        blocked
     }
 
     /// Returns a copy of the thread's state. All timestamps in the copy are set to `now`, so that states which differ
     /// only in their timing compare as equal.
     pub(crate) fn snapshot(&self, now: Duration) -> Snapshot {
-        assert!(!self.intake.has_deferred(), "a snapshot cannot contain deferred envelopes");
+        assert!(!self.has_deferred(), "a snapshot cannot contain deferred envelopes");
         let mut link = self.link().clone();
         link.reset_times(now);
         Snapshot { link, stage: self.stage() }

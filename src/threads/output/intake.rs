@@ -151,30 +151,27 @@ impl OutboxIntake {
         self.counters.update(|stats| stats.discarded += discarded as u64);
     }
 
-    /// Returns whether any envelope has been taken from an outbox but not yet dispatched, for example because a link is
-    /// full.
-    pub(super) fn has_deferred(&self) -> bool {
-        self.outboxes.iter().any(OutboxReceiver::has_deferred)
+    #[cfg(test)]
+    pub(super) fn outboxes(&self) -> &[OutboxReceiver] {
+        &self.outboxes
     }
 
-    /// Dispatches all envelopes that were taken from an outbox and are waiting for space at a peer, ignoring
-    /// backpressure.
-    pub(super) fn force_deferred(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
-        // Suspend the quota of unread events, so that every undeliverable envelope is reported to the application.
-        // Memory stays bounded, because the outboxes are closed and no new envelopes can arrive.
-        dispatcher.events().lift_quota();
+    /// Dispatches everything that the closed outboxes held, without waiting for space. A peer that
+    /// is slow or away therefore cannot use up the linger time of the others. Memory stays bounded,
+    /// because no new envelopes can arrive.
+    pub(super) fn drain(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
+        dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {
-            outbox.force_deferred(dispatcher, now);
+            while outbox.has_deferred() {
+                // The application must learn of each undeliverable envelope, however many there are.
+                dispatcher.events().lift_quota();
+                outbox.dispatch(dispatcher, now);
+            }
         }
     }
 
     /// Returns whether the peer with this index blocks an outbox.
-    pub(super) fn is_blocked_by(
-        &self,
-        peer: usize,
-        dispatcher: &Dispatcher,
-        now: Duration,
-    ) -> bool {
+    fn is_blocked_by(&self, peer: usize, dispatcher: &Dispatcher, now: Duration) -> bool {
         self.outboxes.iter().any(|outbox| outbox.is_blocked_by(peer, dispatcher, now))
     }
 

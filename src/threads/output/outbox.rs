@@ -97,13 +97,6 @@ impl OutboxReceiver {
         self.protected = self.deferred.len() + self.envelopes.len();
     }
 
-    /// Dispatches all deferred envelopes, ignoring backpressure.
-    pub(super) fn force_deferred(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
-        for envelope in std::mem::take(&mut self.deferred) {
-            dispatcher.force(envelope, self.stream, now);
-        }
-    }
-
     #[inline]
     fn next(&mut self) -> Option<Envelope> {
         if let Some(envelope) = self.deferred.pop_front() {
@@ -123,6 +116,10 @@ impl OutboxReceiver {
     /// turn dispatches the envelope.
     pub(super) fn handle_received(&mut self, envelope: Envelope) {
         self.deferred.push_back(addressed(envelope, self.peer));
+    }
+
+    pub(super) fn first_deferred(&self) -> Option<&Envelope> {
+        self.deferred.front()
     }
 
     pub(super) fn has_deferred(&self) -> bool {
@@ -165,8 +162,8 @@ impl OutboxReceiver {
         now: Duration,
     ) -> bool {
         let Some(needed) = self.waits_for else { return false };
-        let Some(first) = self.deferred.front() else { return false };
-        dispatcher.blocks(peer, first.to, needed, self.stream, now)
+        let Some(first) = self.first_deferred() else { return false };
+        dispatcher.blocks(peer, first, needed, self.stream, now)
     }
 
     /// Returns the channel on which the thread should wait for new envelopes. Returns `None` while there are deferred

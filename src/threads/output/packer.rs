@@ -15,6 +15,9 @@ pub(crate) const MAX_BATCH: usize = 256 * 1024;
 /// the receiver.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
+/// The value that replaces `MIN_SINGLE` once the windows no longer limit what is queued.
+const MIN_SINGLE_AT_SHUTDOWN: usize = 1024;
+
 /// Packs envelopes into as few batches as their order allows.
 ///
 /// As long as all envelopes are broadcasts, they are encoded once, in a batch that all peers share. After the first
@@ -37,6 +40,8 @@ pub(crate) struct Packer {
     /// The upper bound for `limit` and for every entry of `limits`.
     max_batch: usize,
     max_message: usize,
+    /// Messages of at least this many bytes are never copied into a batch.
+    min_single: usize,
 }
 
 /// How to send an envelope.
@@ -81,7 +86,14 @@ impl Packer {
             limit: max_batch,
             max_batch,
             max_message,
+            min_single: MIN_SINGLE,
         }
+    }
+
+    /// From now on, batches only small messages. A shutdown queues whole outboxes at once, and a
+    /// copy of all their broadcasts for each peer could exhaust the memory.
+    pub(crate) fn limit_copies(&mut self) {
+        self.min_single = MIN_SINGLE_AT_SHUTDOWN;
     }
 
     /// Changes the number of peers. The caller must flush the packer first.
@@ -114,7 +126,7 @@ impl Packer {
     pub(crate) fn fit(&self, bytes: usize, addressee: Addressee) -> Fit {
         let limit = self.limit(addressee);
         let needed = bytes + ENVELOPE_OVERHEAD;
-        let min_single = MIN_SINGLE.min(limit.saturating_sub(FRAME_OVERHEAD));
+        let min_single = self.min_single.min(limit.saturating_sub(FRAME_OVERHEAD));
         if bytes >= min_single || bytes > self.max_message {
             Fit::Single
         } else if self.bytes + needed <= self.max_batch

@@ -26,17 +26,12 @@ impl Stall {
         Self { stall_after, since: None, before: Duration::ZERO, reported: false }
     }
 
-    /// Records whether the peer currently blocks an outbox. Returns `Stalled` when the peer is up and has been blocking
+    /// Records whether the peer currently blocks an outbox. Returns `Stalled` when the peer has been blocking
     /// for `stall_after`. Returns `Flowing` when a peer that was reported as stalled stops blocking.
-    pub(super) fn update(
-        &mut self,
-        blocks_outbox: bool,
-        is_up: bool,
-        now: Duration,
-    ) -> Option<StallChange> {
+    pub(super) fn update(&mut self, blocks_outbox: bool, now: Duration) -> Option<StallChange> {
         if blocks_outbox {
             self.since.get_or_insert(now);
-            if !is_up || self.due().is_none_or(|due| now < due) {
+            if self.due().is_none_or(|due| now < due) {
                 return None;
             }
             self.reported = true;
@@ -79,15 +74,15 @@ mod tests {
     const STALL_AFTER: Duration = Duration::from_millis(1_000);
 
     #[test]
-    fn short_stalls_and_stalls_of_absent_peers_are_only_counted() {
+    fn short_stalls_are_only_counted() {
         let mut stall = Stall::new(STALL_AFTER);
-        assert_eq!(stall.update(true, true, at(0)), None);
+        assert_eq!(stall.update(true, at(0)), None);
         assert_eq!(stall.due(), Some(at(1_000)));
-        assert_eq!(stall.update(false, true, at(999)), None);
-        assert_eq!(stall.update(true, false, at(2_000)), None);
-        assert_eq!(stall.update(true, false, at(8_000)), None);
+        assert_eq!(stall.update(false, at(999)), None);
+        assert_eq!(stall.update(true, at(2_000)), None);
         stall.handle_pause(at(500));
-        assert_eq!(stall.blocked(at(8_000)), at(999 + 5_500));
-        assert_eq!(stall.update(true, true, at(8_000)), Some(StallChange::Stalled));
+        assert_eq!(stall.update(true, at(3_499)), None);
+        assert_eq!(stall.update(true, at(3_500)), Some(StallChange::Stalled));
+        assert_eq!(stall.blocked(at(3_500)), at(999 + 1_000));
     }
 }

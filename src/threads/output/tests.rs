@@ -2,12 +2,11 @@
 
 use super::packer::MAX_BATCH;
 use super::*;
-use crate::event::{Event, ReturnReason};
-use crate::fixtures::{PEER, assemble, at, pack, plan, process};
+use crate::event::Event;
+use crate::fixtures::{PEER, assemble, at, plan, process};
 use crate::id::{Incarnation, Pid};
-use crate::link::frame::StreamId;
 use crate::link::wire::ENVELOPE_OVERHEAD;
-use crate::link::{Capacity, Limits, PeerStatus, Presence};
+use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
 use crate::threads::shared::Plan;
@@ -148,16 +147,6 @@ fn a_reply_does_not_go_to_a_new_process_while_another_peer_is_away() {
     let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
     assert_eq!(stats.dropped.restarted, 1);
     assert_eq!(stats.sent, 0);
-}
-
-#[test]
-fn an_envelope_that_must_not_wait_is_returned_if_the_peer_is_down() {
-    let (mut server, _departures) = server(1);
-    let peer = &mut server.output.dispatcher.peers_mut()[0];
-    let batch = pack(&[Envelope::to(PEER, "now or never").or_return()]);
-    peer.push(batch, StreamId::MAILBOX, None, Capacity::Wait, at(0));
-    let reasons = std::iter::from_fn(|| peer.link.poll_dropped()).map(|returned| returned.reason);
-    assert_eq!(reasons.collect::<Vec<_>>(), [ReturnReason::PeerDown]);
 }
 
 #[test]

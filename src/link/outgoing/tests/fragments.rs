@@ -127,7 +127,7 @@ fn each_byte_is_acknowledged_once() {
 
 #[test]
 fn largest_batch_is_half_of_the_window_once_the_peer_is_up() {
-    assert_eq!(outgoing().max_batch(), None);
+    assert_eq!(outgoing().max_batch(at(2)), None);
     let outgoing = with_small_frames();
-    assert_eq!(outgoing.max_batch(), Some(outgoing.pacer.congestion().bytes() / 2));
+    assert_eq!(outgoing.max_batch(at(2)), Some(outgoing.pacer.congestion().bytes() / 2));
 }

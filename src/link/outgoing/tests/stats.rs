@@ -126,14 +126,14 @@ fn incarnation_is_that_of_the_process_that_was_heard_last() {
 #[test]
 fn peer_that_does_not_hear_this_server_is_one_way() {
     let mut outgoing = outgoing();
-    let state = |outgoing: &Outgoing, millis| (outgoing.stats(at(millis)).state, outgoing.is_up());
-    assert_eq!(state(&outgoing, 0), (PeerState::Awaited, false));
+    let state = |outgoing: &Outgoing, millis| outgoing.stats(at(millis)).state;
+    assert_eq!(state(&outgoing, 0), PeerState::Awaited);
     outgoing.handle_status(&ack(1, 1)).unwrap();
-    assert_eq!(state(&outgoing, 5_000), (PeerState::Up, true));
-    assert_eq!(state(&outgoing, 5_001), (PeerState::Up, true), "both directions may be cut");
+    assert_eq!(state(&outgoing, 5_000), PeerState::Up);
+    assert_eq!(state(&outgoing, 5_001), PeerState::Up, "both directions may be cut");
     let mut one_way = ack(3_000, 1);
     one_way.received_ack.silence = Silence::new(at(2_999));
     outgoing.handle_status(&one_way).unwrap();
-    assert_eq!(state(&outgoing, 5_000), (PeerState::Up, true));
-    assert_eq!(state(&outgoing, 5_001), (PeerState::OneWay, true));
+    assert_eq!(state(&outgoing, 5_000), PeerState::Up);
+    assert_eq!(state(&outgoing, 5_001), PeerState::OneWay);
 }

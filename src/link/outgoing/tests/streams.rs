@@ -44,14 +44,13 @@ fn a_gap_rewinds_one_stream_once_per_epoch() {
 fn a_full_stream_leaves_room_in_another() {
     let mut outgoing = with_small_frames();
     outgoing.limits = Limits { window: 10_000, min_window: 700, ..outgoing.limits };
-    let capacities =
-        |outgoing: &Outgoing| [MAILBOX, OTHER].map(|it| outgoing.capacity(100, it, at(2)));
+    let verdicts = |outgoing: &Outgoing| [MAILBOX, OTHER].map(|it| verdict(outgoing, it, 2));
     outgoing.push(single(650), MAILBOX, None, at(0));
     outgoing.push(single(100), MAILBOX, None, at(0));
-    assert_eq!(capacities(&outgoing), [Capacity::Wait, Capacity::Available]);
+    assert_eq!(verdicts(&outgoing), [Verdict::Wait, Verdict::Queue]);
     assert_eq!(sent_fragments(&mut outgoing, 2).len(), 5);
     outgoing.handle_status(&partial_ack(3, 1, 400)).unwrap();
-    assert_eq!(capacities(&outgoing), [Capacity::Available, Capacity::Available]);
+    assert_eq!(verdicts(&outgoing), [Verdict::Queue, Verdict::Queue]);
 }
 
 #[test]

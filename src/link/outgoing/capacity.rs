@@ -1,0 +1,138 @@
+//! Decides whether an envelope is queued for a peer, waits in its outbox, or returns.
+//!
+//! That depends on the peer's [`Availability`], and on whether the stream has space:
+//!
+//! | the peer is | with space | without space | for one process | `or_return` | returns as |
+//! |---|---|---|---|---|---|
+//! | `Receiving` | queued | waits | no difference | returns instead of waiting | `WindowFull` |
+//! | `Awaited` | queued | waits | no difference | returns | `PeerDown` |
+//! | `Away` | queued | [`OnOutage`] | no difference | returns | `PeerDown` |
+//! | `Closed`, `Stopped` | queued | [`OnOutage`] | returns | returns | `InboxClosed` |
+//! | `Removed` | returns | returns | returns | returns | `InboxClosed` |
+//!
+//! In any state, an envelope returns if it is too large, or if it is for a process that another one
+//! has replaced. [`Outgoing::verdict`](super::Outgoing::verdict) checks these two first.
+
+use crate::event::ReturnReason;
+use crate::link::OnOutage;
+use crate::message::Delivery;
+
+/// The state of a peer, as far as it matters for sending.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Availability {
+    /// Frames get through in both directions, and the peer's inbox is open.
+    Receiving,
+    /// The peer has not been heard yet, and its first peer timeout is not over.
+    Awaited,
+    /// The peer is absent or down, or does not hear this server. The same process may come back.
+    Away,
+    /// The peer has closed its inbox for good. Frames still get through in both directions.
+    Closed,
+    /// The peer's process has ended, or has closed its inbox and become unreachable.
+    Stopped,
+    /// The peer has removed this server from its configuration.
+    Removed,
+}
+
+impl Availability {
+    /// Returns whether the peer would hear a last frame from this server.
+    pub(crate) fn is_connected(self) -> bool {
+        matches!(self, Self::Receiving | Self::Closed)
+    }
+
+    fn return_reason(self) -> ReturnReason {
+        match self {
+            Self::Receiving => ReturnReason::WindowFull,
+            Self::Awaited | Self::Away => ReturnReason::PeerDown,
+            Self::Closed | Self::Stopped | Self::Removed => ReturnReason::InboxClosed,
+        }
+    }
+}
+
+/// What happens to an envelope.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The link keeps the envelope until the peer acknowledges it.
+    Queue,
+    /// The envelope stays in its outbox, and blocks the envelopes behind it.
+    Wait,
+    /// The application gets the envelope back.
+    Return(ReturnReason),
+}
+
+/// What one stream can take at the moment. The output thread measures this once for a whole batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Capacity {
+    pub(crate) availability: Availability,
+    pub(super) has_space: bool,
+    pub(super) on_outage: OnOutage,
+}
+
+impl Capacity {
+    /// A placeholder until the first measurement.
+    pub(crate) const UNMEASURED: Self =
+        Self { availability: Availability::Awaited, has_space: true, on_outage: OnOutage::Return };
+
+    /// Looks up an envelope with these options in the table of this module.
+    #[inline]
+    pub(crate) fn verdict(self, delivery: Delivery) -> Verdict {
+        use Availability::{Awaited, Away, Closed, Receiving, Removed, Stopped};
+        let returned = Verdict::Return(self.availability.return_reason());
+        match self.availability {
+            Removed => returned,
+            Closed | Stopped if delivery.is_for_one_process() => returned,
+            Awaited | Away if delivery.never_waits() => returned,
+            _ if self.has_space => Verdict::Queue,
+            Receiving if delivery.never_waits() => returned,
+            Receiving | Awaited => Verdict::Wait,
+            Away | Closed | Stopped => match self.on_outage {
+                OnOutage::Return => returned,
+                OnOutage::Wait => Verdict::Wait,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Availability::{Awaited, Away, Closed, Receiving, Removed, Stopped};
+    use super::*;
+
+    fn without_space(availability: Availability, on_outage: OnOutage) -> Capacity {
+        Capacity { availability, has_space: false, on_outage }
+    }
+
+    #[test]
+    fn the_option_decides_only_about_peers_that_are_away_or_stopped() {
+        let down = Verdict::Return(ReturnReason::PeerDown);
+        let closed = Verdict::Return(ReturnReason::InboxClosed);
+        for (availability, by_default, when_waiting) in [
+            (Receiving, Verdict::Wait, Verdict::Wait),
+            (Awaited, Verdict::Wait, Verdict::Wait),
+            (Away, down, Verdict::Wait),
+            (Closed, closed, Verdict::Wait),
+            (Stopped, closed, Verdict::Wait),
+            (Removed, closed, closed),
+        ] {
+            let verdict = |option| without_space(availability, option).verdict(Delivery::NONE);
+            assert_eq!(verdict(OnOutage::Return), by_default, "{availability:?}");
+            assert_eq!(verdict(OnOutage::Wait), when_waiting, "{availability:?}");
+        }
+    }
+
+    #[test]
+    fn an_envelope_with_or_return_never_waits() {
+        for availability in [Receiving, Awaited, Away, Closed, Stopped, Removed] {
+            let verdict = without_space(availability, OnOutage::Wait).verdict(Delivery::OR_RETURN);
+            assert!(matches!(verdict, Verdict::Return(_)), "{availability:?}");
+        }
+    }
+
+    #[test]
+    fn an_envelope_for_one_process_waits_only_if_that_process_may_come_back() {
+        let verdict = |state| without_space(state, OnOutage::Wait).verdict(Delivery::BOUND);
+        assert_eq!(verdict(Away), Verdict::Wait);
+        assert_eq!(verdict(Closed), Verdict::Return(ReturnReason::InboxClosed));
+        assert_eq!(verdict(Stopped), Verdict::Return(ReturnReason::InboxClosed));
+    }
+}

@@ -1,0 +1,109 @@
+//! Tests what a peer that is away or slow does to the outboxes, and to the other peers.
+//!
+//! Only the tests themselves cause faults here, so that each is sure to outlast both the peer
+//! timeout and the window.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan};
+use super::runner::{run_seeds, seeds};
+use super::world::World;
+use crate::id::Pid;
+use crate::link::OnOutage;
+use crate::transport::memory::network::Route;
+
+const ONE: Pid = Pid::new(1);
+const TWO: Pid = Pid::new(2);
+const THREE: Pid = Pid::new(3);
+
+const OUTAGE: Duration = PEER_TIMEOUT.saturating_mul(4);
+
+/// Three servers that send all the time, over a fast network without faults.
+fn three_servers(plan: Plan, rng: &mut Rng) -> Plan {
+    Plan {
+        servers: 3,
+        delivery_options: plan.delivery_options,
+        delay: Duration::from_millis(1),
+        outbox: 8,
+        inbox: 8,
+        // Messages of this size fill each window within a few seconds.
+        chunk: Some(900),
+        ..plan.undisturbed(rng)
+    }
+}
+
+fn connected(seed: u64) -> World {
+    let mut world = World::new(seed, three_servers);
+    world.run_for(HEARTBEAT);
+    world
+}
+
+/// Makes server 3 unavailable to server 1 until this time, in one of the possible ways.
+fn begin_outage(world: &mut World, until: Duration) {
+    let now = world.now;
+    match world.rng.u32(..5) {
+        0 => world.isolate(THREE, until),
+        1 => world.network.cut(Route { from: ONE, to: THREE }, until),
+        2 => world.process(THREE).pause(until, now),
+        3 => world.kill(THREE, until),
+        _ => {
+            world.process(THREE).shut_down(false, now);
+            world.run_for(HEARTBEAT / 2);
+            world.start_again_at(THREE, until);
+        }
+    }
+}
+
+/// The audit checks that no ordinary envelope returns while an outbox waits, and that the peer gets
+/// all others in the end.
+#[test]
+fn a_long_outage_blocks_the_outbox_or_returns_messages_as_the_option_says() {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = connected(seed);
+        let until = world.now + OUTAGE;
+        begin_outage(&mut world, until);
+        world.run_for(OUTAGE - HEARTBEAT);
+
+        let sender = world.process(ONE);
+        let is_stalled = sender.peer_states.is_stalled(THREE);
+        let dropped = sender.stats().peer(THREE).expect("a peer").dropped;
+        match sender.limits.on_outage {
+            OnOutage::Wait => assert!(is_stalled, "the application does not learn why it waits"),
+            OnOutage::Return => {
+                assert!(!is_stalled, "the outbox still waits");
+                assert!(dropped.peer_down + dropped.inbox_closed > 0, "the window is not full");
+            }
+        }
+        world.heal();
+        world.idle();
+        world.check_questions();
+        world.check_delivery(HEARTBEAT);
+        world.leave();
+    });
+}
+
+#[test]
+fn a_stop_beside_a_blocking_peer_changes_nothing_for_a_healthy_one() {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = connected(seed);
+        let waits = world.process(ONE).limits.on_outage == OnOutage::Wait;
+        if waits && world.rng.bool() {
+            world.isolate(THREE, NEVER);
+        } else {
+            world.process(THREE).app.busy_until = NEVER;
+        }
+        world.run_for(OUTAGE / 2);
+        assert!(world.process(ONE).peer_states.is_stalled(THREE), "server 3 blocks no outbox");
+
+        let now = world.now;
+        let stopped = world.process(ONE).id;
+        world.process(ONE).shut_down(false, now);
+        world.run_for(LINGER / 2);
+        assert_eq!(world.audit.pending(stopped, TWO), 0);
+        assert!(world.process(TWO).peer_states.has_left(ONE));
+        // Each process checks for itself that it ends in time, and what its report contains.
+        world.run_for(LINGER);
+    });
+}
