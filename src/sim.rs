@@ -101,6 +101,17 @@ fn slow_links_alone_cause_no_resends_and_no_drops() {
 }
 
 #[test]
+fn answers_pass_a_full_inbox() {
+    run_seeds(seeds() / 10, |seed| {
+        let mut world = World::new(seed, Plan::with_small_inboxes);
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.check_answers_at_full_inbox();
+    });
+}
+
+#[test]
 fn a_machine_that_slept_for_an_hour_is_heard_within_seconds() {
     run_seeds(seeds() / 100, |seed| {
         let mut world = World::new(seed, |plan, _| plan.without_server_faults());

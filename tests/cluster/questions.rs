@@ -59,6 +59,35 @@ fn concurrent_questions_get_their_own_answers() {
 }
 
 #[test]
+fn more_threads_may_ask_than_an_outbox_holds() {
+    const THREADS: usize = 32;
+    let cluster = Cluster::new(2);
+    let [(_one, server_one), (two, server_two)] =
+        cluster.start_all_with(|builder| builder.outbox_capacity(1));
+    let asker = server_one.asker();
+    let answerer = server_two.asker();
+    thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| asker.ask(TWO, "ready?", BOUND).unwrap());
+        }
+        let questions: Vec<_> = (0..THREADS).map(|_| receive(&two)).collect();
+        for question in &questions {
+            answerer.answer(question, "yes").unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_dropped_inbox_ends_asking_and_the_error_says_so() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, _server_two)] = cluster.start_all();
+    drop(one.inbox);
+    two.outbox.send(Envelope::broadcast("news")).unwrap();
+    let error = server_one.asker().ask(TWO, "who leads?", BOUND).unwrap_err();
+    assert!(error.to_string().contains("its inbox was dropped"), "{error}");
+}
+
+#[test]
 fn a_late_answer_is_dropped() {
     let cluster = Cluster::new(2);
     let [(one, server_one), (two, _server_two)] = cluster.start_all();

@@ -63,6 +63,17 @@ fn events(incoming: &mut Incoming) -> Vec<PeerEvent> {
 }
 
 impl Incoming {
+    fn next_arrival(&mut self) -> Option<&Arrival> {
+        let stream = self.next_stream()?;
+        self.arrival(stream)
+    }
+
+    fn pop_next(&mut self, now: Duration) {
+        if let Some(stream) = self.next_stream() {
+            self.pop(stream, now);
+        }
+    }
+
     /// Handles a frame. Returns how urgent the next status is, if there is one.
     fn receive(&mut self, frame: Frame, millis: u64) -> Option<AckTiming> {
         self.handle_frame(frame, at(millis)).unwrap();
@@ -74,12 +85,12 @@ impl Incoming {
 fn acknowledgements_are_delayed_unless_requested() {
     let mut incoming = connected();
     assert_eq!(incoming.receive(batch(1), 1), None);
-    incoming.pop(at(2));
+    incoming.pop_next(at(2));
     assert_eq!(incoming.poll_timeout(), Some(at(12)));
     incoming.handle_timeout(at(12));
     assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 2, 0)));
     assert_eq!(incoming.receive(wanting_ack(batch(2)), 13), None);
-    incoming.pop(at(14));
+    incoming.pop_next(at(14));
     assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 3, 0)));
 }
 
@@ -110,8 +121,8 @@ fn closed_inbox_acknowledges_half_a_batch_and_waits_for_the_confirmation() {
     let entered = |incoming: &Incoming| incoming.ack_to_send().streams[StreamId::MAILBOX].entered;
     let mut incoming = connected();
     incoming.receive(batch(1), 1);
-    assert_eq!(incoming.take_missed(), 0);
-    incoming.set_entered(1);
+    assert_eq!(incoming.take_missed(StreamId::MAILBOX), 0);
+    incoming.set_entered(StreamId::MAILBOX, 1);
     assert_eq!(entered(&incoming), None);
     incoming.close();
     assert_eq!(entered(&incoming), Some(1));
@@ -149,7 +160,7 @@ fn half_a_window_is_acknowledged_immediately() {
     }
     let mut next_ack = Vec::new();
     for millis in [2, 3, 4] {
-        incoming.pop(at(millis));
+        incoming.pop_next(at(millis));
         next_ack.push(incoming.poll_status().map(|status| status.ack_timing));
     }
     assert_eq!(next_ack, [None, None, Some(AckTiming::Immediate)]);
@@ -180,7 +191,7 @@ fn closing_the_inbox_is_reported_immediately_unless_the_peer_has_left() {
     let mut incoming = incoming(10_000);
     assert_eq!(closes(incoming.clone()), Some((AckTiming::Immediate, Intake::Closed)));
     incoming.receive(Frame { header: header(1), payload: Payload::GOODBYE }, 0);
-    incoming.pop(at(1));
+    incoming.pop_next(at(1));
     assert_eq!(closes(incoming), Some((AckTiming::Delayed, Intake::Closed)));
 }
 
@@ -188,7 +199,7 @@ fn closing_the_inbox_is_reported_immediately_unless_the_peer_has_left() {
 fn repeated_frames_are_acknowledged_again() {
     let mut incoming = incoming(10_000);
     incoming.receive(batch(1), 0);
-    incoming.pop(at(1));
+    incoming.pop_next(at(1));
     incoming.handle_timeout(at(11));
     incoming.poll_status();
     assert_eq!(incoming.receive(batch(1), 20), None);
@@ -206,9 +217,9 @@ fn frames_without_space_are_requested_once_half_the_window_is_free() {
     // There would be no space for this frame either, so nothing is requested.
     assert_eq!(incoming.receive(batch(6), 2), None);
     assert_eq!(incoming.receive(heartbeat(7), 3), Some(AckTiming::Delayed));
-    incoming.pop(at(4));
+    incoming.pop_next(at(4));
     assert_eq!(incoming.poll_status(), None);
-    incoming.pop(at(5));
+    incoming.pop_next(at(5));
     assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 3, 0)));
     assert_eq!(nack(&incoming), Some(Epoch::FIRST));
 }
@@ -272,7 +283,7 @@ fn late_frames_are_dropped_from_recent_processes_and_rejected_from_older_ones() 
 fn replaced_process_continues_where_it_was() {
     let mut incoming = incoming(10_000);
     incoming.receive(batch(1), 0);
-    incoming.pop(at(1));
+    incoming.pop_next(at(1));
     assert_eq!(hear(&mut incoming, PEER - 1, 5_001), Ok(PEER - 1));
     incoming.receive(heartbeat(1), 8_000);
     incoming.receive(batch(1), 11_000);

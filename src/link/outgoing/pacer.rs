@@ -50,21 +50,18 @@ impl Pacer {
         &self.congestion
     }
 
-    /// Takes the next queued payload, or a fragment of it, if the congestion window allows. If nothing is in flight,
-    /// one frame is sent whatever its size, so the link cannot stall.
+    /// Takes the next queued payload, or a fragment of it, if the congestion window allows.
     pub(super) fn poll(
         &mut self,
         streams: &mut Streams,
         limits: &Limits,
         now: Duration,
     ) -> Option<Transmission> {
-        let stream = streams.next_ready(limits)?;
         self.congestion.set_shared(now < self.shared_until);
         let max_frame = self.congestion.max_frame();
+        let mut ready = streams.next_ready(limits);
+        let stream = ready.find(|stream| self.has_capacity_for(streams, *stream, max_frame))?;
         let is_first = streams.flight() == 0;
-        if !is_first && !self.has_capacity_for(streams, stream, max_frame) {
-            return None;
-        }
 
         streams.rotate_past(stream);
         let start = FrameStart { stream, position: streams[stream].next() };
@@ -78,7 +75,7 @@ impl Pacer {
         let is_blocked = |next| !self.has_capacity_for(streams, next, max_frame);
         let wants_ack = piece.payload.kind == Kind::Goodbye
             || self.bytes_since_ack_request >= self.congestion.ack_request_bytes()
-            || streams.next_ready(limits).is_some_and(is_blocked)
+            || streams.next_ready(limits).any(is_blocked)
             // Request an acknowledgement at least once per heartbeat interval, to measure the round trip even if little
             // is sent.
             || now >= self.ack_requested_at.saturating_add(limits.heartbeat);
@@ -90,9 +87,11 @@ impl Pacer {
         Some(Transmission { start, piece, wants_ack, is_first })
     }
 
-    /// Whether the next frame of a stream fits into the congestion window.
+    /// Whether the next frame of a stream fits into the congestion window. An empty window takes one
+    /// frame whatever its size, so the link cannot stall.
     fn has_capacity_for(&self, streams: &Streams, stream: StreamId, max_frame: usize) -> bool {
-        streams.flight() + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
+        let flight = streams.competing_flight(stream);
+        flight == 0 || flight + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
     }
 
     /// Records that an idle stream has queued a payload while another stream is busy. This reduces the congestion

@@ -12,6 +12,10 @@ use crate::link::frame::{Acknowledgement, Payload, STREAMS, StreamId};
 use crate::stats::PeerStats;
 
 /// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame each.
+///
+/// The stream of answers stands apart. The others all end in the peer's inbox, and while that is
+/// full, their unacknowledged frames fill the congestion window. Answers pass a full inbox, so they
+/// go first, and may have a whole congestion window in flight beside the others.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Streams {
     queues: [SendQueue; STREAMS],
@@ -48,12 +52,21 @@ impl Streams {
         self.queues.iter().map(SendQueue::flight).sum()
     }
 
-    /// The stream that sends next.
-    pub(super) fn next_ready(&self, limits: &Limits) -> Option<StreamId> {
+    /// How many of the bytes in flight count against the congestion window of `stream`.
+    pub(super) fn competing_flight(&self, stream: StreamId) -> usize {
+        let answers = self[StreamId::ANSWERS].flight();
+        if stream == StreamId::ANSWERS { answers } else { self.flight() - answers }
+    }
+
+    /// Returns the streams that may send next, in this order: that of the answers, and the one
+    /// among the others whose turn it is.
+    pub(super) fn next_ready(&self, limits: &Limits) -> impl Iterator<Item = StreamId> + use<> {
         let is_ready = |stream: &StreamId| {
             self[*stream].has_unsent() && !self.waits_for_large(*stream, limits.large_message)
         };
-        self.next_stream.onwards().find(is_ready)
+        let answers = Some(StreamId::ANSWERS).filter(is_ready);
+        let mut others = self.next_stream.onwards().filter(|stream| *stream != StreamId::ANSWERS);
+        [answers, others.find(is_ready)].into_iter().flatten()
     }
 
     /// Whether the stream's next payload is larger than `large` bytes, and must wait because another stream is still
@@ -65,7 +78,9 @@ impl Streams {
 
     /// Passes the round-robin turn to the stream after `stream`.
     pub(super) fn rotate_past(&mut self, stream: StreamId) {
-        self.next_stream = stream.next();
+        if stream != StreamId::ANSWERS {
+            self.next_stream = stream.next();
+        }
     }
 
     /// Queues an empty batch in each stream where envelopes were dropped after the last queued payload. The batch's

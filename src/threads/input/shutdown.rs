@@ -51,10 +51,6 @@ impl Shutdown {
         self.stage
     }
 
-    pub(super) fn active_at(&self) -> Duration {
-        self.active_at
-    }
-
     pub(super) fn handle_stage(&mut self, stage: Stage, now: Duration) {
         if self.stage == Stage::Open {
             self.active_at = now;

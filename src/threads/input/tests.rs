@@ -9,7 +9,7 @@ use super::*;
 use crate::event::Event;
 use crate::fixtures::{OWN, PEER, at, header, pack, process, single};
 use crate::id::Incarnation;
-use crate::link::frame::{Frame, Header, Kind, Payload, Sequence};
+use crate::link::frame::{Frame, Header, Kind, Payload, Sequence, StreamId};
 use crate::message::{Delivery, Recipient, Role};
 use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
 
@@ -104,6 +104,31 @@ fn an_inbox_over_its_byte_limit_is_checked_again_after_a_while() {
     assert_eq!(bench.inbox.recv().unwrap().msg, "four");
     bench.waits(3);
     assert_eq!(bench.inbox.recv().unwrap().msg, "more");
+}
+
+/// The answer leaves the inbox out, but the note keeps the memory of the whole batch alive.
+#[test]
+fn a_small_message_counts_with_the_memory_that_it_keeps_alive() {
+    let mut bench = Bench::new(&Bounds { window: 2_000, ..Bounds::default() });
+    let answer = Envelope { role: Role::ANSWER, ..Envelope::to(OWN, vec![0; 1_000]) };
+    let batch = pack(&[answer, Envelope::to(OWN, "!")]);
+    for sequence in 1..=5 {
+        bench.put(sequence, batch.clone());
+        bench.waits(0);
+    }
+    assert_eq!(bench.inbox.len(), 2);
+}
+
+/// Otherwise each answer could wait until the thread gives up on the inbox.
+#[test]
+fn answers_do_not_make_the_thread_wait_for_an_unread_inbox() {
+    let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
+    bench.put(1, batch(&["one", "two"]));
+    bench.waits(0);
+    let answer = Envelope { role: Role::ANSWER, ..Envelope::to(OWN, "an answer") };
+    bench.put_frame(Header { stream: StreamId::ANSWERS, ..header(1) }, pack(&[answer]));
+    assert!(!bench.waits(100).for_inbox);
+    assert_eq!(bench.input.questions.take_passed().len(), 1);
 }
 
 #[test]

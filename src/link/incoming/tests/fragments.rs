@@ -41,7 +41,7 @@ fn fragments_are_acknowledged_and_assembled() {
     assert_eq!(arrived(&mut incoming), None);
     incoming.receive(fragment(1, &whole, 40..60), 13);
     assert_eq!(arrived(&mut incoming), Some(&whole));
-    incoming.pop(at(14));
+    incoming.pop_next(at(14));
     incoming.handle_timeout(at(24));
     assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 2, 0)));
 }
@@ -60,7 +60,7 @@ fn resent_fragments_may_have_other_boundaries() {
     // The whole payload arrives in one frame, after a part of it.
     incoming.receive(fragment(2, &whole, 0..40), 5);
     incoming.receive(frame(2, 0, whole.clone()), 6);
-    incoming.pop(at(7));
+    incoming.pop_next(at(7));
     assert_eq!(arrived(&mut incoming), Some(&whole));
 }
 
@@ -127,9 +127,9 @@ fn first_fragment_is_accepted_only_if_the_whole_payload_has_capacity() {
         incoming.receive(frame(sequence, 0, whole.clone()), 0);
     }
     incoming.receive(fragment(5, &whole, 0..20), 1);
-    incoming.pop(at(2));
+    incoming.pop_next(at(2));
     assert_eq!(nack(&incoming), None);
-    incoming.pop(at(2));
+    incoming.pop_next(at(2));
     assert_eq!(nack(&incoming), Some(Epoch::FIRST));
     incoming.receive(fragment(5, &whole, 0..20), 3);
     assert_eq!(nack(&incoming), None);

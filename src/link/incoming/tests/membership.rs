@@ -22,7 +22,7 @@ fn resumed(sequence: u64) -> Frame {
 fn peer_that_resumes_after_its_goodbye_is_up_again() {
     let mut incoming = connected();
     incoming.receive(goodbye(1), 1);
-    incoming.pop(at(2));
+    incoming.pop_next(at(2));
     assert_eq!(events(&mut incoming), [UP, LEFT]);
     // Frames from before the goodbye, or without `resumed`, do not bring the peer up.
     for frame in [heartbeat(1), resumed(1), heartbeat(2)] {
@@ -35,7 +35,7 @@ fn peer_that_resumes_after_its_goodbye_is_up_again() {
     incoming.poll_status();
     // Afterwards the peer can leave for good.
     incoming.receive(goodbye(2), 5);
-    incoming.pop(at(6));
+    incoming.pop_next(at(6));
     incoming.receive(resumed(2), 7);
     assert_eq!(events(&mut incoming), [LEFT]);
 }
@@ -46,7 +46,7 @@ fn peer_that_resumes_before_its_goodbye_is_read_leaves_and_comes_up() {
     incoming.receive(goodbye(1), 1);
     incoming.receive(resumed(2), 2);
     assert_eq!(events(&mut incoming), [UP]);
-    incoming.pop(at(3));
+    incoming.pop_next(at(3));
     assert_eq!(events(&mut incoming), [LEFT, UP]);
 }
 
@@ -70,8 +70,8 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
     for sequence in [1, 2, 3] {
         incoming.receive(batch(sequence), 1);
     }
-    incoming.pop(at(2));
-    incoming.set_entered(1);
+    incoming.pop_next(at(2));
+    incoming.set_entered(StreamId::MAILBOX, 1);
     incoming.retire();
     assert!(!incoming.has_arrivals() && incoming.poll_status().is_none());
     assert_eq!(incoming.presence(), Presence::Awaited);
@@ -82,7 +82,7 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
     incoming.receive(batch(2), 11);
     assert_eq!(events(&mut incoming), [UP]);
     assert_eq!(incoming.next_arrival().unwrap().sequence, base(2));
-    assert_eq!(incoming.entered(), 1);
+    assert_eq!(incoming.entered(StreamId::MAILBOX), 1);
 }
 
 /// Otherwise, a part of the next arrival would count as entered.
@@ -90,14 +90,14 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
 fn entered_envelopes_are_forgotten_if_their_payload_is_not_resent() {
     let mut incoming = connected();
     incoming.receive(batch(1), 1);
-    incoming.set_entered(1);
+    incoming.set_entered(StreamId::MAILBOX, 1);
     incoming.retire();
     incoming.revive(at(10));
     let mut next = batch(2);
     next.header.base = base(2);
     incoming.receive(next, 11);
     assert_eq!(incoming.next_arrival().unwrap().sequence, base(2));
-    assert_eq!(incoming.entered(), 0);
+    assert_eq!(incoming.entered(StreamId::MAILBOX), 0);
 }
 
 #[test]
@@ -105,9 +105,15 @@ fn missed_envelopes_are_reported_once_although_the_next_payload_is_resent() {
     let mut incoming = connected();
     let with_missed = |missed| Frame { header: Header { missed, ..header(1) }, ..batch(1) };
     incoming.receive(with_missed(3), 1);
-    assert_eq!([incoming.take_missed(), incoming.take_missed()], [3, 0]);
+    assert_eq!(
+        [incoming.take_missed(StreamId::MAILBOX), incoming.take_missed(StreamId::MAILBOX)],
+        [3, 0]
+    );
     incoming.retire();
     incoming.revive(at(10));
     incoming.receive(with_missed(5), 11);
-    assert_eq!([incoming.take_missed(), incoming.take_missed()], [2, 0]);
+    assert_eq!(
+        [incoming.take_missed(StreamId::MAILBOX), incoming.take_missed(StreamId::MAILBOX)],
+        [2, 0]
+    );
 }

@@ -16,7 +16,7 @@ fn a_gap_in_one_stream_does_not_stop_another() {
     let mut incoming = connected();
     assert_eq!(incoming.receive(batch(2), 1), Some(AckTiming::Immediate));
     incoming.receive(on(OTHER, batch(1)), 2);
-    incoming.pop(at(3));
+    incoming.pop_next(at(3));
     let streams = incoming.ack_to_send().streams;
     assert_eq!(streams[StreamId::MAILBOX].nack, Some(Epoch::FIRST));
     assert_eq!(streams[OTHER].next.sequence.to_wire(), 2);
@@ -33,7 +33,7 @@ fn streams_take_turns_to_enter_the_inbox() {
     let mut entered = Vec::new();
     while let Some(payload) = arrived(&mut incoming).cloned() {
         entered.push(payload.len());
-        incoming.pop(at(2));
+        incoming.pop_next(at(2));
     }
     assert_eq!(entered, [7, 5, 7, 7]);
 }
@@ -45,7 +45,7 @@ fn the_next_arrival_stays_the_same_until_it_is_removed() {
     assert_eq!(arrived(&mut incoming), Some(&single(b"first")));
     incoming.receive(frame(1, 0, single(b"second")), 1);
     assert_eq!(arrived(&mut incoming), Some(&single(b"first")));
-    incoming.pop(at(2));
+    incoming.pop_next(at(2));
     assert_eq!(arrived(&mut incoming), Some(&single(b"second")));
 }
 
@@ -67,7 +67,7 @@ fn a_large_payload_waits_until_another_one_has_entered_the_inbox() {
     incoming.limits.large_message = 50;
     incoming.receive(frame(1, 0, single(TEXT)), 0);
     incoming.receive(on(OTHER, frame(1, 0, single(TEXT))), 1);
-    incoming.pop(at(2));
+    incoming.pop_next(at(2));
     assert!(!incoming.has_arrivals());
     assert_eq!(incoming.ack_to_send().streams[OTHER].nack, Some(Epoch::FIRST));
     incoming.receive(on(OTHER, frame(1, 0, single(TEXT))), 3);
@@ -97,8 +97,7 @@ fn no_frames_make_a_stream_go_back() {
             // A rejection is a valid outcome.
             let _ = incoming.handle_frame(frame, at(millis));
             if sequence % 2 == 0 {
-                incoming.next_arrival();
-                incoming.pop(at(millis));
+                incoming.pop_next(at(millis));
             }
             let next = incoming.ack_to_send().streams.map(|stream| stream.next.sequence.to_wire());
             for (entered, next) in entered.iter_mut().zip(next) {

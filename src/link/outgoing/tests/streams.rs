@@ -26,6 +26,18 @@ fn streams_take_turns_frame_by_frame() {
     assert_eq!(sent[..4], [(MAILBOX, 100), (OTHER, 20), (MAILBOX, 100), (OTHER, 30)]);
 }
 
+/// A peer whose inbox is full acknowledges nothing but answers.
+#[test]
+fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
+    let mut outgoing = with_small_frames();
+    outgoing.push(single(950), MAILBOX, None, at(0));
+    sent_on(&mut outgoing, 2);
+    outgoing.push(single(100), OTHER, None, at(3));
+    outgoing.push(single(30), StreamId::ANSWERS, None, at(3));
+    outgoing.push(single(40), StreamId::ANSWERS, None, at(3));
+    assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 30), (StreamId::ANSWERS, 40)]);
+}
+
 #[test]
 fn a_gap_rewinds_one_stream_once_per_epoch() {
     let mut outgoing = connected();

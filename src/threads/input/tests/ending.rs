@@ -168,6 +168,8 @@ fn leaving_with_a_full_inbox() -> Bench {
 /// Runs a turn every half second. Returns whether the inbox is still open afterwards.
 fn stays_open(bench: &mut Bench, millis: std::ops::RangeInclusive<u64>) -> bool {
     for now in millis.step_by(500) {
+        // The second batch enters as a drop check, so the peer keeps resending a third.
+        bench.put(3, batch(&["seven"]));
         bench.waits(now);
     }
     bench.input.is_inbox_open()

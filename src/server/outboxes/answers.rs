@@ -1,0 +1,92 @@
+//! The outbox in which answers to one peer wait.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+
+use crossbeam_channel::{Sender, TrySendError};
+
+use crate::message::Envelope;
+
+/// How many bytes of answers may always wait, however many answers that makes.
+const MIN_BYTES: usize = 64 << 20;
+
+/// Limits an unbounded channel, which uses memory only for the answers that wait in it.
+///
+/// A limit on their number alone would drop answers whenever many threads ask at once, because
+/// sending an answer must not block.
+pub(crate) struct AnswerOutbox {
+    channel: Sender<Envelope>,
+    /// How many answers may always wait, however large they are.
+    min_answers: usize,
+    waiting: Mutex<Waiting>,
+}
+
+/// The answers that may still be in the channel.
+#[derive(Default)]
+struct Waiting {
+    /// The memory of each, in bytes, oldest first.
+    sizes: VecDeque<usize>,
+    bytes: usize,
+}
+
+impl AnswerOutbox {
+    pub(super) fn new(channel: Sender<Envelope>, min_answers: usize) -> Self {
+        Self { channel, min_answers, waiting: Mutex::default() }
+    }
+
+    /// Sends the answer, unless both limits are reached.
+    pub(crate) fn try_send(&self, answer: Envelope) -> Result<(), TrySendError<Envelope>> {
+        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        waiting.keep_newest(self.channel.len());
+        if waiting.sizes.len() >= self.min_answers && waiting.bytes >= MIN_BYTES {
+            return Err(TrySendError::Full(answer));
+        }
+        let size = size_of::<Envelope>() + answer.msg.len();
+        self.channel.try_send(answer)?;
+        waiting.sizes.push_back(size);
+        waiting.bytes += size;
+        Ok(())
+    }
+}
+
+impl Waiting {
+    /// Forgets the answers that the output thread has taken.
+    fn keep_newest(&mut self, count: usize) {
+        let taken = self.sizes.len().saturating_sub(count);
+        self.bytes -= self.sizes.drain(..taken).sum::<usize>();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use crossbeam_channel::unbounded;
+
+    use super::*;
+    use crate::fixtures::PEER;
+
+    /// Sends answers of this size until the outbox is full, and returns their number.
+    fn fill(outbox: &AnswerOutbox, bytes: usize) -> usize {
+        let msg = Bytes::from(vec![0; bytes]);
+        let mut sent = 0;
+        while outbox.try_send(Envelope::to(PEER, msg.clone())).is_ok() {
+            sent += 1;
+        }
+        sent
+    }
+
+    #[test]
+    fn small_answers_are_limited_by_their_memory() {
+        let (sender, receiver) = unbounded();
+        let outbox = AnswerOutbox::new(sender, 4);
+        assert_eq!(fill(&outbox, 1 << 20), 64);
+        assert_eq!(receiver.try_iter().take(10).count(), 10);
+        assert_eq!(fill(&outbox, 1 << 20), 10);
+    }
+
+    #[test]
+    fn large_answers_are_limited_by_their_number() {
+        let (sender, _receiver) = unbounded();
+        assert_eq!(fill(&AnswerOutbox::new(sender, 100), 1 << 20), 100);
+    }
+}
