@@ -50,6 +50,7 @@ pub struct Args {
     pub message: String,
 
     /// Send the lines of the standard input even if it is not a terminal, and leave when it ends.
+    /// The server then still receives until its peers have left too, for `--linger` at most.
     #[arg(long)]
     pub stdin: bool,
 
@@ -80,7 +81,7 @@ pub struct Args {
     #[arg(long)]
     pub json: bool,
 
-    /// Log to stderr in this format. The variable `RUST_LOG` sets the filter, such as `raft_cluster=debug`; the default
+    /// Log to stderr in this format. The variable `RUST_LOG` sets the filter, such as `info,raft_cluster=debug`; the default
     /// is `info`. Setting `RUST_LOG` switches the log on even without this option.
     #[arg(long, value_name = "FORMAT")]
     pub log: Option<LogFormat>,

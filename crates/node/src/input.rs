@@ -45,7 +45,8 @@ pub fn start(
             // orphans.
             process::exit(Exit::Interrupted as i32);
         }
-        if is_interactive() {
+        let is_interactive = is_interactive();
+        if is_interactive {
             let key = if stay { "Ctrl-C" } else { "Ctrl-D" };
             warn(format_args!("{hint}; {key} quits"));
         } else if !reads_any_input {
@@ -59,9 +60,10 @@ pub fn start(
         if stay {
             return;
         }
-        if runs_all {
-            // A server that shut down at once could miss the last lines of the others. Without their
-            // outboxes, all of them end as soon as those lines have arrived.
+        if runs_all || !is_interactive {
+            // A server that shut down at once could miss the last lines of the others, whose input
+            // ends at the same time. Without their outboxes, all of them end as soon as those lines
+            // have arrived.
             execute(Command::CloseOutbox);
             thread::sleep(linger);
         }

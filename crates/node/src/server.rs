@@ -7,6 +7,8 @@ mod files;
 mod printer;
 
 use std::panic;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
@@ -45,7 +47,8 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
 
     // A server does not stop by itself while an outbox is open.
     let _open_outbox = if args.stay { Some(outbox.clone()) } else { None };
-    read_input(args, outbox, server.monitor(), shutdown.clone(), reload.clone())?;
+    let has_dropped_line =
+        read_input(args, outbox, server.monitor(), shutdown.clone(), reload.clone())?;
     let reloads = files.watch(settings, reload)?;
     let mut events = server.events().clone();
     let (sender, results) = bounded(0);
@@ -78,7 +81,11 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     }
     printer.traffic(&queued(None, &inbox), &queued(None, &events));
     let report = control.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
-    Ok(printer.stopped(&report).max(exit_status(pid, report)))
+    let mut exit = printer.stopped(&report).max(exit_status(pid, report));
+    if args.stdin && has_dropped_line.load(Ordering::Relaxed) {
+        exit = exit.max(Exit::Incomplete);
+    }
+    Ok(exit)
 }
 
 fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)> {
@@ -102,31 +109,39 @@ fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)
     })
 }
 
+/// Starts to send the lines of the input. Returns a flag that says whether one could not be sent.
 fn read_input(
     args: &Args,
     outbox: Sender<Envelope>,
     monitor: Monitor,
     shutdown: Trigger,
     reload: Trigger,
-) -> Result<()> {
+) -> Result<Arc<AtomicBool>> {
     let mut outbox = Some(outbox);
+    let has_dropped_line = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_dropped_line);
     input::start(args, HINT, move |command| match command {
-        Command::Send(line) => match parse_line(line, &monitor.peers()) {
-            Ok(envelope) => {
-                let is_sent = match &outbox {
-                    Some(outbox) => outbox.send(envelope).is_ok(),
-                    None => false,
-                };
-                if !is_sent {
-                    warn("the line was not sent: the server is shutting down");
-                }
+        Command::Send(line) => {
+            if let Err(error) = send_line(line, outbox.as_ref(), &monitor.peers()) {
+                flag.store(true, Ordering::Relaxed);
+                warn(error);
             }
-            Err(error) => warn(error),
-        },
+        }
         Command::CloseOutbox => outbox = None,
         Command::Shutdown => shutdown.fire(),
         Command::Reload => reload.fire(),
-    })
+    })?;
+    Ok(has_dropped_line)
+}
+
+fn send_line(line: Vec<u8>, outbox: Option<&Sender<Envelope>>, peers: &[Pid]) -> Result<()> {
+    let envelope = parse_line(line, peers)?;
+    let is_sent = match outbox {
+        Some(outbox) => outbox.send(envelope).is_ok(),
+        None => false,
+    };
+    ensure!(is_sent, "the line was not sent: the server is shutting down");
+    Ok(())
 }
 
 /// Parses `@3 text` as a message to server 3, and any other line as a broadcast.

@@ -52,7 +52,14 @@ pub fn run(args: &Args) -> Result<Exit> {
                 Output::Closed(pid) => worst = worst.max(supervisor.reap(pid)?),
             },
             recv(commands) -> command => match command {
-                Ok(Command::Send(line)) => supervisor.send_line(&line),
+                Ok(Command::Send(line)) => {
+                    if let Err(error) = supervisor.send_line(&line) {
+                        warn(error);
+                        if args.stdin {
+                            worst = worst.max(Exit::Incomplete);
+                        }
+                    }
+                }
                 Ok(command) => supervisor.send_to_all(&command),
                 Err(_) => commands = never(),
             },
@@ -95,19 +102,18 @@ impl Supervisor<'_> {
     }
 
     /// Passes `2> text` to server 2, and other lines to the first server that is not the recipient.
-    fn send_line(&mut self, line: &[u8]) {
+    fn send_line(&mut self, line: &[u8]) -> Result<()> {
         let can_send = |pid: &Pid| !line.starts_with(format!("@{pid} ").as_bytes());
         let (sender, text) = match split_pid(line, b'>') {
             Some((pid, text)) => (Some(pid), text.strip_prefix(b" ").unwrap_or(text)),
             None => (self.children.keys().copied().find(can_send), line),
         };
-        match sender.and_then(|pid| self.children.get_mut(&pid)) {
-            Some(child) => child.send(&Command::Send(text.to_vec())),
-            None => warn(format_args!(
-                "there is no server to send this line: the running servers are {}",
-                list(self.children.keys())
-            )),
-        }
+        let Some(child) = sender.and_then(|pid| self.children.get_mut(&pid)) else {
+            let running = list(self.children.keys());
+            bail!("there is no server to send this line: the running servers are {running}");
+        };
+        child.send(&Command::Send(text.to_vec()));
+        Ok(())
     }
 
     fn send_to_all(&mut self, command: &Command) {

@@ -105,13 +105,38 @@ fn with_all_the_first_server_or_the_named_one_sends_a_typed_line() {
 fn piped_lines_are_sent_on_request() {
     let site = Site::of(&[1, 2]);
     let listener = site.server(2, &["--stay"]);
-    let sender = site.node_command(&["--pid=1", "--stdin", "--linger=60"]);
+    let sender = site.node_command(&["--pid=1", "--stdin", "--linger=60", "--idle-timeout=0"]);
     let mut sender = in_shell("exec <<END\none\n@2 two\nEND", &sender);
     let Finished { code, stderr, .. } = Process::spawn(&mut sender).finish();
     assert_eq!(code, Some(0), "{stderr:#?}");
     assert!(stderr.is_empty(), "{stderr:#?}");
     listener.stdout.until("peer 1 to all: one");
     listener.stdout.until("peer 1 to 2: two");
+}
+
+#[test]
+fn two_piped_servers_receive_each_others_lines() {
+    let site = Site::of(&[1, 2]);
+    let servers = ["--pid=1", "--pid=2"].map(|pid| {
+        let server = site.node_command(&[pid, "--stdin", "--linger=60"]);
+        Process::spawn(&mut in_shell("exec <<END\na piped line\nEND", &server))
+    });
+    for mut server in servers {
+        let Finished { code, stdout, .. } = server.finish();
+        assert_eq!(code, Some(0), "{stdout:#?}");
+        assert!(stdout.iter().any(|line| line.ends_with("to all: a piped line")), "{stdout:#?}");
+    }
+}
+
+#[test]
+fn a_piped_line_that_cannot_be_sent_sets_the_exit_status() {
+    let site = Site::of(&[1]);
+    for (mode, line) in [("--pid=1", "@alice hi"), ("--all", "@alice hi"), ("--all", "9> hi")] {
+        let node = site.node_command(&[mode, "--stdin", "--linger=60"]);
+        let mut node = in_shell(&format!("exec <<END\n{line}\nEND"), &node);
+        let Finished { code, stderr, .. } = Process::spawn(&mut node).finish();
+        assert_eq!(code, Some(1), "{mode} {line}: {stderr:#?}");
+    }
 }
 
 #[test]
