@@ -1,189 +1,166 @@
-//! Distributes jobs to workers that crash and restart: `cargo run --example worker_pool`.
+//! A broker whose workers may crash: `cargo run --example broker`.
 //!
-//! Server 1 is the boss. It starts servers 2 to 4 as worker processes, sends them jobs, and collects the results. On
-//! the way, it kills a worker and restarts it, and later kills one for good. Every job still gets a result.
+//! ```text
+//! client ── question ──► broker ── job ──► an idle worker
+//!        ◄── answer ────        ◄─ result ─
+//! ```
 //!
-//! A worker may die after it has done a job and before its result arrives. Such a job runs twice, so jobs must be
-//! idempotent.
+//! The workers are processes of their own. Each crashes in its tenth job, and is started again. The
+//! broker then passes that job to another worker, so the client notices nothing.
+//!
+//! A worker may also die after it has done a job and before its result arrives. Such a job runs
+//! twice, so jobs must be idempotent.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
-use std::process::{Child, Command};
-use std::{env, io, thread};
+use std::process::{self, Command};
+use std::time::Duration;
+use std::{env, thread};
 
 use raft_cluster::crossbeam_channel::select;
-use raft_cluster::{Config, Envelope, Event, Incarnation, Mailbox, Pid, Sender, Server};
+use raft_cluster::{Config, Envelope, Event, Incarnation, Mailbox, Pid, Server};
 
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-const BOSS: Pid = Pid::new(1);
-const JOBS: i64 = 100;
+const CLIENT: Pid = Pid::new(1);
+const BROKER: Pid = Pid::new(2);
+const WORKERS: [Pid; 2] = [Pid::new(3), Pid::new(4)];
 
-/// How many threads each worker runs.
-const THREADS: usize = 2;
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How many jobs a worker holds: one for each thread, and as many again in its inbox. With this limit, fast workers
-/// get more jobs, and the boss never blocks on its outbox while the workers wait for it to read.
-const JOBS_PER_WORKER: usize = 2 * THREADS;
+/// The exit status of a worker that crashes.
+const CRASHED: i32 = 42;
 
-/// Runs the boss. For a worker, the arguments are its pid and the urls of all servers.
+/// Runs the whole cluster. For a worker, the arguments are its pid and the urls of all servers.
 fn main() -> Result<()> {
     let mut arguments = env::args().skip(1);
-    let Some(pid) = arguments.next() else { return run_boss() };
-    let mut config = Config::builder();
-    for (number, url) in (1..).zip(arguments) {
-        config = config.server(Pid::new(number), url);
-    }
-    run_worker(&config.build()?, pid.parse()?)
-}
-
-fn run_boss() -> Result<()> {
-    let config = Config::local(4);
-    let (mailbox, server) = Server::start(&config, BOSS)?;
-    let mut processes = BTreeMap::new();
-    for pid in server.peers() {
-        processes.insert(pid, start_worker(&config, pid)?);
-    }
-
-    let mut pool = Pool { waiting: (1..=JOBS).collect(), ..Pool::default() };
-    let mut received = 0;
-    while pool.results.len() < JOBS as usize {
-        pool.assign_jobs(&mailbox.outbox)?;
-        select! {
-            recv(server.events()) -> event => pool.handle_event(&event?),
-            recv(mailbox.inbox) -> result => {
-                let result = result?;
-                pool.handle_result(&result)?;
-                received += 1;
-                cause_trouble(received, result.from, &config, &mut processes)?;
-            }
+    if let Some(pid) = arguments.next() {
+        let mut config = Config::builder();
+        for (number, url) in (1..).zip(arguments) {
+            config = config.server(Pid::new(number), url);
         }
+        return run_worker(&config.build()?, pid.parse()?);
     }
-    println!("all {JOBS} jobs are done; the last one found {} primes", pool.results[&JOBS]);
 
-    // A worker ends when it sees the boss leave. But one that has only just started may never see the boss.
-    for process in processes.values_mut() {
-        process.kill()?;
-        process.wait()?;
-    }
-    Ok(())
+    let config = &Config::local(4);
+    thread::scope(|scope| {
+        let mut threads = vec![scope.spawn(|| run_broker(config))];
+        for pid in WORKERS {
+            threads.push(scope.spawn(move || supervise(config, pid)));
+        }
+        run_client(config)?;
+        for thread in threads {
+            thread.join().expect("the thread does not panic")?;
+        }
+        Ok(())
+    })
 }
 
-/// The jobs, and the workers that hold them. The `msg_id` of a job and of its result is the number of the job.
-#[derive(Default)]
-struct Pool {
-    waiting: VecDeque<i64>,
-    workers: BTreeMap<Pid, Worker>,
-    results: BTreeMap<i64, usize>,
+fn run_client(config: &Config) -> Result<()> {
+    // Keep the mailbox although it is never used: a server without an inbox gets no answers.
+    let (_mailbox, server) = Server::start(config, CLIENT)?;
+    let asker = server.asker();
+    let mut sum = 0;
+    for number in 1..=50_u64 {
+        sum += asker.ask_json::<u64>(BROKER, &number, TIMEOUT)?;
+    }
+    println!("the squares of 1 to 50 add up to {sum}");
+    Ok(())
 }
 
 /// A worker process that is up.
 struct Worker {
     incarnation: Incarnation,
-    jobs: BTreeSet<i64>,
+    /// The client's question that it works on. With one job at a time, faster workers get more
+    /// jobs, and the broker never blocks on its outbox.
+    job: Option<Envelope>,
 }
 
-impl Pool {
-    /// Only events add and remove workers, because events are in order among themselves. If workers registered with a
-    /// message, the `Down` of an old process could be handled after the message of its successor.
-    fn handle_event(&mut self, event: &Event) {
-        match *event {
-            Event::Up { peer, incarnation, .. } => {
-                self.workers.insert(peer, Worker { incarnation, jobs: BTreeSet::new() });
-            }
-            Event::Down { peer, .. }
-            | Event::Restarted { peer, .. }
-            | Event::Left { peer, .. }
-            | Event::OneWay { peer, .. } => {
-                let Some(worker) = self.workers.remove(&peer) else { return };
-                println!("{event}, so its {} jobs go to other workers", worker.jobs.len());
-                self.waiting.extend(worker.jobs);
-            }
-            _ => {}
-        }
-    }
-
-    /// Accepts a result even if its worker has died since.
-    fn handle_result(&mut self, result: &Envelope) -> Result<()> {
-        let job = result.msg_id;
-        self.results.insert(job, result.parse_json()?);
-        self.waiting.retain(|waiting| *waiting != job);
-        if let Some(worker) = self.workers.get_mut(&result.from) {
-            if worker.incarnation == result.incarnation {
-                worker.jobs.remove(&job);
-            }
-        }
-        Ok(())
-    }
-
-    fn assign_jobs(&mut self, outbox: &Sender<Envelope>) -> Result<()> {
-        for (pid, worker) in &mut self.workers {
-            while worker.jobs.len() < JOBS_PER_WORKER {
-                let Some(job) = self.waiting.pop_front() else { return Ok(()) };
-                worker.jobs.insert(job);
-                let limit = job * 500;
-                let envelope = Envelope::json(*pid, &limit)?.with_id(job);
-                // If this process dies, the boss reassigns the job, so the next process must not get it too.
-                outbox.send(envelope.for_incarnation(worker.incarnation))?;
+/// Passes questions to idle workers, and their results back, until the client leaves.
+fn run_broker(config: &Config) -> Result<()> {
+    let (Mailbox { outbox, inbox, .. }, server) = Server::start(config, BROKER)?;
+    let asker = server.asker();
+    let mut waiting = VecDeque::new();
+    let mut workers = BTreeMap::<Pid, Worker>::new();
+    loop {
+        select! {
+            // Only events add and remove workers. If workers registered with a message, the `Down`
+            // of an old process could be handled after the message of its successor.
+            recv(server.events()) -> event => match event? {
+                Event::Left { peer: CLIENT, .. } => return Ok(()),
+                Event::Up { peer, incarnation, .. } if WORKERS.contains(&peer) => {
+                    workers.insert(peer, Worker { incarnation, job: None });
+                }
+                Event::Down { peer, .. }
+                | Event::Restarted { peer, .. }
+                | Event::Left { peer, .. }
+                | Event::OneWay { peer, .. } => {
+                    if let Some(job) = workers.remove(&peer).and_then(|worker| worker.job) {
+                        println!("worker {peer} is gone, so its job waits again");
+                        waiting.push_front(job);
+                    }
+                }
+                _ => {}
+            },
+            recv(inbox) -> envelope => {
+                let envelope = envelope?;
+                if envelope.is_question() {
+                    waiting.push_back(envelope);
+                } else if let Some(job) = take_job(&mut workers, &envelope) {
+                    // This fails only if the client no longer waits, or reads no answers.
+                    if let Err(error) = asker.answer(&job, envelope.msg) {
+                        eprintln!("a result was dropped: {error}");
+                    }
+                }
             }
         }
-        Ok(())
+        for (pid, worker) in workers.iter_mut().filter(|(_, worker)| worker.job.is_none()) {
+            let Some(job) = waiting.pop_front() else { break };
+            // If this process dies, the broker reassigns the job, so the next one must not get it.
+            let envelope = Envelope::to(*pid, job.msg.clone()).for_incarnation(worker.incarnation);
+            outbox.send(envelope.with_id(job.msg_id))?;
+            worker.job = Some(job);
+        }
     }
 }
 
-/// Kills the worker that sent the 20th result and restarts it. Kills the sender of the 60th for good.
-fn cause_trouble(
-    received: usize,
-    worker: Pid,
-    config: &Config,
-    processes: &mut BTreeMap<Pid, Child>,
-) -> io::Result<()> {
-    if received != 20 && received != 60 {
-        return Ok(());
-    }
-    if let Some(mut process) = processes.remove(&worker) {
-        println!("killing worker {worker}");
-        process.kill()?;
-        process.wait()?;
-    }
-    if received == 20 {
-        processes.insert(worker, start_worker(config, worker)?);
-    }
+/// Returns the job that a result belongs to, unless that job was reassigned in the meantime.
+fn take_job(workers: &mut BTreeMap<Pid, Worker>, result: &Envelope) -> Option<Envelope> {
+    let worker = workers.get_mut(&result.from)?;
+    worker.job.take_if(|job| job.msg_id == result.msg_id)
+}
+
+/// Runs a worker in a process of its own, and starts it again whenever it crashes.
+fn supervise(config: &Config, pid: Pid) -> Result<()> {
+    let urls = config.pids().iter().filter_map(|pid| config.url(*pid));
+    let mut worker = Command::new(env::current_exe()?);
+    worker.arg(pid.to_string()).args(urls);
+    while worker.status()?.code() == Some(CRASHED) {}
     Ok(())
 }
 
-fn start_worker(config: &Config, pid: Pid) -> io::Result<Child> {
-    let urls = config.pids().iter().filter_map(|pid| config.url(*pid));
-    Command::new(env::current_exe()?).arg(pid.to_string()).args(urls).spawn()
-}
-
-/// Runs a worker until the boss is gone.
+/// Squares numbers until the broker is gone.
 fn run_worker(config: &Config, pid: Pid) -> Result<()> {
     let (mailbox, server) = Server::start(config, pid)?;
-    for _ in 0..THREADS {
-        // Both ends of a mailbox can be cloned. Each job goes to one free thread.
-        let mailbox = mailbox.clone();
-        thread::spawn(move || {
-            if let Err(error) = serve(&mailbox) {
-                eprintln!("worker {pid}: {error}");
+    let mut jobs = 0;
+    loop {
+        select! {
+            recv(mailbox.inbox) -> job => {
+                let job = job?;
+                jobs += 1;
+                if jobs == 10 {
+                    process::exit(CRASHED);
+                }
+                let number: u64 = job.parse_json()?;
+                mailbox.outbox.send(job.reply_json(&(number * number))?)?;
             }
-        });
-    }
-    for event in server.events() {
-        if let Event::Left { peer: BOSS, .. } | Event::Down { peer: BOSS, .. } = event {
-            break;
+            // A job may still be in the inbox, but nobody would receive its result any more.
+            recv(server.events()) -> event => match event? {
+                Event::Left { peer: BROKER, .. }
+                | Event::Down { peer: BROKER, .. }
+                | Event::Absent { peer: BROKER, .. } => return Ok(()),
+                _ => {}
+            },
         }
     }
-    Ok(())
-}
-
-/// Does jobs until the inbox ends. Each job asks for the number of primes below a limit.
-fn serve(mailbox: &Mailbox) -> Result<()> {
-    for job in &mailbox.inbox {
-        let limit: u32 = job.parse_json()?;
-        let is_prime = |n: &u32| (2..).take_while(|d| d * d <= *n).all(|d| n % d != 0);
-        let primes = (2..limit).filter(is_prime).count();
-        mailbox.outbox.send(job.reply_json(&primes)?)?;
-    }
-    Ok(())
 }

@@ -53,8 +53,8 @@ fn start(config: &Config, pid: Pid) -> Result<(Mailbox, Server), Box<dyn Error>>
     Ok(Server::builder(config, pid).idle_timeout(None).start()?)
 }
 
-/// Answers questions until the server ends. Do long work on other threads, as the example
-/// `worker_pool` does.
+/// Answers questions until the server ends. Do long work on other threads, which can
+/// share a clone of the inbox.
 fn serve(mailbox: &Mailbox, asker: &Asker) {
     for question in mailbox.inbox.iter().filter(Envelope::is_question) {
         if question.msg == "keep this" {

@@ -19,13 +19,32 @@ fn request_reply_ends() {
     within_bound("request_reply ends", || request_reply::main().unwrap());
 }
 
-#[test]
-fn worker_pool_finishes_all_jobs_although_workers_are_killed() {
-    let Finished { code, stdout, stderr } =
-        Process::spawn(&mut command(example("worker_pool"))).finish();
+/// Runs an example as a program, and returns the lines of its stdout.
+fn output_of(name: &str) -> Vec<String> {
+    let Finished { code, stdout, stderr } = Process::spawn(&mut command(example(name))).finish();
     assert_eq!(code, Some(0), "{stderr:#?}");
-    assert_eq!(stdout.iter().filter(|line| line.starts_with("killing")).count(), 2, "{stdout:#?}");
-    assert_eq!(stdout.last().unwrap(), "all 100 jobs are done; the last one found 5133 primes");
+    stdout
+}
+
+#[test]
+fn the_pipeline_adds_up_every_result() {
+    assert_eq!(output_of("pipeline"), ["the squares of 1 to 10000 add up to 333383335000"]);
+}
+
+#[test]
+fn the_broker_answers_every_question_although_workers_crash() {
+    let lines = output_of("broker");
+    assert!(lines.iter().filter(|line| line.contains("is gone")).count() >= 4, "{lines:#?}");
+    assert_eq!(lines.last().unwrap(), "the squares of 1 to 50 add up to 42925");
+}
+
+/// The example itself asserts that each tally is complete.
+#[test]
+fn late_subscribers_of_the_publisher_miss_no_vote() {
+    let lines = output_of("publisher");
+    let [_, late] = &lines[..] else { panic!("{lines:#?}") };
+    let votes: u32 = late.split(' ').nth(4).unwrap().parse().unwrap();
+    assert!(votes >= 200, "the second subscriber lacks the votes before its start: {late}");
 }
 
 #[test]

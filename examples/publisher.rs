@@ -1,0 +1,118 @@
+//! A publisher whose late subscribers first ask for a snapshot: `cargo run --example publisher`.
+//!
+//! The publisher counts votes, and broadcasts each one with a number. It never waits for a
+//! subscriber, so one that is late, slow or cut off misses votes. Such a subscriber asks for the
+//! current tally, and continues with the votes whose numbers follow it.
+//!
+//! The servers are threads here, and would be processes in production.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::thread;
+use std::time::Duration;
+
+use raft_cluster::crossbeam_channel::{select, tick};
+use raft_cluster::{Config, Envelope, Event, Mailbox, Pid, Recipient, Server};
+use serde::{Deserialize, Serialize};
+
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+const PUBLISHER: Pid = Pid::new(1);
+const SUBSCRIBERS: [Pid; 2] = [Pid::new(2), Pid::new(3)];
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The state that the publisher shares.
+#[derive(Default, Serialize, Deserialize)]
+struct Tally {
+    /// The number of the last vote that is counted.
+    version: i64,
+    votes: BTreeMap<String, i64>,
+}
+
+impl Tally {
+    fn count(&mut self, vote: String) {
+        self.version += 1;
+        *self.votes.entry(vote).or_default() += 1;
+    }
+}
+
+fn main() -> Result<()> {
+    let config = Config::local(3);
+    let (mailbox, publisher) = Server::start(&config, PUBLISHER)?;
+    thread::scope(|scope| {
+        scope.spawn(|| subscribe_one_after_the_other(&config));
+        publish(&mailbox, &publisher)
+    })
+}
+
+fn subscribe_one_after_the_other(config: &Config) {
+    for pid in SUBSCRIBERS {
+        let Tally { version, votes } = subscribe(config, pid).expect("the publisher answers");
+        println!("subscriber {pid} has counted {version} votes: {votes:?}");
+        assert_eq!(votes.values().sum::<i64>(), version, "no vote is missing or counted twice");
+    }
+}
+
+/// Publishes a vote every millisecond, and answers questions, until the last subscriber has left.
+///
+/// One thread does both, so each snapshot contains exactly the votes up to its version.
+fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
+    let asker = server.asker();
+    let ticks = tick(Duration::from_millis(1));
+    let mut tally = Tally::default();
+    loop {
+        select! {
+            recv(ticks) -> _ => {
+                let vote = if tally.version % 3 == 0 { "tea" } else { "coffee" };
+                tally.count(vote.to_owned());
+                // Without `or_return`, votes would pile up for subscribers that are away, and a slow
+                // one would block this thread.
+                let update = Envelope::json(Recipient::Broadcast, vote)?.with_id(tally.version);
+                mailbox.outbox.send(update.or_return())?;
+            }
+            recv(mailbox.inbox) -> question => {
+                if let Err(error) = asker.answer_json(&question?, &tally) {
+                    eprintln!("{error}");
+                }
+            }
+            // The other events are mostly votes that return, which the snapshots make up for.
+            recv(server.events()) -> event => {
+                if matches!(event?, Event::Left { peer, .. } if SUBSCRIBERS.ends_with(&[peer])) {
+                    return Ok(());
+                }
+            }
+        }
+    }
+}
+
+/// Follows the publisher for a hundred votes.
+fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
+    let (mailbox, server) = Server::start(config, pid)?;
+    let asker = server.asker();
+    // This waits until the publisher is up. Its answer arrives even if votes fill the inbox.
+    let snapshot = || asker.ask_json::<Tally>(PUBLISHER, &(), TIMEOUT);
+    let mut tally = snapshot()?;
+    let end = tally.version + 100;
+    while tally.version < end {
+        select! {
+            recv(mailbox.inbox) -> update => {
+                let update = update?;
+                let next = tally.version + 1;
+                // A vote with a lower number is already part of the snapshot.
+                if update.msg_id == next {
+                    tally.count(update.parse_json()?);
+                } else if update.msg_id > next {
+                    tally = snapshot()?;
+                }
+            }
+            // If the last votes were missed, no later one reveals the gap, but this event does.
+            recv(server.events()) -> event => {
+                if let Event::Missed { .. } = event? {
+                    tally = snapshot()?;
+                }
+            }
+        }
+    }
+    Ok(tally)
+}
