@@ -119,6 +119,14 @@ pub enum StartError {
          every server a key, or build this program with that feature"
     )]
     NoZmq,
+    /// The configuration lists no keys, and the bundled libzmq was compiled in a way that would crash
+    /// it: with AVX, but without the flags that align its memory.
+    #[error(
+        "the bundled libzmq would crash, because the C++ compiler was allowed to use AVX: add \
+         `-DHAVE_POSIX_MEMALIGN -DZMQ_CACHELINE_SIZE=64` to the variable CXXFLAGS and build again, \
+         or give every server a key"
+    )]
+    MisalignedLibzmq,
     /// The system could not provide the sockets or threads for the server.
     #[error("cannot create the sockets or threads of the server")]
     #[non_exhaustive]
@@ -153,9 +161,29 @@ fn advice(url: &str, error: &io::Error) -> &'static str {
              correct the url; in a container or behind NAT, set the field `listen` to \
              `0.0.0.0:PORT`)"
         }
-        io::ErrorKind::PermissionDenied if url.starts_with("tcp://") => {
+        io::ErrorKind::PermissionDenied if has_privileged_port(url) => {
             " (a port below 1024 needs the capability CAP_NET_BIND_SERVICE: use a higher one)"
         }
+        io::ErrorKind::PermissionDenied if url.starts_with("tcp://") => {
+            " (a sandbox or a security policy, such as Landlock or SELinux, may forbid it)"
+        }
         _ => "",
+    }
+}
+
+fn has_privileged_port(url: &str) -> bool {
+    let Some((_, port)) = url.rsplit_once(':') else { return false };
+    port.parse::<u16>().is_ok_and(|port| port < 1024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_low_port_is_blamed_for_a_missing_permission() {
+        let denied = io::Error::from(io::ErrorKind::PermissionDenied);
+        assert!(advice("tcp://*:443", &denied).contains("below 1024"));
+        assert!(advice("tcp://[::1]:4001", &denied).contains("sandbox"));
     }
 }

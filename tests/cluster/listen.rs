@@ -43,3 +43,18 @@ fn the_option_replaces_the_address_in_the_configuration() {
     let error = Server::builder(&config, ONE).listen("eth0").start().unwrap_err();
     assert!(error.to_string().contains("\"eth0\""), "{error}");
 }
+
+/// Landlock restricts the calling thread, and the threads that it starts.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_server_starts_in_a_sandbox_without_any_files() {
+    use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr};
+
+    let config = Config::local(1);
+    let confined = std::thread::spawn(move || {
+        let nothing = Ruleset::default().handle_access(AccessFs::from_all(ABI::V1)).unwrap();
+        nothing.create().unwrap().restrict_self().unwrap();
+        Server::start(&config, ONE).map(drop)
+    });
+    confined.join().unwrap().unwrap();
+}

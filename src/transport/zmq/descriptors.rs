@@ -4,7 +4,6 @@
 //! and use a whole CPU core.
 
 use std::convert::Infallible;
-use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::thread;
@@ -62,7 +61,7 @@ impl Descriptors {
             return;
         }
         self.next_check = now + CHECK_INTERVAL;
-        let opened = File::open("/").map_err(|error| Errno::from_io_error(&error));
+        let opened = self.listener.try_clone().map_err(|error| Errno::from_io_error(&error));
         let was_exhausted = self.is_exhausted;
         self.is_exhausted = matches!(opened, Err(Some(Errno::MFILE | Errno::NFILE)));
         if self.is_exhausted {

@@ -1,8 +1,8 @@
 //! The listening socket of the inlet.
 
-use std::fs::File;
 use std::io;
 use std::net::IpAddr;
+use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,11 +141,12 @@ impl Drop for Listener {
     }
 }
 
-/// Fails unless the process can open [`DESCRIPTORS`] more files.
+/// Fails unless the process can open [`DESCRIPTORS`] more descriptors. This opens sockets,
+/// because a sandbox may forbid any particular file.
 fn check_free_descriptors() -> io::Result<()> {
-    let mut files = Vec::with_capacity(DESCRIPTORS);
+    let mut sockets = Vec::with_capacity(DESCRIPTORS);
     for _ in 0..DESCRIPTORS {
-        files.push(File::open("/")?);
+        sockets.push(UnixDatagram::unbound()?);
     }
     Ok(())
 }
