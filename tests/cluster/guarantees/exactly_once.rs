@@ -1,8 +1,15 @@
-//! **Exactly once** between two running processes, even if connections break.
+//! **Exactly once** between two running processes, even if connections break. With
+//! `OnOutage::Wait`, that also holds if an outage outlasts the window.
 
-use raft_cluster::Envelope;
+use std::thread;
+use std::time::Duration;
 
-use crate::support::{Cluster, ONE, Proxy, TWO, join, receive, start, until_end};
+use raft_cluster::{Envelope, Event, Mailbox, OnOutage, ReturnReason, Sender, Server};
+
+use crate::support::{
+    Cluster, ONE, Proxy, TWO, await_event, await_returned, join, receive, shut_down, start,
+    until_end,
+};
 
 #[test]
 fn broken_connections_neither_lose_nor_repeat_messages() {
@@ -54,4 +61,54 @@ fn a_removal_in_the_middle_of_a_batch_repeats_no_message() {
     for id in 1..MESSAGES {
         assert_eq!(receive(&two).msg_id, id);
     }
+}
+
+/// Sends more messages to server 2 than its window and the outbox hold, on another thread.
+fn send_many(outbox: Sender<Envelope>) -> thread::JoinHandle<()> {
+    thread::spawn(move || {
+        for id in 0..MANY {
+            outbox.send(Envelope::to(TWO, vec![7; 1_000]).with_id(id)).unwrap();
+        }
+    })
+}
+
+const MANY: i64 = 500;
+
+fn start_waiting(cluster: &Cluster) -> (Mailbox, Server) {
+    let builder = cluster.builder(ONE).on_outage(OnOutage::Wait).window(10_000).outbox_capacity(4);
+    start(builder.peer_timeout(Duration::from_millis(300)))
+}
+
+#[test]
+fn a_waiting_outbox_loses_nothing_in_a_partition_that_outlasts_the_window() {
+    let cluster = Cluster::simulated(2);
+    let (one, server_one) = start_waiting(&cluster);
+    let (two, _server_two) = cluster.start(TWO);
+    await_event(&server_one, |event| matches!(event, Event::Up { .. }));
+    cluster.network().cut(ONE, TWO);
+    await_event(&server_one, |event| matches!(event, Event::Down { .. }));
+    let sender = send_many(one.outbox.clone());
+    await_event(&server_one, |event| matches!(event, Event::Stalled { peer: TWO, .. }));
+
+    cluster.network().heal();
+    for id in 0..MANY {
+        assert_eq!(receive(&two).msg_id, id);
+    }
+    sender.join().unwrap();
+}
+
+#[test]
+fn a_removal_releases_a_waiting_outbox() {
+    let cluster = Cluster::simulated(2);
+    let (one, server_one) = start_waiting(&cluster);
+    await_event(&server_one, |event| matches!(event, Event::Absent { .. }));
+    let sender = send_many(one.outbox.clone());
+    await_event(&server_one, |event| matches!(event, Event::Stalled { peer: TWO, .. }));
+
+    server_one.reconfigure(&cluster.only(&[ONE])).unwrap();
+    for id in 0..MANY {
+        assert_eq!(await_returned(&server_one), (TWO, id, ReturnReason::Removed));
+    }
+    sender.join().unwrap();
+    assert_eq!(shut_down(server_one).undelivered(), MANY as u64);
 }
