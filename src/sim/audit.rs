@@ -67,6 +67,8 @@ struct Entry {
     delivered_to: Vec<ProcessId>,
     /// Whether a process learned that it missed this envelope.
     reported: bool,
+    /// Whether it returned because one server removed the other. It may then have arrived too.
+    met_removal: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -139,8 +141,9 @@ impl Audit {
             );
         }
         for entry in self.links.values().flat_map(|link| &link.entries) {
-            let Entry { record, outcome, delivered_to, .. } = entry;
-            let has_returned = matches!(outcome, Outcome::Missed | Outcome::Returned);
+            let Entry { record, outcome, delivered_to, met_removal, .. } = entry;
+            let has_returned =
+                matches!(outcome, Outcome::Missed | Outcome::Returned) && !met_removal;
             let copies = delivered_to.len() + usize::from(has_returned);
             assert!(
                 copies <= 1,
@@ -203,6 +206,7 @@ impl Link {
                 assert!(!waits || mode == Mode::OrReturn, "exactly once: {record:?} did not wait");
             }
             ReturnReason::InboxClosed if self.is_removed_by_peer => {
+                self.entry(record).met_removal = true;
                 self.removed_at = self.entries.len();
             }
             ReturnReason::InboxClosed => {
@@ -227,6 +231,7 @@ impl Link {
     fn return_after_removal(&mut self, record: Record) {
         if self.find(record).is_some_and(|index| self.entries[index].outcome != Outcome::Returned) {
             self.resolve(record, Outcome::Returned);
+            self.entry(record).met_removal = true;
         }
     }
 
@@ -274,6 +279,7 @@ impl Link {
     pub(super) fn remove_peer(&mut self) {
         for index in std::mem::take(&mut self.pending) {
             self.entries[index].outcome = Outcome::Returned;
+            self.entries[index].met_removal = true;
         }
         self.removed_at = self.entries.len();
     }

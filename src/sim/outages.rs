@@ -28,8 +28,8 @@ fn three_servers(plan: Plan, rng: &mut Rng) -> Plan {
         delay: Duration::from_millis(1),
         outbox: 8,
         inbox: 8,
-        // Messages of this size fill each window within a few seconds.
-        chunk: Some(900),
+        // Every server accepts messages of this size, and they fill each window within seconds.
+        chunk: Some(1_200),
         ..plan.undisturbed(rng)
     }
 }
@@ -68,9 +68,12 @@ fn a_long_outage_blocks_the_outbox_or_returns_messages_as_the_option_says() {
 
         let sender = world.process(ONE);
         let is_stalled = sender.peer_states.is_stalled(THREE);
-        let dropped = sender.stats().peer(THREE).expect("a peer").dropped;
+        let stats = *sender.stats().peer(THREE).expect("a peer");
+        let dropped = stats.dropped;
         match sender.limits.on_outage {
-            OnOutage::Wait => assert!(is_stalled, "the application does not learn why it waits"),
+            OnOutage::Wait => {
+                assert!(is_stalled, "the application does not learn why it waits: {stats:?}")
+            }
             OnOutage::Return => {
                 assert!(!is_stalled, "the outbox still waits");
                 assert!(dropped.peer_down + dropped.inbox_closed > 0, "the window is not full");

@@ -138,14 +138,15 @@ impl World {
         }
     }
 
-    /// After the faults, no server restarts, so an outbox that waits for one would wait for ever.
-    /// Its application therefore removes that peer, as the documentation of `OnOutage` advises.
+    /// After the faults, no server restarts, so an outbox that waits for one would wait for ever. The
+    /// same goes for a peer that has removed this server unnoticed. The application therefore removes that peer, as the documentation of `OnOutage` advises.
     fn release_outboxes(&mut self) {
         for at in 0..self.processes.len() {
             for peer in self.processes[at].waits_for(self.now) {
                 let will_start = self.starts.iter().any(|(pid, _)| *pid == peer);
-                let receives =
-                    self.newest(peer).is_some_and(|at| self.processes[at].is_inbox_open());
+                let pid = self.processes[at].pid;
+                let process = self.newest(peer).map(|at| &self.processes[at]);
+                let receives = process.is_some_and(|it| it.is_inbox_open() && it.lists(pid));
                 if !will_start && !receives {
                     self.processes[at].change(peer, Change::Remove(self.now), self.now);
                 }

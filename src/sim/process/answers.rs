@@ -60,7 +60,9 @@ impl Process {
         let bytes = if world.healed { QuestionId::LEN } else { self.draw_length(world) };
         let msg = id.write(self.next_record(), bytes);
         let mailbox = match self.app.free_outbox() {
-            Some(outbox) if world.rng.u32(..4) == 0 => Some(outbox),
+            Some(outbox) if world.rng.u32(..4) == 0 && !self.app.asking.avoids_mailbox => {
+                Some(outbox)
+            }
             _ => None,
         };
         let (sent, outbox_id) = match (mailbox, &self.app.asking.asker) {

@@ -33,6 +33,8 @@ pub(crate) struct Asking {
     pub(super) scheduled: Vec<(Duration, Envelope)>,
     /// The questions that returned in events, and why.
     pub(super) returned: Vec<(QuestionId, ReturnReason)>,
+    /// Whether all answers go through the asker, and none through the outbox of the mailbox.
+    pub(crate) avoids_mailbox: bool,
     /// How many answers arrived, for any question.
     pub(super) answers: usize,
     /// How many questions to ask each peer after the faults.

@@ -177,6 +177,10 @@ impl Process {
         self.links.iter().filter(|link| link.removed_until.is_none()).map(|link| link.peer)
     }
 
+    pub(crate) fn lists(&self, peer: Pid) -> bool {
+        self.members().any(|member| member == peer)
+    }
+
     pub(super) fn draw_peer(&self, world: &mut Context<'_>) -> Pid {
         self.links[world.rng.usize(..self.links.len())].peer
     }

@@ -138,6 +138,7 @@ impl World {
         let asker = Pid::new(1);
         let answerer = Pid::new(2);
         self.process(asker).stop_reading();
+        self.process(answerer).app.asking.avoids_mailbox = true;
         for _ in 0..100 {
             self.process(answerer).app.extra_writes = 50;
             self.run_for(HEARTBEAT / 10);
