@@ -98,7 +98,8 @@ fn a_stop_beside_a_blocking_peer_changes_nothing_for_a_healthy_one() {
             world.process(THREE).app.busy_until = NEVER;
         }
         world.run_for(OUTAGE / 2);
-        assert!(world.process(ONE).peer_states.is_stalled(THREE), "server 3 blocks no outbox");
+        let blocked = world.process(ONE).stats().peer(THREE).expect("a peer").blocked;
+        assert!(blocked > HEARTBEAT, "server 3 blocks no outbox");
 
         let now = world.now;
         let stopped = world.process(ONE).id;

@@ -147,7 +147,8 @@ impl World {
                 let pid = self.processes[at].pid;
                 let process = self.newest(peer).map(|at| &self.processes[at]);
                 let receives = process.is_some_and(|it| it.is_inbox_open() && it.lists(pid));
-                if !will_start && !receives {
+                let is_paused = process.is_some_and(|it| it.paused_until > self.now);
+                if !will_start && !is_paused && !receives {
                     self.processes[at].change(peer, Change::Remove(self.now), self.now);
                 }
             }
