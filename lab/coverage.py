@@ -19,6 +19,7 @@ import sys
 import tempfile
 
 CRATE = pathlib.Path(__file__).resolve().parent.parent / "crates" / "raft-replica"
+TEST = "histories_are_linearizable"
 PARTS = ["consensus", "engine", "machine", "backup", "storage"]
 TEST_FILES = re.compile(r"/(tests|simulated|forgery)[/.]")
 
@@ -28,25 +29,19 @@ GROUP = 50
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--memory", type=int, default=2000, help="the number of seeds with the state in memory")
-    parser.add_argument("--disk", type=int, default=500, help="the number of seeds with the state on disk")
+    parser.add_argument("--seeds", type=int, default=2000, help="the number of seeds")
     args = parser.parse_args()
 
-    program = build()
-    tests = {"histories_are_linearizable": args.memory, "histories_on_disk_are_linearizable": args.disk}
-    seeds = collections.defaultdict(float)
-    for test, count in tests.items():
-        for line, share in measure(program, test, count).items():
-            seeds[line] += share * count
+    shares = measure(build(), args.seeds)
 
-    for path in {path for path, _ in seeds}:
+    for path in {path for path, _ in shares}:
         for number in test_lines(path):
-            seeds.pop((path, number), None)
-    missed = {line for line, count in seeds.items() if count == 0}
-    rare = {line for line, count in seeds.items() if 0 < count < sum(tests.values()) / 100}
+            shares.pop((path, number), None)
+    missed = {line for line, share in shares.items() if share == 0}
+    rare = {line for line, share in shares.items() if 0 < share < 0.01}
     print_lines("No seed reaches these lines", missed)
     print_lines("Fewer than one seed in a hundred reach these lines", rare)
-    print_summary(seeds.keys(), missed, rare)
+    print_summary(shares.keys(), missed, rare)
 
 
 def build():
@@ -57,18 +52,18 @@ def build():
     return next(message["executable"] for message in messages if message.get("executable"))
 
 
-def measure(program, test, count):
+def measure(program, count):
     """Returns the share of the seeds that reach each line."""
     firsts = range(0, count, GROUP)
     groups = collections.Counter()
     with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
-        for lines in pool.map(lambda first: run_group(program, test, first), firsts):
+        for lines in pool.map(lambda first: run_group(program, first), firsts):
             groups.update(lines)
     # A line that a seed reaches with the probability p is missed by a group with the probability (1 - p) ^ GROUP.
     return {line: 1 - math.pow(1 - hits / len(firsts), 1 / GROUP) for line, hits in groups.items()}
 
 
-def run_group(program, test, first):
+def run_group(program, first):
     """Runs some seeds. Returns 1 for each line that they reach, and 0 for the others."""
     with tempfile.TemporaryDirectory() as folder:
         raw = f"{folder}/counters.profraw"
@@ -76,7 +71,7 @@ def run_group(program, test, first):
         # The counters are not atomic, so a process must run one seed at a time.
         settings = {"SIMULATION_SEED": str(first), "SIMULATION_SEEDS": str(GROUP), "SIMULATION_THREADS": "1"}
         environment = os.environ | settings | {"LLVM_PROFILE_FILE": raw}
-        run = subprocess.run([program, test], cwd=CRATE, env=environment, capture_output=True, text=True)
+        run = subprocess.run([program, TEST], cwd=CRATE, env=environment, capture_output=True, text=True)
         if run.returncode != 0:
             print(run.stdout, file=sys.stderr)
         subprocess.run(["llvm-profdata", "merge", "--sparse", raw, "--output", merged], check=True)

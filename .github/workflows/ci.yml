@@ -87,7 +87,6 @@ jobs:
       # The `rust-version` of Cargo.toml.
       - run: rustup toolchain install 1.85 --profile minimal
       - uses: Swatinem/rust-cache@v2
-      # Only the feature `redb` needs a later Rust.
       - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing,zmq
       # `.ci/nightly` builds only the libraries without libzmq.
       - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing

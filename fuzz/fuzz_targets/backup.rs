@@ -7,16 +7,14 @@
 
 mod parts;
 
-use std::panic;
-
 use libfuzzer_sys::fuzz_target;
 use raft_replica::backup::{
-    self, BackupError, CommandOutcome, LoggedCommand, MachineKind, RestoreOptions, RestoreTime,
+    self, BackupError, CommandOutcome, LoggedCommand, RestoreOptions, RestoreTime,
 };
 use raft_replica::internals::Restored;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-fuzz_target!(init: tolerate_caught_panics_of_redb(), |data: &[u8]| {
+fuzz_target!(|data: &[u8]| {
     if let Some((&extent, values)) = data.split_first() {
         check(&with_checksums(values), extent);
     }
@@ -29,9 +27,7 @@ fn check(backup: &[u8], extent: u8) {
     let cut = usize::from(extent);
     let (options, kept, dropped) = match commands.get(cut) {
         Some(first) => (options.before(first.index), &commands[..cut], &commands[cut..]),
-        None if extent == u8::MAX => {
-            (options.without_state(MachineKind::InMemory), &[][..], &[][..])
-        }
+        None if extent == u8::MAX => (options.without_state(), &[][..], &[][..]),
         None => (options, &commands[..], &[][..]),
     };
     let restored = Restored::new(backup, options);
@@ -41,12 +37,7 @@ fn check(backup: &[u8], extent: u8) {
         assert!(restored.is_err(), "an invalid backup is restored");
         return;
     }
-    let restored = match listed.and(restored) {
-        Ok(restored) => restored,
-        // `verify` does not open the database.
-        Err(error) if error.to_string().contains("database") => return,
-        Err(error) => panic!("a valid backup is refused: {error}"),
-    };
+    let restored = listed.and(restored).expect("a valid backup is accepted");
     assert!(commands.is_sorted_by(|earlier, later| earlier.index < later.index));
     let applied = dropped.iter().filter(|command| command.outcome == CommandOutcome::Applied);
     assert_eq!(restored.dropped_commands, applied.count() as u64);
@@ -72,7 +63,7 @@ fn list(backup: &[u8], commands: &mut Vec<LoggedCommand>) -> Result<(), BackupEr
 
 /// Returns a backup whose records contain these values.
 fn with_checksums(values: &[u8]) -> Vec<u8> {
-    let mut backup = b"RAFT:BAK".to_vec();
+    let mut backup = b"RAFT#BAK".to_vec();
     let mut checksum = 0;
     for value in parts::split(values) {
         checksum = xxh3_64_with_seed(value, checksum);
@@ -81,16 +72,4 @@ fn with_checksums(values: &[u8]) -> Vec<u8> {
         backup.extend(value);
     }
     backup
-}
-
-/// redb may panic on a forged database, and the library turns that into an error. The fuzzer's hook would abort first. A
-/// panic that nothing catches still stops the fuzzer.
-fn tolerate_caught_panics_of_redb() {
-    let abort = panic::take_hook();
-    panic::set_hook(Box::new(move |panic| {
-        let is_in_redb = panic.location().is_some_and(|place| place.file().contains("/redb-"));
-        if !is_in_redb {
-            abort(panic);
-        }
-    }));
 }

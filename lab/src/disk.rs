@@ -48,7 +48,7 @@ impl Disk {
         Ok(disk)
     }
 
-    /// Mounts an empty disk that also allows [`fail_writeback`](Self::fail_writeback) and [`flip_bit`](Self::flip_bit).
+    /// Mounts an empty disk that also allows [`flip_bit`](Self::flip_bit).
     pub fn with(file_system: FileSystem) -> Result<Self> {
         let format = match file_system {
             FileSystem::Ext4 => "mkfs.ext4 -q -b 4096 -m 0 -e remount-ro",
@@ -97,19 +97,6 @@ impl Disk {
     /// Makes all further writes fail.
     pub fn fail(&self) -> Result<()> {
         self.run("echo 1 >/sys/fs/ext4/$(basename $(findmnt -no SOURCE -M root))/trigger_fs_error")
-    }
-
-    /// Lets the kernel write the dirty pages of a file while the device fails all writes. The device works again
-    /// afterwards, and so does ext4, whose journal is idle meanwhile. Fails if the file has no dirty page.
-    ///
-    /// The loop device fails because its image is immutable, so this program must itself be on ext4.
-    pub fn fail_writeback(&self, path: &Path) -> Result<()> {
-        let file = File::open(path)?;
-        self.run("mount -o remount,commit=600 root; chattr +i image")?;
-        let result = file.sync_data();
-        self.run("chattr -i image")?;
-        ensure!(result.is_err(), "the writeback has not failed");
-        Ok(())
     }
 
     /// Flips a bit in each block of the device with this content. The page cache keeps the old one.

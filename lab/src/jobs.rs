@@ -30,7 +30,7 @@ pub enum Command {
     Import(Jobs),
 }
 
-/// The releases that keep the queue in memory.
+/// The releases of the queue.
 #[derive(Clone, Copy, Debug)]
 pub enum Release {
     /// Panics at a huge delay.

@@ -37,7 +37,7 @@ pub fn bookings() -> Result<PathBuf> {
 /// Builds the example `documents` of `raft-service` as [`bookings`] does, and `raftctl` beside it. Returns their directory.
 pub fn documents_and_raftctl() -> Result<PathBuf> {
     build(
-        "--features raft-service/redb -p raft-service --example documents -p raftctl --bin raftctl",
+        "--features raft-service/openapi -p raft-service --example documents -p raftctl --bin raftctl",
     )
 }
 

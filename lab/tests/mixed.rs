@@ -47,7 +47,7 @@ fn servers_on_x86_and_arm_share_a_cluster_and_their_files() -> Result<()> {
     Ok(())
 }
 
-/// Three servers of the example `documents`, with keys and with their state on disk.
+/// Three servers of the example `documents`, with keys.
 struct Mixed {
     cluster: Cluster,
     /// For each server, the directory with the programs of its platform.

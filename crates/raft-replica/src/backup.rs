@@ -31,11 +31,7 @@
 mod base;
 mod commands;
 mod cut;
-#[cfg(feature = "redb")]
-mod database;
 mod error;
-#[cfg(feature = "redb")]
-pub(crate) mod export;
 #[cfg(all(test, feature = "testing"))]
 pub(crate) mod forgery;
 mod format;
@@ -56,9 +52,6 @@ use raft_cluster::{Config, Pid};
 #[doc(hidden)]
 pub use self::commands::{LoggedCommand, LoggedCommands};
 pub use self::error::BackupError;
-#[cfg(feature = "redb")]
-#[doc(hidden)]
-pub use self::export::ExportInfo;
 pub(crate) use self::format::Reader;
 pub use self::info::{BackupInfo, BackupMember};
 #[cfg(any(all(test, feature = "testing"), feature = "internals"))]
@@ -68,14 +61,10 @@ pub(crate) use self::new_cluster::Prepared;
 pub use self::new_cluster::RestoreTime;
 pub use self::restore::{PreparedRestore, RestoreOptions};
 pub(crate) use self::source::{LogExcerpt, Source};
-use crate::data_directory;
-pub use crate::id::MachineKind;
 #[doc(hidden)]
 pub use crate::machine::CommandOutcome;
 pub use crate::machine::Rehearsal;
 use crate::machine::RequestLimits;
-#[doc(hidden)]
-pub use crate::storage::Compacted;
 use crate::storage::Directory;
 
 /// Writes a backup of a stopped server. Its directory may be read-only or corrupt, and stays
@@ -148,36 +137,10 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     Source::stopped(locked.clone())?.write(io::sink())
 }
 
-/// Shrinks the database of a machine on disk while its server is stopped.
-///
-/// A running server frees the pages that deletions leave empty. This function also packs the rows of partly filled
-/// pages, and shortens the file. It sees only the deletions before the last checkpoint, so take a
-/// [snapshot](crate::Replica::snapshot) before you stop the server.
-///
-/// The compaction works in place, but it may need as much free space as the remaining rows take. If the disk fills up,
-/// it keeps the completed steps and frees their old pages, so another call may get further.
-///
-/// ```no_run
-/// use std::path::Path;
-///
-/// let compacted = raft_replica::backup::compact_directory(Path::new("data/1"))?;
-/// println!("{} bytes instead of {}", compacted.bytes_after, compacted.bytes_before);
-/// # Ok::<(), raft_replica::BackupError>(())
-/// ```
-///
-/// # Errors
-///
-/// Fails if the directory is in use, is corrupt or contains no database, or if the disk is full. Neither an error nor a
-/// crash loses data. But until a compaction or a checkpoint succeeds, a start may then need to read the whole database.
-#[doc(hidden)]
-pub fn compact_directory(directory: &Path) -> Result<Compacted, BackupError> {
-    Ok(data_directory::compact(&Directory::open_existing(directory)?)?)
-}
-
 /// Reads a backup to its end, and checks it as [`restore`] does: its checksums, and that a server can start from it.
 ///
 /// This function does not know your types, so only starting a server shows whether your program can
-/// decode the state and the commands. A restore also checks the pages of a database, the new configuration and the
+/// decode the state and the commands. A restore also checks the new configuration and the
 /// [time](BackupInfo::is_in_the_future).
 ///
 /// # Errors
@@ -190,9 +153,7 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 /// Returns the commands that follow the snapshot of a backup. It reads the backup as it goes, and holds one batch at a time.
 ///
 /// The list includes retries and refused commands. To determine each command's [outcome](LoggedCommand::outcome), this
-/// function replays the table of request ids. A machine on disk keeps that table in its database, so the database is
-/// copied to a file in the [temporary directory](std::env::temp_dir). If a command deletes the table of request ids,
-/// the outcomes of later commands may be wrong.
+/// function replays the table of request ids.
 ///
 /// The backup of a stopped server may end with commands that were never committed. They get the outcome that they would
 /// have after a restore.
@@ -209,38 +170,10 @@ pub fn verify(from: impl Read) -> Result<BackupInfo, BackupError> {
 ///
 /// # Errors
 ///
-/// As for [`verify`], and if the temporary file cannot be written. The iterator returns the intact commands first, and then the error.
+/// As for [`verify`]. The iterator returns the intact commands first, and then the error.
 #[doc(hidden)]
 pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
     LoggedCommands::new(from, RequestLimits::default())
-}
-
-/// Exports the database in a backup as a plain [`redb`] file, overwriting the given file. That file
-/// must be open for reading and writing.
-///
-/// The file contains the state at the last checkpoint. Applying later commands would need your types, so this function
-/// only counts them. The file also contains the secret behind [`Entry::seed`](crate::Entry::seed), so protect it like a
-/// backup.
-///
-/// ```no_run
-/// use std::fs::File;
-///
-/// use raft_replica::{backup, redb};
-///
-/// let info = backup::export(File::open("orders.backup")?, &File::create_new("orders.redb")?)?;
-/// assert_eq!(info.missing_commands, 0, "take a checkpoint before the backup");
-/// let database = redb::Database::open("orders.redb")?;
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-///
-/// # Errors
-///
-/// As for [`verify`], and if the backup has [no database](BackupError::NoDatabase) or the file cannot be
-/// [written](BackupError::Export). Discard the file then.
-#[cfg(feature = "redb")]
-#[doc(hidden)]
-pub fn export(from: impl Read, to: &std::fs::File) -> Result<ExportInfo, BackupError> {
-    export::export(from, to, RequestLimits::default())
 }
 
 /// Restores a backup into an empty or missing data directory for server `pid`, which becomes the first server of a new

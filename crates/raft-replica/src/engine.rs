@@ -187,7 +187,7 @@ impl Engine {
             divergence: Divergence::new(session, settings.kept_checksums),
             conditions: Conditions::new(),
             problems: Problems::new(settings.clone()),
-            faults: Faults::new(&settings, setup.machine),
+            faults: Faults::new(&settings),
             inquiries: Inquiries::new(settings.clone(), session.nonce),
             has_applied_session: false,
             reported_leader: None,
@@ -618,9 +618,6 @@ impl Engine {
         self.proposer.handle_answered(applied.answered);
         self.deadlines.handle_applied(applied.deadline);
         self.divergence.handle_applied(applied.checksums);
-        if applied.needs_snapshot {
-            self.snapshots.request_unless_writing();
-        }
     }
 
     fn handle_snapshot_report(&mut self, report: SnapshotReport) {
@@ -629,7 +626,6 @@ impl Engine {
         }
         let output = &mut self.output;
         match report {
-            SnapshotReport::Prepared(result) => self.snapshots.handle_prepared(result, output),
             SnapshotReport::Captured(result) => self.snapshots.handle_captured(result, output),
             SnapshotReport::Written(result) => {
                 let dispatched = self.applying.dispatched();
@@ -638,15 +634,6 @@ impl Engine {
             SnapshotReport::Verified { snapshot, offset, result } => {
                 self.snapshots.handle_verified(snapshot, offset, result, output);
             }
-            // A trim frees the unused space of a database by punching holes into the database file. Some file systems
-            // do not support holes. While the disk has plenty of free space, that does no harm, so treat the trim as
-            // successful instead of raising a warning.
-            SnapshotReport::Trimmed(Err(error))
-                if error.kind() == io::ErrorKind::Unsupported && self.space.is_disk_ample() =>
-            {
-                self.snapshots.handle_trimmed(Ok(()), output);
-            }
-            SnapshotReport::Trimmed(result) => self.snapshots.handle_trimmed(result, output),
             SnapshotReport::Unreadable => self.snapshots.handle_unreadable(),
             SnapshotReport::EntriesRead { wanted, entries } => {
                 self.snapshots.handle_entries_read(wanted, entries, &mut self.raft, output);
@@ -827,9 +814,6 @@ impl Engine {
         self.space.update(&self.snapshots, &self.raft);
         if self.space.wants_snapshot(&self.snapshots) {
             self.snapshots.hurry();
-        }
-        if let Some(schedule) = self.space.trim_schedule() {
-            self.snapshots.trim(schedule, &mut self.output);
         }
         if let Some(free_space) = self.space.poll_report() {
             self.router

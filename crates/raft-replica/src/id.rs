@@ -54,51 +54,6 @@ pub(crate) struct SnapshotId {
     pub last: LogId,
     /// The size of the file in bytes.
     pub size: u64,
-    /// A random number, if this is the checkpoint of a database. Two of these differ even at the same entry.
-    pub nonce: Option<u64>,
-}
-
-impl SnapshotId {
-    /// Returns the id of a snapshot of a machine in memory.
-    pub(crate) const fn of_file(last: LogId, size: u64) -> Self {
-        Self { last, size, nonce: None }
-    }
-
-    pub(crate) fn is_checkpoint(self) -> bool {
-        self.nonce.is_some()
-    }
-
-    /// Returns about how many bytes the next snapshot writes beside this one. A checkpoint writes no second file.
-    pub(crate) fn successor_bytes(self) -> u64 {
-        if self.is_checkpoint() { 0 } else { self.size }
-    }
-
-    /// Returns whether corruption in one of two snapshots of a server can also affect the other.
-    pub(crate) fn shares_file_with(self, other: Self) -> bool {
-        self == other || self.is_checkpoint() && other.is_checkpoint()
-    }
-}
-
-/// Where a state machine keeps its state. Neither kind can use the data of the other.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-#[non_exhaustive]
-pub enum MachineKind {
-    /// A [`StateMachine`](crate::StateMachine).
-    #[default]
-    InMemory,
-    /// A `DiskMachine`, which needs the feature `redb`.
-    OnDisk,
-}
-
-impl fmt::Display for MachineKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::InMemory => "a state machine in memory",
-            Self::OnDisk => "a state machine on disk",
-        })
-    }
 }
 
 impl Term {

@@ -1,11 +1,10 @@
-//! Opens restores and the parser of redb's pages to `fuzz/`. This is not part of the API.
+//! Opens restores to `fuzz/`. This is not part of the API.
 
 use std::collections::BTreeSet;
 
 use raft_cluster::Pid;
 
 use crate::backup::{BackupError, NewCluster, Reader, RestoreOptions, Source};
-pub use crate::disk::internals::Database;
 use crate::id::{ClusterId, MemberId};
 use crate::machine::RequestLimits;
 use crate::membership::{Address, Suffrage};
@@ -38,7 +37,6 @@ impl Restored {
         let first = Owner {
             pid: PID,
             cluster_name: None,
-            machine: options.machine(&backup),
             new_member: MemberId(0x5eed_0001),
             listed_servers: 1,
         };

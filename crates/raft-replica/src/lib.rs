@@ -48,7 +48,6 @@
 //! | run a server, wait for changes, and retry safely | [`Replica`], [`Builder`], [`RequestId`] | [`writing/embedding.md`] |
 //! | let leases expire | [`StateMachine::deadline`] | [`writing/time.md`] |
 //! | follow every change | [`Feed`] | [`writing/feeds.md`] |
-//! | keep a state larger than memory | `DiskMachine`, with the experimental feature `redb` | [`writing/on-disk.md`] |
 //! | find mistakes in a state machine | the module and feature `testing` | [`writing/testing.md`] |
 //! | upgrade a running cluster | [`StateMachine::VERSION`] | [`writing/changing.md`] |
 //! | monitor it | [`Status`], and the features `prometheus` and `tracing` | [`operating/monitoring.md`] |
@@ -63,7 +62,6 @@
 #![doc = concat!("[`writing/embedding.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/embedding.md")]
 #![doc = concat!("[`writing/time.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/time.md")]
 #![doc = concat!("[`writing/feeds.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/feeds.md")]
-#![doc = concat!("[`writing/on-disk.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/on-disk.md")]
 #![doc = concat!("[`writing/testing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/testing.md")]
 #![doc = concat!("[`writing/changing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/changing.md")]
 #![doc = concat!("[`operating/monitoring.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/operating/monitoring.md")]
@@ -83,9 +81,6 @@
 
 pub mod backup;
 mod consensus;
-mod data_directory;
-#[cfg(feature = "redb")]
-mod disk;
 mod encoding;
 mod engine;
 mod entry;
@@ -115,21 +110,16 @@ mod timestamp;
 pub use backup::{BackupError, BackupInfo};
 pub use bytes::Bytes;
 pub use crossbeam_channel::{self, Receiver};
-#[cfg(feature = "redb")]
-pub use disk::{AnyTransaction, DiskFeed, DiskMachine, Encoded, OnDisk};
 pub use event::Event;
 #[doc(hidden)]
 pub use machine::codec::strict;
 pub use machine::{
-    CursorGone, Entry, EventId, Feed, InvalidEventId, Machine, Snapshot, State, StateMachine,
+    CursorGone, Entry, EventId, Feed, InvalidEventId, Snapshot, State, StateMachine,
 };
 pub use position::LogPosition;
 pub use raft_cluster::{
     self, BusyPoll, Config, ConfigError, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
 };
-/// The database of a [`DiskMachine`].
-#[cfg(feature = "redb")]
-pub use redb;
 #[doc(hidden)]
 pub use replica::admin;
 pub use replica::{

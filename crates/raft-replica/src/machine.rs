@@ -4,18 +4,18 @@ mod applier;
 mod checksum;
 pub(crate) mod codec;
 mod digest;
+mod dyn_machine;
 mod error;
 pub(crate) mod excerpt;
 mod feed;
-pub(crate) mod host;
 pub(crate) mod item;
 mod outcomes;
 mod rehearsal;
 mod request_replay;
-pub(crate) mod requests;
+mod requests;
 mod responses;
 mod sessions;
-pub(crate) mod shared;
+mod shared;
 mod snapshot;
 
 use std::collections::BTreeMap;
@@ -29,19 +29,16 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::applier::{Applied, Applier, ApplyProgress, Deadline, FailedCommand};
 pub(crate) use self::checksum::{Checksum, Checksums};
 pub(crate) use self::codec::{ChangedValue, CodecError, UNIT, decode_response};
+pub(crate) use self::dyn_machine::DynMachine;
 pub(crate) use self::error::MachineError;
 pub use self::feed::{CursorGone, EventId, Feed, InvalidEventId};
-pub use self::host::Machine;
-pub(crate) use self::host::{Captured, DynMachine, Host};
 pub(crate) use self::outcomes::{NoResponse, Outcome, Outcomes};
 pub use self::rehearsal::Rehearsal;
 pub use self::request_replay::CommandOutcome;
 pub(crate) use self::request_replay::RequestReplay;
 pub(crate) use self::requests::{RequestLimits, is_from_the_future};
 pub(crate) use self::sessions::{Sessions, TooOld};
-#[cfg(test)]
-pub(crate) use self::shared::SharedMachine;
-pub(crate) use self::shared::{Unreadable, assert_outside};
+pub(crate) use self::shared::{SharedMachine, Unreadable, assert_outside};
 pub use self::snapshot::Snapshot;
 pub(crate) use self::snapshot::{CapturedSnapshot, SnapshotCheck, SnapshotHeader, StoredSnapshot};
 #[cfg(feature = "testing")]
@@ -51,8 +48,7 @@ use crate::request_id::RequestId;
 
 /// The state of a service, and how commands change it.
 ///
-/// Each server keeps a copy, and applies the same commands in the same order. The state must fit in memory. For a
-/// larger one, enable the feature `redb` and implement `DiskMachine`.
+/// Each server keeps a copy, and applies the same commands in the same order. The state must fit in memory.
 ///
 /// ```
 /// use raft_replica::{Entry, StateMachine};
@@ -223,7 +219,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
 ///
 /// **Do not put a database behind this trait.** A starting server replays its log onto the state that you pass to it,
 /// so commands whose effects are already in the database would take effect twice. Each snapshot would also copy the
-/// whole database. Implement `DiskMachine` instead.
+/// whole database.
 ///
 /// If your state does not use serde, implement this trait yourself. Add a [check](Snapshot::with_check) if `restore`
 /// can reject a file.
@@ -404,18 +400,20 @@ pub(crate) enum SpaceUse {
 }
 
 impl SpaceUse {
-    pub(crate) fn of<M: Machine>(command: &M::Command) -> Self {
-        if M::Host::frees_space(command) { Self::Frees } else { Self::MayGrow }
+    pub(crate) fn of<M: StateMachine>(command: &M::Command) -> Self {
+        if M::frees_space(command) { Self::Frees } else { Self::MayGrow }
     }
 }
 
 /// Encodes a command as a batch of its own.
-pub(crate) fn encode_command<M: Machine>(command: &M::Command) -> Result<OpenBatch, CodecError> {
+pub(crate) fn encode_command<M: StateMachine>(
+    command: &M::Command,
+) -> Result<OpenBatch, CodecError> {
     encode_item::<M>(None, None, command, |_| {})
 }
 
 /// Encodes a command with a request id as a batch of its own. `owner` names the client that the id belongs to, if any.
-pub(crate) fn encode_once<M: Machine>(
+pub(crate) fn encode_once<M: StateMachine>(
     owner: Option<&str>,
     id: RequestId,
     command: &M::Command,
@@ -425,7 +423,7 @@ pub(crate) fn encode_once<M: Machine>(
 
 /// Encodes a command as a batch of its own. The encoded command is decoded again as a check, and `inspect` is called
 /// with the decoded value, which is the value that `apply` will get.
-pub(crate) fn encode_item<M: Machine>(
+pub(crate) fn encode_item<M: StateMachine>(
     owner: Option<&str>,
     id: Option<RequestId>,
     command: &M::Command,
@@ -435,7 +433,7 @@ pub(crate) fn encode_item<M: Machine>(
         inspect(&codec::encode_command(command, bytes)?);
         Ok(())
     };
-    OpenBatch::new(M::Host::required_version(command), |bytes| match id {
+    OpenBatch::new(M::required_version(command), |bytes| match id {
         Some(id) => item::encode_once(owner, id, bytes, encode),
         None => encode(bytes),
     })

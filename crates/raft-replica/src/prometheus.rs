@@ -31,11 +31,10 @@ use raft_cluster::prometheus::prometheus_client::metrics::MetricType;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
 pub use raft_cluster::prometheus::{Endpoint, prometheus_client};
 
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::replica::{Replica, Running};
 use crate::runtime::Shared;
 use crate::status::{Condition, ConditionKind, Role, Status};
-use crate::storage::allocated_size;
 
 /// How long a scrape waits for the engine thread. That thread can hang, for example if a `tracing` subscriber blocks.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -48,7 +47,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 ///
 /// If the address is invalid or in use, or if a thread cannot be started.
-pub fn serve<M: Machine>(
+pub fn serve<M: StateMachine>(
     address: impl ToSocketAddrs,
     replica: &Replica<M>,
 ) -> io::Result<Endpoint> {
@@ -63,7 +62,7 @@ pub fn serve<M: Machine>(
 ///
 /// A scrape never waits for other servers. Instead, the replica asks the members for their state about once per second
 /// from now on, and exports the most recent failure tolerance.
-pub fn register<M: Machine>(registry: &mut Registry, replica: &Replica<M>) {
+pub fn register<M: StateMachine>(registry: &mut Registry, replica: &Replica<M>) {
     register_running(registry, replica.running());
 }
 
@@ -167,23 +166,21 @@ fn conditions(conditions: &[Condition]) -> Gauge {
 const ROLES: [Role; 6] =
     [Role::Joining, Role::Learner, Role::Follower, Role::Candidate, Role::Leader, Role::Stopped];
 
-/// Returns how many bytes the log, the snapshots and the database take.
+/// Returns how many bytes the log and the snapshots take.
 fn disk_usage(directory: &Path) -> Samples {
     let files = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut log = 0;
     let mut snapshots = 0;
-    let mut database = 0;
     for file in files {
         // A file may have been deleted meanwhile.
-        let size = file.metadata().map_or(0, |metadata| allocated_size(&metadata));
+        let size = file.metadata().map_or(0, |metadata| metadata.len());
         match file.path().extension().and_then(|extension| extension.to_str()) {
             Some("log") => log += size,
             Some("snapshot" | "new" | "incoming") => snapshots += size,
-            Some("database") => database += size,
             _ => {}
         }
     }
-    [("log", log), ("snapshots", snapshots), ("database", database)]
+    [("log", log), ("snapshots", snapshots)]
         .map(|(content, size)| (vec![("content", content.to_owned())], size as f64))
         .into()
 }

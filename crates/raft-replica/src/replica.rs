@@ -37,7 +37,7 @@ use crate::entry::OpenBatch;
 use crate::event::Event;
 use crate::id::Index;
 use crate::machine::{
-    DynMachine, Host, Machine, SpaceUse, assert_outside, encode_command, encode_item, encode_once,
+    SharedMachine, SpaceUse, StateMachine, assert_outside, encode_command, encode_item, encode_once,
 };
 use crate::position::LogPosition;
 use crate::request_id::RequestId;
@@ -59,16 +59,16 @@ const LAST_READ: u32 = 2;
 /// The state machine, and closures that read it, must not call the replica. Such a call could deadlock, so it panics
 /// instead.
 #[must_use = "a replica stops when its handle is dropped"]
-pub struct Replica<M: Machine> {
+pub struct Replica<M: StateMachine> {
     /// This must be the first field. Fields are dropped in order, so `running` then holds the last reference to the
     /// state, and can drop it on a large stack.
-    machine: Arc<M::Host>,
+    machine: Arc<SharedMachine<M>>,
     running: BoxedRunning,
 }
 
-impl<M: Machine> Replica<M> {
+impl<M: StateMachine> Replica<M> {
     /// Proposes a command, and blocks until this server has applied it. Returns the response of
-    /// [`StateMachine::apply`](crate::StateMachine::apply).
+    /// [`StateMachine::apply`].
     ///
     /// This works on every server. A leader change or a broken connection neither loses the command nor applies it
     /// twice. When this returns a response, the command is on the disks of a majority of the voters.
@@ -299,9 +299,8 @@ impl<M: Machine> Replica<M> {
     /// Reads the state. The closure sees every command that was answered before this call, on any server.
     ///
     /// The read is linearizable: it waits for the leader to confirm that it still leads, but writes nothing to disk.
-    /// The closure runs in the calling thread. Keep it quick, because a state machine in memory applies no commands
-    /// while the closure runs. For a state machine on disk, the closure gets a read transaction, and runs concurrently
-    /// with `apply`.
+    /// The closure runs in the calling thread. Keep it quick, because the state machine applies no commands
+    /// while the closure runs.
     ///
     /// # Errors
     ///
@@ -311,14 +310,14 @@ impl<M: Machine> Replica<M> {
     /// # Panics
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
-    pub fn read<R>(&self, read: impl FnOnce(&M::View) -> R) -> Result<R, ReadError> {
+    pub fn read<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
         self.read_within(self.running().timeout, read)
     }
 
     fn read_within<R>(
         &self,
         timeout: Duration,
-        read: impl FnOnce(&M::View) -> R,
+        read: impl FnOnce(&M) -> R,
     ) -> Result<R, ReadError> {
         let begun = Instant::now();
         self.catch_up(timeout)?;
@@ -358,7 +357,7 @@ impl<M: Machine> Replica<M> {
     pub fn wait_for<R>(
         &self,
         timeout: Duration,
-        mut find: impl FnMut(&M::View) -> Option<R>,
+        mut find: impl FnMut(&M) -> Option<R>,
     ) -> Result<R, ReadError> {
         match self.watch(timeout, &mut find) {
             Err(ReadError::TimedOut) => {}
@@ -374,7 +373,7 @@ impl<M: Machine> Replica<M> {
     fn watch<R>(
         &self,
         timeout: Duration,
-        mut find: impl FnMut(&M::View) -> Option<R>,
+        mut find: impl FnMut(&M) -> Option<R>,
     ) -> Result<R, ReadError> {
         let begun = Instant::now();
         let left = || timeout.saturating_sub(begun.elapsed());
@@ -417,7 +416,7 @@ impl<M: Machine> Replica<M> {
     /// Panics if the closure calls the replica.
     pub async fn wait_for_async<R>(
         &self,
-        mut find: impl FnMut(&M::View) -> Option<R>,
+        mut find: impl FnMut(&M) -> Option<R>,
     ) -> Result<R, ReadError> {
         self.barrier().await?;
         loop {
@@ -458,8 +457,7 @@ impl<M: Machine> Replica<M> {
     /// cluster. After a start, the copy stays in the initial state until the server has read its data directory and
     /// heard from the leader.
     ///
-    /// The call blocks while a state machine in memory applies commands or loads a snapshot. For a state machine on
-    /// disk, the transaction may return errors once the server has stopped.
+    /// The call blocks while the state machine applies commands or loads a snapshot.
     ///
     /// # Errors
     ///
@@ -468,7 +466,7 @@ impl<M: Machine> Replica<M> {
     /// # Panics
     ///
     /// Panics if the state machine, or a closure that reads it, calls this.
-    pub fn read_local<R>(&self, read: impl FnOnce(&M::View) -> R) -> Result<R, ReadError> {
+    pub fn read_local<R>(&self, read: impl FnOnce(&M) -> R) -> Result<R, ReadError> {
         Ok(self.machine.read(Duration::MAX, read)?)
     }
 
@@ -591,24 +589,28 @@ impl<M: Machine> Replica<M> {
     /// Returns a checksum for each part of this server's state. A [rehearsal](crate::backup::Rehearsal) of an upgrade
     /// uses the checksums to compare two states without revealing their content.
     ///
-    /// The parts are the fields of a struct, or the declared tables of a machine on disk, with names such as
+    /// The parts are the fields of a struct, with names such as
     /// `state.jobs`. Any other state is a single part with the name `state`.
     ///
     /// The checksum of a field ignores the order within its sequences and maps, because equal `HashSet`s iterate in
-    /// different orders. Tables and [formats of your own](crate::State#your-own-format) are compared byte by byte. Only
+    /// different orders. [Formats of your own](crate::State#your-own-format) are compared byte by byte. Only
     /// compare checksums that the same program has computed.
     ///
-    /// This reads the whole state, and a machine in memory applies no command meanwhile.
+    /// This reads the whole state, and the state machine applies no command meanwhile.
     ///
     /// # Errors
     ///
     /// Fails if the state cannot be read or encoded.
     pub fn state_checksums(&self) -> io::Result<BTreeMap<String, u64>> {
         assert_outside();
-        let machine: &dyn DynMachine = &*self.machine;
+        let machine = &*self.machine;
+        let checksums = || match machine.read(Duration::MAX, M::checksums_of_parts) {
+            Ok(checksums) => checksums,
+            Err(_) => Err(io::Error::other("the state machine has failed")),
+        };
         thread::scope(|scope| {
             // A deeply nested state could overflow the stack of the caller.
-            let thread = large_stack_thread().spawn_scoped(scope, || machine.checksums())?;
+            let thread = large_stack_thread().spawn_scoped(scope, checksums)?;
             thread.join().unwrap_or_else(|panic| resume_unwind(panic))
         })
     }
@@ -715,7 +717,7 @@ impl<M: Machine> Replica<M> {
     }
 }
 
-impl<M: Machine> fmt::Debug for Replica<M> {
+impl<M: StateMachine> fmt::Debug for Replica<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replica").field("pid", &self.running().pid).finish_non_exhaustive()
     }

@@ -64,10 +64,11 @@ pub use self::stack::large_stack_thread;
 use self::stop::Failure;
 pub(crate) use self::wait_group::WaitGroup;
 use self::workers::{
-    ApplyResult, ApplyWorker, LogResult, LogWorker, MaintenanceResult, ProcessParts, ReadWorker,
-    SnapshotWorker, run_maintenance,
+    ApplyResult, LogResult, LogWorker, MaintenanceResult, ProcessParts, ReadWorker, SnapshotWorker,
+    run_apply_job, run_maintenance,
 };
 use crate::engine::output::{ApplyJob, JobResult, LogJob, ReadJob, SnapshotJob};
+use crate::machine::Applier;
 use crate::storage::{Directory, Files, LogMaintenance};
 
 /// How long the log thread waits before it retries a write that failed temporarily, for example on a full disk.
@@ -90,7 +91,8 @@ impl Threads {
         network: Network,
         shutdown_timeout: Duration,
     ) -> io::Result<Self> {
-        let ProcessParts { engine, log, maintenance, mut apply, mut snapshots, mut reader } = parts;
+        let ProcessParts { engine, log, maintenance, mut applier, mut snapshots, mut reader } =
+            parts;
         let (shared, inputs) =
             Shared::new(pid, engine.settings().clone(), snapshots.store().clone());
         let mut threads = Self {
@@ -114,7 +116,7 @@ impl Threads {
         // Nothing is ever sent on this channel. The log thread owns the sender, so the channel disconnects when that
         // thread ends, which tells the maintenance thread to finish too.
         let (logging, log_ended) = bounded::<()>(0);
-        let engine = EngineThread::new(engine, network, inputs, jobs, apply.progress());
+        let engine = EngineThread::new(engine, network, inputs, jobs, applier.progress());
 
         // The engine thread needs a large stack because a copy of the state passes through it on the way to the
         // snapshot thread. If the server stops at that moment, the engine drops the copy, which can recurse deeply.
@@ -126,7 +128,7 @@ impl Threads {
             maintain_log(maintenance, &log_ended, shared)
         })?;
         threads.spawn_with(large_stack_thread(), "apply", apply_jobs, move |jobs, shared| {
-            apply_entries(&mut apply, jobs, shared)
+            apply_entries(&mut applier, jobs, shared)
         })?;
         threads.spawn_with(
             large_stack_thread(),
@@ -208,8 +210,8 @@ fn next_job<T>(jobs: &Receiver<T>) -> Result<T, RecvError> {
 }
 
 /// Runs the state machine, and passes its results to the engine and to the callers.
-fn apply_entries<F: Files>(
-    apply: &mut ApplyWorker<F>,
+fn apply_entries(
+    applier: &mut Applier,
     jobs: &Receiver<ApplyJob>,
     shared: &Shared,
 ) -> Result<(), Failure> {
@@ -223,8 +225,8 @@ fn apply_entries<F: Files>(
             Ok(_) | Err(RecvTimeoutError::Disconnected) => return Ok(()),
             Err(RecvTimeoutError::Timeout) => continue,
         };
-        let result = apply.run(job);
-        if let Some(command) = apply.failed_command() {
+        let result = run_apply_job(applier, job);
+        if let Some(command) = applier.failed_command() {
             shared.commands.blame(command);
         }
         let ApplyResult { report, outcomes } = result?;

@@ -5,7 +5,6 @@
 //! | `identity` | the pid, and the id of the current member: see [`identity`] |
 //! | `ID-00000001.log` … | the [segments](log::segment) of the log, which consist of [batches](log::batch). Old ones are the [history](log::history) |
 //! | `ID-000000000700-3.snapshot` | the [snapshot](snapshots::format) up to entry 700, whose term is 3 |
-//! | `ID-000000000000-0.database` | instead of a snapshot: the database of a machine on disk. The numbers say at which entry the member created or received it |
 //! | `ID.notes` | how far the log was synced: see [`log::notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
 //! | `ID.retired` | marks a member that the cluster removed |
@@ -20,31 +19,27 @@
 //! `identity`. The old member's files may hold the last copy of an entry. They are therefore kept until the new member
 //! has caught up and has been given the server's configured role.
 
-mod compact;
 mod directory;
-pub(crate) mod error;
-pub(crate) mod files;
+mod error;
+mod files;
 mod identity;
 mod import;
 mod inspect;
 mod log;
 mod log_maintenance;
-pub(crate) mod names;
+mod names;
 mod open;
 pub(crate) mod record;
 mod recovery;
-pub(crate) mod salvage;
+mod salvage;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), allow(dead_code, reason = "the tests of this module use more of it"))]
 mod simulated;
-pub(crate) mod snapshots;
+mod snapshots;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use compact::compact;
 pub(crate) use directory::Directory;
-#[cfg(feature = "prometheus")]
-pub(crate) use directory::allocated_size;
 pub(crate) use error::{OpenError, WriteError};
 pub(crate) use files::{DiskSpace, Files};
 pub(crate) use import::Import;
@@ -55,13 +50,7 @@ pub(crate) use log_maintenance::{DiskUsage, LogMaintenance};
 pub(crate) use open::{Opened, Owner, Recovered, open};
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
-pub use snapshots::Compacted;
-#[cfg(any(feature = "redb", feature = "testing"))]
-pub(crate) use snapshots::PendingTrim;
-pub(crate) use snapshots::files::SnapshotFiles;
-pub(crate) use snapshots::{
-    Incoming, Outgoing, Pieces, RequestRows, SharedStore, SnapshotContent, Verified, piece,
-};
+pub(crate) use snapshots::{Incoming, Outgoing, SnapshotStore, Verified};
 
 /// Returns the cluster id that was most recently written to the member's files.
 #[cfg(test)]

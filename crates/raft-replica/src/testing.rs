@@ -1,7 +1,7 @@
 //! Tests a state machine without threads, sockets and disks.
 //!
 //! - A [`Simulation`] applies random commands to several copies of a state machine, and finds the mistakes that make
-//!   them differ. Every state machine should have this test. `DiskSimulation` does the same for a machine on disk.
+//!   them differ. Every state machine should have this test.
 //! - A [`Cluster`] runs whole servers in virtual time, for scenarios that you write step by step.
 //!
 //! Enable the feature `testing` in your `[dev-dependencies]`.
@@ -11,16 +11,12 @@
 
 mod agenda;
 pub(crate) mod cluster;
-#[cfg(feature = "redb")]
-mod disk_simulation;
 mod network;
 pub(crate) mod process;
 pub(crate) mod server;
 pub(crate) mod simulation;
 
 pub use cluster::{Cluster, Ticket};
-#[cfg(feature = "redb")]
-pub use disk_simulation::DiskSimulation;
 /// The random generator of a [`Simulation`], from the crate `fastrand`.
 pub use fastrand::Rng;
 pub use simulation::{Failure, Simulation};

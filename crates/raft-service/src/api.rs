@@ -45,11 +45,11 @@ use self::origins::Origins;
 use self::request_log::{LogLine, RequestLog};
 pub(crate) use self::tokens::TokenWatcher;
 pub use self::tokens::Tokens;
-use crate::any_service::AnyService;
 use crate::backend::Backend;
 use crate::error::Error;
 use crate::failure::{Code, Failure};
 use crate::metrics::Metrics;
+use crate::service::Service;
 
 const RAFT_LEADER: HeaderName = HeaderName::from_static("raft-leader");
 const RAFT_TIME: HeaderName = HeaderName::from_static("raft-time");
@@ -124,7 +124,7 @@ impl Api {
     /// # Errors
     ///
     /// If a `public_url` is invalid, or if a thread cannot start.
-    pub fn new<S: AnyService>(
+    pub fn new<S: Service>(
         replica: Arc<Replica<S>>,
         config: &Config,
         access: Access,

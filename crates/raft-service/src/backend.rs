@@ -16,11 +16,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tracing::field;
 
-use crate::any_service::AnyService;
 use crate::caller::Caller;
 use crate::digest::Digest;
 use crate::failure::{Applied, Code, Failure};
 use crate::format::{Format, Payload, unencodable};
+use crate::service::Service;
 
 /// A replica that takes its commands and queries as encoded bytes, and returns encoded results. The methods catch
 /// panics in the user's code, and return them as failures.
@@ -110,7 +110,7 @@ impl Origin {
     }
 }
 
-impl<S: AnyService> Backend for Replica<S> {
+impl<S: Service> Backend for Replica<S> {
     fn submit(
         &self,
         caller: &Caller,
@@ -178,14 +178,14 @@ impl<S: AnyService> Backend for Replica<S> {
     }
 }
 
-fn judge<S: AnyService>(caller: &Caller, command: &S::Command) -> Result<(), Failure> {
+fn judge<S: Service>(caller: &Caller, command: &S::Command) -> Result<(), Failure> {
     if !S::may_propose(caller, command) {
         return Err(Failure::new(Code::Forbidden, "this token may not send this command"));
     }
     S::check(command).map_err(|reason| Failure::new(Code::Refused, reason))
 }
 
-fn decode_permitted<S: AnyService>(caller: &Caller, query: &Payload) -> Result<S::Query, Failure> {
+fn decode_permitted<S: Service>(caller: &Caller, query: &Payload) -> Result<S::Query, Failure> {
     let query = query.decode()?;
     if !S::may_query(caller, &query) {
         return Err(Failure::new(Code::Forbidden, "this token may not ask this query"));
@@ -193,12 +193,12 @@ fn decode_permitted<S: AnyService>(caller: &Caller, query: &Payload) -> Result<S
     Ok(query)
 }
 
-fn run_query<S: AnyService>(
+fn run_query<S: Service>(
     replica: &Replica<S>,
     query: &S::Query,
     format: Format,
 ) -> Result<Evaluation, Failure> {
-    let read = replica.read_local(|view| catch_panic(|| S::query(view, query)));
+    let read = replica.read_local(|state| catch_panic(|| Ok(state.query(query))));
     // The read fails only after a failure in `apply`, for which this query is not to blame.
     let answer = read.map_err(|_| Failure::stopping())?;
     encode_answer(&answer?, format)

@@ -43,7 +43,6 @@
 //! | your program has | it uses |
 //! |---|---|
 //! | only business logic | [`Service`] and [`run`] |
-//! | a state that is larger than memory | `DiskService` and [`run`], with the experimental feature `redb` |
 //! | workers, routes, allowed origins or options of its own | [`Program`] and [`Worker`] |
 //! | its own log, panic hook or subcommands | [`Options`] and [`Server`] |
 //! | an axum application and a replica of its own | [`Api`] |
@@ -65,14 +64,11 @@
     clippy::cast_sign_loss
 ))]
 
-mod any_service;
 mod api;
 mod backend;
 mod caller;
 mod credentials;
 mod digest;
-#[cfg(feature = "redb")]
-mod disk_service;
 mod error;
 mod failure;
 mod format;
@@ -98,19 +94,14 @@ mod stop;
 pub mod testing;
 mod worker;
 
-pub use any_service::AnyService;
 pub use api::{Access, Api, Tokens};
 pub use axum;
 pub use caller::Caller;
 pub use clap;
-#[cfg(feature = "redb")]
-pub use disk_service::DiskService;
 pub use error::Error;
 pub use options::Options;
 pub use program::{Program, run};
 pub use raft_replica::{self, Entry, StateMachine};
-#[cfg(feature = "redb")]
-pub use raft_replica::{DiskMachine, OnDisk, redb};
 #[cfg(feature = "openapi")]
 pub use schemars;
 pub use server::Server;

@@ -13,7 +13,6 @@ use raft_replica::{Config, Pid, ReadError, Replica, SecretKey, ServerEntry};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::any_service::AnyService;
 use crate::api::Access;
 use crate::caller::Caller;
 use crate::error::{Context, Error};
@@ -21,6 +20,7 @@ use crate::options::{HttpSettings, Options, Settings};
 use crate::replay;
 use crate::sample::samples;
 use crate::server::{Extensions, Server};
+use crate::service::Service;
 
 /// Server N listens on port `BASE_PORT + N`. If that port is taken, the server uses any free port.
 const BASE_PORT: u16 = 8080;
@@ -53,7 +53,7 @@ pub(crate) struct LocalOptions {
 
 /// Runs the cluster of `--local` in a temporary directory until a signal arrives or a server fails, and then deletes
 /// the directory. With `--replay-report`, this replays a backup and returns without serving clients.
-pub(crate) fn run<S: AnyService>(
+pub(crate) fn run<S: Service>(
     options: &LocalOptions,
     new_state: impl Fn() -> S,
     mut extensions: Extensions<S>,
@@ -142,7 +142,7 @@ fn restore(backup: &Path, before: Option<u64>, first: &ReplicaSettings) -> Resul
 
 /// Blocks until the server has caught up with the cluster. There is no timeout, because loading a large backup can take
 /// a long time. Returns `false` if the server stops first, for example because of a panic or a signal.
-fn catches_up<S: AnyService>(replica: &Replica<S>) -> bool {
+fn catches_up<S: Service>(replica: &Replica<S>) -> bool {
     loop {
         match replica.read(|_| ()) {
             Err(ReadError::TimedOut) => {}

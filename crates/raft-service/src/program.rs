@@ -11,7 +11,6 @@ use raft_replica::Builder;
 #[cfg(feature = "openapi")]
 use schemars::JsonSchema;
 
-use crate::any_service::AnyService;
 use crate::error::{Context, Error};
 use crate::local::{self, LocalOptions};
 #[cfg(feature = "openapi")]
@@ -19,6 +18,7 @@ use crate::openapi;
 use crate::options::Options;
 use crate::pool::log_panics_of_requests;
 use crate::server::{Extensions, Server};
+use crate::service::Service;
 use crate::worker::{Worker, WorkerSpec};
 
 #[derive(Debug, Parser)]
@@ -51,8 +51,8 @@ struct NoOptions {}
 
 /// Runs a service as a program: it reads the command line, logs to stdout, and serves until SIGTERM or SIGINT.
 ///
-/// `new_state` returns the state before the first command. That must be the same on all servers and at every start. For
-/// a state on disk, it returns an `OnDisk`. See the [crate's documentation](crate) for an example, and `--help` for the
+/// `new_state` returns the state before the first command. That must be the same on all servers and at every start.
+/// See the [crate's documentation](crate) for an example, and `--help` for the
 /// options. [`Program`] adds workers, routes and further options.
 ///
 /// This installs a panic hook that never waits for a full pipe. A panic that fails only its request
@@ -61,7 +61,7 @@ struct NoOptions {}
 ///
 /// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. It is 2 for a wrong
 /// command line.
-pub fn run<S: AnyService>(new_state: impl Fn() -> S + 'static) -> ExitCode {
+pub fn run<S: Service>(new_state: impl Fn() -> S + 'static) -> ExitCode {
     Program::new(new_state).run()
 }
 
@@ -94,12 +94,12 @@ pub fn run<S: AnyService>(new_state: impl Fn() -> S + 'static) -> ExitCode {
 ///
 /// With `--local`, each of the servers gets the workers and the routes.
 #[must_use = "a program does nothing until `run`"]
-pub struct Program<S: AnyService> {
+pub struct Program<S: Service> {
     new_state: Box<dyn Fn() -> S>,
     extensions: Extensions<S>,
 }
 
-impl<S: AnyService> Program<S> {
+impl<S: Service> Program<S> {
     /// Creates a program. `new_state` returns the state before the first command, as for [`run`].
     pub fn new(new_state: impl Fn() -> S + 'static) -> Self {
         Self { new_state: Box::new(new_state), extensions: Extensions::default() }
@@ -204,7 +204,7 @@ impl<S: AnyService> Program<S> {
     }
 }
 
-impl<S: AnyService> fmt::Debug for Program<S> {
+impl<S: Service> fmt::Debug for Program<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Program").finish_non_exhaustive()
     }

@@ -16,9 +16,9 @@ use raft_replica::Replica;
 use raft_replica::backup::Rehearsal;
 use serde::Serialize;
 
-use crate::any_service::AnyService;
 use crate::error::{Context, Error};
 use crate::server::{Extensions, start_replica};
+use crate::service::Service;
 
 /// The timeout for calls to the replica. It is effectively unlimited, because replaying a large backup can take hours,
 /// and no client is waiting.
@@ -34,7 +34,7 @@ struct Report {
 /// Replays a backup on a single server that serves no clients, and writes the report to `report`. If `save` is given,
 /// the final state is written to that path as a backup. The caller must already have restored the backup into the
 /// server's directory.
-pub(crate) fn run<S: AnyService>(
+pub(crate) fn run<S: Service>(
     settings: &ReplicaSettings,
     mut extensions: Extensions<S>,
     state: S,
@@ -53,7 +53,7 @@ pub(crate) fn run<S: AnyService>(
     }
 }
 
-fn write_results<S: AnyService>(
+fn write_results<S: Service>(
     replica: &Replica<S>,
     rehearsal: &Rehearsal,
     report_path: &Path,
@@ -81,7 +81,7 @@ fn write_results<S: AnyService>(
 /// An entry after the snapshot would carry the current time. A program that loads the backup would apply that entry,
 /// and would fire all deadlines that are due by that time. A server appends a few entries of its own shortly after it
 /// starts, so this function retries until no entry follows the snapshot.
-fn save_state<S: AnyService>(replica: &Replica<S>, path: &Path) -> Result<(), Error> {
+fn save_state<S: Service>(replica: &Replica<S>, path: &Path) -> Result<(), Error> {
     loop {
         replica.snapshot().context("cannot take a snapshot of the final state")?;
         let info = replica.backup(create(path)?);

@@ -9,13 +9,13 @@ use raft_process::{Reloader, ReplicaSettings};
 use raft_replica::backup::Rehearsal;
 use raft_replica::{Builder, Pid, Replica};
 
-use crate::any_service::AnyService;
 use crate::api::{Api, ApiSettings};
 use crate::backend::Backend;
 use crate::credentials::Credentials;
 use crate::error::{Context, Error};
 use crate::frontend::Frontend;
 use crate::options::{Options, Settings};
+use crate::service::Service;
 use crate::worker::{WorkerSpec, Workers};
 
 /// A replica with its HTTP API, for a program with its own `main`.
@@ -46,7 +46,7 @@ use crate::worker::{WorkerSpec, Workers};
 /// The server runs a private async runtime, so use it from an ordinary thread. It logs with `tracing`, and your program
 /// installs the subscriber.
 #[must_use = "a server answers no request until `run`"]
-pub struct Server<S: AnyService> {
+pub struct Server<S: Service> {
     replica: Arc<Replica<S>>,
     http: HttpServer,
 }
@@ -62,7 +62,7 @@ struct HttpServer {
 }
 
 /// The parts that a [`Program`](crate::Program) adds to each of its servers.
-pub(crate) struct Extensions<S: AnyService> {
+pub(crate) struct Extensions<S: Service> {
     pub workers: Vec<WorkerSpec<S>>,
     pub routes: Vec<Box<Routes<S>>>,
     pub builder_steps: Vec<Box<BuilderStep<S>>>,
@@ -72,7 +72,7 @@ pub(crate) struct Extensions<S: AnyService> {
 type Routes<S> = dyn Fn(&Server<S>) -> Router + Send + Sync;
 type BuilderStep<S> = dyn Fn(Builder<S>) -> Builder<S> + Send + Sync;
 
-impl<S: AnyService> Server<S> {
+impl<S: Service> Server<S> {
     /// Binds the address for clients, and starts the replica. `state` is the state before the first command, or an
     /// `OnDisk`.
     ///
@@ -200,7 +200,7 @@ impl HttpServer {
     }
 }
 
-impl<S: AnyService> Default for Extensions<S> {
+impl<S: Service> Default for Extensions<S> {
     fn default() -> Self {
         Self {
             workers: Vec::new(),
@@ -211,13 +211,13 @@ impl<S: AnyService> Default for Extensions<S> {
     }
 }
 
-impl<S: AnyService> fmt::Debug for Server<S> {
+impl<S: Service> fmt::Debug for Server<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Server").field("pid", &self.http.pid).finish_non_exhaustive()
     }
 }
 
-pub(crate) fn start_replica<S: AnyService>(
+pub(crate) fn start_replica<S: Service>(
     settings: &ReplicaSettings,
     rehearsal: Option<&Rehearsal>,
     extensions: &Extensions<S>,

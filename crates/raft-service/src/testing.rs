@@ -1,17 +1,13 @@
 //! Tests a service without threads, sockets and disks. Enable the feature `testing` in your `[dev-dependencies]`.
 //!
-//! This module re-exports all of [`raft_replica::testing`]. It adds functions that create a simulation which knows the
+//! This module re-exports all of [`raft_replica::testing`]. It adds a function that creates a simulation which knows the
 //! `check` of your service. The simulation then tries only those [extreme variants](Simulation#extreme-variants) of a
 //! command that `check` accepts, since a client could not get any others applied.
 
 use std::fmt::Debug;
 
 pub use raft_replica::testing::*;
-#[cfg(feature = "redb")]
-use raft_replica::{OnDisk, redb::ReadTransaction};
 
-#[cfg(feature = "redb")]
-use crate::disk_service::DiskService;
 use crate::service::Service;
 
 /// Returns a [`Simulation`] of a service. `service` returns the first state, and `command` a random command for a state.
@@ -57,16 +53,4 @@ where
     S: Service<Command: Debug, Response: Debug> + PartialEq + Debug,
 {
     Simulation::new(service, command).check(S::check)
-}
-
-/// Returns a [`DiskSimulation`] of a service on disk. `command` returns a random command for a state.
-#[cfg(feature = "redb")]
-pub fn disk_simulation<D>(
-    service: OnDisk<D>,
-    command: impl Fn(&ReadTransaction, &mut Rng) -> D::Command + 'static,
-) -> DiskSimulation<D>
-where
-    D: DiskService<Command: Debug, Response: Debug>,
-{
-    DiskSimulation::new(service, command).check(D::check)
 }

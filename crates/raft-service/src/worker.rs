@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use raft_replica::{Pid, Replica, large_stack_thread};
 use tokio::sync::watch;
 
-use crate::any_service::AnyService;
 use crate::api::Leader;
 use crate::error::{Context, Error};
+use crate::service::Service;
 use crate::stop::Stop;
 
 /// The handle that a [worker](crate::Program::worker) uses to reach its server. A worker is a thread that runs on each
@@ -83,14 +83,14 @@ use crate::stop::Stop;
 ///
 /// The blocking methods of this type return as soon as the worker must stop. Those of the replica do not, so they keep
 /// working for the last delivery.
-pub struct Worker<S: AnyService> {
+pub struct Worker<S: Service> {
     pid: Pid,
     replica: Arc<Replica<S>>,
     leader: Leader,
     stop: Stop,
 }
 
-impl<S: AnyService> Worker<S> {
+impl<S: Service> Worker<S> {
     /// Returns this server's replica. Commands that you propose through it skip `check`.
     pub fn replica(&self) -> &Replica<S> {
         &self.replica
@@ -101,7 +101,7 @@ impl<S: AnyService> Worker<S> {
     ///
     /// `find` sees every command that was answered before this call, and runs again after each change. As in
     /// [`Replica::wait_for`], it should be quick, and must not call the replica.
-    pub fn wait_as_leader<R>(&self, find: impl FnMut(&S::View) -> Option<R>) -> Option<R> {
+    pub fn wait_as_leader<R>(&self, find: impl FnMut(&S) -> Option<R>) -> Option<R> {
         let found = async {
             tokio::select! {
                 biased;
@@ -122,7 +122,7 @@ impl<S: AnyService> Worker<S> {
         self.stop.is_requested()
     }
 
-    async fn find_as_leader<R>(&self, mut find: impl FnMut(&S::View) -> Option<R>) -> R {
+    async fn find_as_leader<R>(&self, mut find: impl FnMut(&S) -> Option<R>) -> R {
         loop {
             self.leader.wait_until(|leader| leader == Some(self.pid)).await;
             tokio::select! {
@@ -136,7 +136,7 @@ impl<S: AnyService> Worker<S> {
     }
 }
 
-impl<S: AnyService> fmt::Debug for Worker<S> {
+impl<S: Service> fmt::Debug for Worker<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Worker").field("pid", &self.pid).finish_non_exhaustive()
     }
@@ -144,7 +144,7 @@ impl<S: AnyService> fmt::Debug for Worker<S> {
 
 /// The name and the function that the user passed to `Program::worker`. Each server in the process starts its own
 /// thread that runs this function.
-pub(crate) struct WorkerSpec<S: AnyService> {
+pub(crate) struct WorkerSpec<S: Service> {
     pub name: String,
     pub work: Arc<Work<S>>,
 }
@@ -165,7 +165,7 @@ pub(crate) struct Workers {
 }
 
 impl Workers {
-    pub(crate) fn start<S: AnyService>(
+    pub(crate) fn start<S: Service>(
         &self,
         spec: &WorkerSpec<S>,
         pid: Pid,

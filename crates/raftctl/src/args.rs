@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::error::ErrorKind;
-use clap::{ArgGroup, CommandFactory, Parser, Subcommand, ValueEnum, ValueHint};
+use clap::{ArgGroup, CommandFactory, Parser, Subcommand, ValueHint};
 use clap_complete::Shell;
 use raft_config_edit::Keygen;
 use raft_replica::admin::Client;
-use raft_replica::backup::{MachineKind, RestoreTime};
+use raft_replica::backup::RestoreTime;
 use raft_replica::{Pid, PublicKey};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -183,16 +183,6 @@ Examples:
   raftctl rehearse latest.backup --old ./board --new target/release/board
   raftctl rehearse latest.backup --old ./board --new ./fixed --accept state.jobs -- --relay mail:25")]
     Rehearse(Rehearse),
-    /// Write the state of a state machine on disk as a plain redb database file
-    ///
-    /// The file contains the state at the last checkpoint. The command fails if later commands follow that checkpoint,
-    /// because only your program can apply them. So stop the clients and run `raftctl snapshot` first.
-    #[cfg(feature = "redb")]
-    #[command(after_help = "\
-Examples:
-  raftctl export monday.backup --to orders.redb
-  raftctl -d data/1 export --to orders.redb")]
-    Export(Export),
     /// Verify and describe a backup, or the data directory of a stopped server
     ///
     /// This changes nothing. The exit status is 1 if the file or the directory is corrupt.
@@ -204,15 +194,6 @@ Examples:
         #[arg(value_hint = ValueHint::FilePath)]
         file: Option<Location>,
     },
-    /// Shrink the database of a stopped server after many deletions
-    ///
-    /// This merges partly filled pages of the database, which a running server never does. It works in place, and a
-    /// crash loses no data. Take a snapshot before you stop the server, so that the latest deletions count.
-    #[command(after_help = "\
-Example:
-  raftctl -d data/1 snapshot && raftctl -d data/1 can-stop && systemctl stop documents
-  raftctl -d data/1 compact && systemctl start documents")]
-    Compact,
     /// Create, rotate and retire keys
     #[command(after_help = "\
 Examples:
@@ -286,12 +267,13 @@ pub struct Restore {
     /// Drop the commands without asking
     #[arg(short, long, requires = "before")]
     pub yes: bool,
-    /// Drop the whole state, and prepare the directory for this kind of state machine
+    /// Drop the whole state
     ///
-    /// Use this when you migrate to a new program by sending it the old state as commands. The new cluster starts
+    /// Use this to empty a cluster, or to migrate to a new program by sending it the old state as
+    /// commands. The new cluster starts
     /// empty, but reuses no log index of the old cluster, and refuses the old cluster's request ids.
-    #[arg(long, value_name = "KIND", conflicts_with = "before")]
-    pub without_state: Option<Kind>,
+    #[arg(long, conflicts_with = "before")]
+    pub without_state: bool,
     /// Restore into a temporary directory beside the data directory, and delete the result
     ///
     /// This finds a corrupt backup, a wrong option or a lack of space while the old cluster is still running.
@@ -299,22 +281,6 @@ pub struct Restore {
     pub dry_run: bool,
     #[command(flatten)]
     pub time: TimeOptions,
-}
-
-/// Where a program keeps its state.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Kind {
-    InMemory,
-    OnDisk,
-}
-
-impl From<Kind> for MachineKind {
-    fn from(kind: Kind) -> Self {
-        match kind {
-            Kind::InMemory => Self::InMemory,
-            Kind::OnDisk => Self::OnDisk,
-        }
-    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -389,23 +355,6 @@ pub enum Location {
     /// Standard input or output.
     Standard,
     File(PathBuf),
-}
-
-#[cfg(feature = "redb")]
-#[derive(Debug, clap::Args)]
-pub struct Export {
-    /// A backup, a data directory, or - for standard input [default: the data directory]
-    #[arg(value_name = "FILE_OR_DIRECTORY", value_hint = ValueHint::AnyPath)]
-    pub source: Option<Location>,
-    /// The file to write
-    #[arg(long = "to", value_name = "FILE", value_hint = ValueHint::FilePath)]
-    pub file: PathBuf,
-    /// Replace an existing file
-    #[arg(long)]
-    pub force: bool,
-    /// Write the checkpoint even if later commands follow it
-    #[arg(long)]
-    pub allow_incomplete: bool,
 }
 
 /// A backup that is more than a minute in the future needs one of these options.

@@ -116,8 +116,8 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
     if let Some(index) = before {
         options = options.before(index);
     }
-    if let Some(kind) = args.without_state {
-        options = options.without_state(kind.into());
+    if args.without_state {
+        options = options.without_state();
     }
     let reader = with_progress(open(&args.file)?, "restoring")?;
     let temporary = if args.dry_run { Some(temporary_directory_beside(directory)?) } else { None };
@@ -150,8 +150,8 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
         format!("Start server {pid} in {directory}, and the others with empty directories");
     let extent = match (before, args.without_state) {
         (Some(index), _) => format!(" the entries before index {index}"),
-        (None, Some(_)) => " without the state".to_owned(),
-        (None, None) => String::new(),
+        (None, true) => " without the state".to_owned(),
+        (None, false) => String::new(),
     };
     let conclusion = if args.dry_run {
         "The backup can be restored. This was a dry run: nothing has changed.".to_owned()

@@ -9,7 +9,6 @@ use serde_json::json;
 use serde_json::ser::{CompactFormatter, Formatter};
 
 use crate::args::{Args, Location};
-use crate::backup::Stale;
 use crate::output::{escape, warn};
 use crate::source;
 
@@ -32,7 +31,7 @@ impl Filter {
 }
 
 pub fn print(args: &Args, source: Option<&Location>, filter: Filter) -> Result<()> {
-    let result = source::read(args, source, Stale::Allow, |backup| print_backup(backup, filter));
+    let result = source::read(args, source, |backup| print_backup(backup, filter));
     match result {
         // A reader such as `head` closed the pipe.
         Err(error) if error.downcast_ref().is_some_and(is_broken_pipe) => Ok(()),

@@ -6,10 +6,7 @@
 mod args;
 mod backup;
 mod change;
-mod compact;
 mod config;
-#[cfg(feature = "redb")]
-mod export;
 mod init;
 mod log;
 mod member;
@@ -88,11 +85,8 @@ fn run(args: &Args) -> Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
         Command::Rehearse(rehearse) => rehearse::run(rehearse)?,
-        #[cfg(feature = "redb")]
-        Command::Export(export) => export::write(args, export)?,
         Command::Inspect { file: Some(file) } => backup::inspect_file(file)?,
         Command::Inspect { file: None } => backup::inspect_directory(args.directory()?)?,
-        Command::Compact => compact::run(args.directory()?)?,
         Command::Keygen(_) | Command::Completions { .. } if args.json => {
             return Err(wrong_use("this command has no output in JSON").into());
         }

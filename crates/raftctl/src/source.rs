@@ -10,19 +10,17 @@ use raft_replica::admin::{AdminError, Client};
 use raft_replica::{BackupError, BackupInfo, backup};
 
 use crate::args::{Args, Location};
-use crate::backup::Stale;
 
 /// Calls `consume` with a backup stream. If `location` is a directory, a new backup of that directory is made on the
 /// fly. If `location` is `None`, the directory given with `-d` is used.
 pub fn read<T>(
     args: &Args,
     location: Option<&Location>,
-    stale: Stale,
     consume: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
     match location {
-        None => read_directory(args, args.directory()?, stale, consume),
-        Some(Location::File(path)) if path.is_dir() => read_directory(args, path, stale, consume),
+        None => read_directory(args, args.directory()?, consume),
+        Some(Location::File(path)) if path.is_dir() => read_directory(args, path, consume),
         Some(location) => consume(&mut crate::backup::open(location)?),
     }
 }
@@ -31,12 +29,11 @@ pub fn read<T>(
 fn read_directory<T>(
     args: &Args,
     directory: &Path,
-    stale: Stale,
     consume: impl FnOnce(&mut dyn Read) -> Result<T>,
 ) -> Result<T> {
     let client = args.client_in(directory);
     let (mut reader, writer) = UnixStream::pair().context("cannot create a pipe")?;
-    let producer = thread::Builder::new().spawn(move || write_backup(&client, stale, writer));
+    let producer = thread::Builder::new().spawn(move || write_backup(&client, writer));
     let producer = producer.context("cannot start a thread")?;
     let consumed = consume(&mut reader);
     drop(reader);
@@ -59,12 +56,9 @@ fn is_truncated(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(BackupError::NotABackup | BackupError::Corrupt(_)))
 }
 
-fn write_backup(client: &Client, stale: Stale, mut to: UnixStream) -> Result<BackupInfo> {
+fn write_backup(client: &Client, mut to: UnixStream) -> Result<BackupInfo> {
     match client.backup(&mut to) {
-        Err(AdminError::NotRunning(directory)) => Ok(match stale {
-            Stale::Refuse => backup::from_directory(&directory, to)?,
-            Stale::Allow => backup::from_stale_directory(&directory, to)?,
-        }),
+        Err(AdminError::NotRunning(directory)) => Ok(backup::from_stale_directory(&directory, to)?),
         result => Ok(result?),
     }
 }

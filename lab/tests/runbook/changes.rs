@@ -10,13 +10,12 @@ use harness::poll;
 use lab::jobs::Command;
 use raft_service_client::{Error, ProposeError};
 
-use crate::queue::{
-    CORRECTED, Client, ON_DISK, SCRIPT, SHOP, WRONG_IDS, client, stage_release, with_queue,
-};
+use crate::queue::{CORRECTED, Client, SCRIPT, SHOP, WRONG_IDS, client, stage_release, with_queue};
 use crate::site::{Site, procedure};
 
 /// The headings of the runbook that only this module follows.
-pub const HEADINGS: [&str; 4] = ["Find the command", "Go back", "Rehearse the fix", "Move to disk"];
+pub const HEADINGS: [&str; 4] =
+    ["Find the command", "Go back", "Rehearse the fix", "Migrate the state"];
 
 /// Limits each client to 50 writes per second.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
@@ -129,20 +128,15 @@ fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
 }
 
 #[test]
-fn a_move_to_disk_keeps_each_job_under_its_id() {
+fn a_migration_keeps_each_job_under_its_id() {
     with_load(|site, load| {
-        stage_release(site, ON_DISK);
+        stage_release(site, CORRECTED);
         site.run(&format!("install /dev/stdin copy-state <<'END'\n{COPY_STATE}END"));
-        site.follow("Move to disk");
-        site.run("for pid in 1 2 3; do on $pid \"ls $data/*.database\"; done");
+        site.follow("Migrate the state");
 
         // A cluster that began at index 1 would overwrite the old jobs now.
         load.await_further_writes();
         assert_eq!(load.missing_jobs(), BTreeSet::new());
-
-        // The rehearsal compares tables on disk too.
-        let report = site.run("./cluster rehearse $name");
-        assert!(report.contains("The rehearsal has passed"), "{report}");
     });
 }
 

@@ -13,7 +13,6 @@ pub const SCRIPT: &str = "the-token-of-a-faulty-script";
 
 pub const CORRECTED: &str = env!("CARGO_BIN_EXE_jobs-corrected");
 pub const WRONG_IDS: &str = env!("CARGO_BIN_EXE_jobs-wrong-ids");
-pub const ON_DISK: &str = env!("CARGO_BIN_EXE_jobs-on-disk");
 
 /// Runs a test with a new cluster of the first release.
 pub fn with_queue(test: impl FnOnce(&Site)) {

@@ -15,7 +15,7 @@ use tempfile::TempDir;
 const RUNBOOK: [&str; 8] = [
     include_str!("../../../docs/operating/deploying.md"),
     include_str!("../../../docs/operating/upgrading.md"),
-    include_str!("../../../docs/operating/move-to-disk.md"),
+    include_str!("../../../docs/operating/migrating.md"),
     include_str!("../../../docs/operating/routine.md"),
     include_str!("../../../docs/operating/backups.md"),
     include_str!("../../../docs/operating/recovery.md"),

@@ -13,12 +13,7 @@
 //!    same term. By Log Matching (Ongaro's thesis, §3.5), the logs are identical up to there. If the base was taken
 //!    from a stopped server, it may continue with entries that were never committed. Their terms differ from the terms
 //!    in the server's log, so they are dropped.
-//! 2. *At the joint.* A matching term does not prove that the server's entry ends at the same index. An entry is a
-//!    batch of commands with one index each, and a checkpoint or a restore can truncate a batch without changing its
-//!    term. A truncated batch is either the last entry of its backup, or it comes just before a restore, in which case
-//!    both logs contain the same truncated batch. So only the base's last entry is in doubt. It is kept only if the
-//!    server's log ends there too, or if the server's next entry begins right after it.
-//! 3. *After the joint.* The history may also contain uncommitted entries that a later leader replaced. [`History`]
+//! 2. *After the joint.* The history may also contain uncommitted entries that a later leader replaced. [`History`]
 //!    skips them: it returns an entry only if its term is the one that the server's snapshot records for that index.
 //!
 //! The server's log must be at least as up-to-date as the base (§3.6.1). Otherwise step 1 could drop committed entries.
@@ -58,42 +53,29 @@ pub(super) fn write(
     if earlier.last > own.last {
         return Err(BackupError::BehindBase);
     }
-    let manifest = Manifest {
-        machine: earlier.machine,
-        snapshot: earlier.snapshot,
-        snapshot_index: earlier.snapshot_index,
-        database_bytes: earlier.database_bytes,
-        ..own
-    };
+    let manifest = Manifest { snapshot: earlier.snapshot, ..own };
     let mut writer = Writer::new(manifest, to)?;
     writer.copy_snapshot(&mut base)?;
 
     // The server's log must agree with everything that the base's snapshot includes, because those commands are
-    // committed and cannot be dropped. That also applies to a batch of which the snapshot includes only the first
-    // commands.
+    // committed and cannot be dropped.
     let snapshot = base.state();
-    let last_applied = snapshot.unfinished_entry().map_or(snapshot.last, |batch| batch.id);
-    if log.contradicts(last_applied) {
+    if log.contradicts(snapshot.last) {
         return Err(BackupError::BehindBase);
     }
     let mut output = Output { writer, replay: Validator::after(snapshot.clone()) };
-    copy_up_to_joint(base, &mut log, &mut output)?;
+    copy_up_to_joint(base, &log, &mut output)?;
     copy_after_joint(&mut log, &mut output)?;
     output.finish(&log.end)
 }
 
 fn copy_up_to_joint(
     mut base: Reader<impl Read>,
-    log: &mut ServerLog<impl Files>,
+    log: &ServerLog<impl Files>,
     output: &mut Output<impl Write>,
 ) -> Result<(), BackupError> {
     while let Some(next) = base.next_entry().map_err(BackupError::in_base)? {
-        let id = next.entry.id;
-        if log.contradicts(id) {
-            break;
-        }
-        let may_be_shortened = id == base.manifest().last;
-        if may_be_shortened && !log.can_continue_after(id.index)? {
+        if log.contradicts(next.entry.id) {
             break;
         }
         output.append(next.entry)?;
@@ -147,11 +129,6 @@ impl<F: Files> ServerLog<F> {
     fn contradicts(&self, id: LogId) -> bool {
         let own = self.end.terms.id(id.index);
         id.index > self.end.last.index || own.is_some_and(|own| own != id)
-    }
-
-    /// Returns whether this log either ends at `index`, or can provide an entry that begins right after `index`.
-    fn can_continue_after(&mut self, index: Index) -> Result<bool, BackupError> {
-        Ok(index == self.end.last.index || self.entry_after(index)?.is_some())
     }
 
     /// Returns the entry that begins right after `index`, or `None` if no such entry is available. Entries that end at

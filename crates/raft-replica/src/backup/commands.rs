@@ -5,14 +5,11 @@ use std::time::SystemTime;
 use std::{fmt, vec};
 
 use super::BackupError;
-#[cfg(feature = "redb")]
-use super::database::read_request_rows;
 use super::format::Reader;
 use super::validator::CheckedEntry;
 use crate::entry::Payload;
 use crate::machine::{CommandOutcome, RequestLimits, RequestReplay, SnapshotHeader};
 use crate::request_id::RequestId;
-use crate::storage::RequestRows;
 
 /// A command in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +32,7 @@ pub struct LoggedCommands<R> {
     /// `None` after the end of the backup, or after an error.
     backup: Option<Reader<R>>,
     decoder: EntryDecoder,
+    first_index: u64,
     /// The remaining commands of the current entry.
     batch: vec::IntoIter<LoggedCommand>,
 }
@@ -42,17 +40,16 @@ pub struct LoggedCommands<R> {
 impl<R: Read> LoggedCommands<R> {
     pub(crate) fn new(from: R, limits: RequestLimits) -> Result<Self, BackupError> {
         let mut backup = Reader::new(from)?;
-        while backup.next_block()?.is_some() {}
-        let has_database = backup.manifest().database_bytes > 0;
-        let rows = if has_database { read_request_rows(&mut backup)? } else { Vec::new() };
-        let decoder = EntryDecoder::new(backup.state(), rows, limits)?;
-        Ok(Self { backup: Some(backup), decoder, batch: vec::IntoIter::default() })
+        backup.skip_snapshot()?;
+        let decoder = EntryDecoder::new(backup.state(), limits);
+        let first_index = backup.state().entry_index(backup.state().last.index.next());
+        Ok(Self { backup: Some(backup), decoder, first_index, batch: vec::IntoIter::default() })
     }
 
     /// Returns the first index after the snapshot. Commands with a lower index cannot be listed, because the backup
     /// contains only their effects on the state.
     pub fn first_index(&self) -> u64 {
-        self.decoder.first_index
+        self.first_index
     }
 
     fn next_command(&mut self) -> Result<Option<LoggedCommand>, BackupError> {
@@ -82,35 +79,20 @@ impl<R: Read> Iterator for LoggedCommands<R> {
 impl<R> fmt::Debug for LoggedCommands<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LoggedCommands")
-            .field("first_index", &self.decoder.first_index)
+            .field("first_index", &self.first_index)
             .finish_non_exhaustive()
     }
-}
-
-#[cfg(not(feature = "redb"))]
-fn read_request_rows(_: &mut Reader<impl Read>) -> Result<RequestRows, BackupError> {
-    Err(BackupError::Read(crate::storage::error::needs_redb()))
 }
 
 /// Extracts the commands from the entries after a snapshot, and determines the outcome of each command. The caller must
 /// pass in every entry, in log order, because an outcome depends on the request ids of earlier commands.
 pub(super) struct EntryDecoder {
     requests: RequestReplay,
-    /// The first `Entry::index` after the snapshot.
-    first_index: u64,
 }
 
 impl EntryDecoder {
-    pub(super) fn new(
-        snapshot: &SnapshotHeader,
-        rows: RequestRows,
-        limits: RequestLimits,
-    ) -> Result<Self, BackupError> {
-        let Some(requests) = RequestReplay::new(snapshot, rows, limits) else {
-            return Err(BackupError::Invalid("its table of request ids is malformed"));
-        };
-        let first_index = snapshot.entry_index(snapshot.last_applied().next());
-        Ok(Self { requests, first_index })
+    pub(super) fn new(snapshot: &SnapshotHeader, limits: RequestLimits) -> Self {
+        Self { requests: RequestReplay::new(snapshot, limits) }
     }
 
     /// Processes the next entry. Returns how many of its commands have the outcome `Applied` and an `Entry::index` of
@@ -131,11 +113,6 @@ impl EntryDecoder {
         let if_new = if is_premature { CommandOutcome::Refused } else { CommandOutcome::Applied };
         let mut commands = Vec::new();
         for (index, item) in checked.indexes.clone().zip(checked.items()) {
-            // Skip the commands that the snapshot already includes. This happens if a checkpoint was taken in the
-            // middle of the first batch.
-            if index < self.first_index {
-                continue;
-            }
             commands.push(LoggedCommand {
                 index,
                 time: checked.entry.time.to_system_time(),

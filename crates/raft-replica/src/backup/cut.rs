@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use super::BackupError;
 use super::validator::CheckedEntry;
 use crate::entry::LogEntry;
-use crate::id::{Index, MachineKind};
+use crate::id::Index;
 use crate::machine::{SnapshotHeader, is_from_the_future};
 use crate::request_id::RequestId;
 use crate::timestamp::Timestamp;
@@ -26,8 +26,8 @@ pub(crate) enum Extent {
     Everything,
     /// Keeps the snapshot, and the entries before this `Entry::index`.
     Before(u64),
-    /// Keeps neither the snapshot nor any entry. The value is the kind of state machine that the new cluster runs.
-    NoState(MachineKind),
+    /// Keeps neither the snapshot nor any entry.
+    NoState,
 }
 
 /// Describes the point at which the kept part of a backup ends. The new cluster continues from there.
@@ -57,14 +57,14 @@ pub(super) struct Cutter {
 impl Cutter {
     /// Creates a cutter for the entries that follow `snapshot`.
     pub(super) fn new(extent: Extent, snapshot: &SnapshotHeader, now: Timestamp) -> Self {
-        let index = snapshot.entry_index(snapshot.last_applied());
+        let index = snapshot.entry_index(snapshot.last.index);
         let cut = Cut {
             last_kept: snapshot.last.index,
             version: snapshot.sessions.version(),
             request_floor: None,
         };
         let mut cutter = Self { extent, now, seen: index + 1..=index, is_dropping: false, cut };
-        if let Extent::NoState(_) = extent {
+        if extent == Extent::NoState {
             cutter.is_dropping = true;
             cutter.cut.last_kept = Index::ZERO;
             cutter.refuse(snapshot.greatest_request_id());
@@ -97,7 +97,7 @@ impl Cutter {
         }
         // The new cluster takes the version of the last kept entry. A restore without state keeps no entry, and takes
         // the version at the end of the backup, because the new program is a successor of the latest one.
-        if kept.is_some() || matches!(self.extent, Extent::NoState(_)) {
+        if kept.is_some() || self.extent == Extent::NoState {
             self.cut.version = next.version;
         }
         kept

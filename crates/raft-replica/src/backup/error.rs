@@ -91,18 +91,6 @@ pub enum BackupError {
         "this server lacks entries that the base backup contains; back up a server that is up to date"
     )]
     BehindBase,
-    /// The backup contains no database to export, for this reason.
-    #[error("the backup has no database: {0}")]
-    NoDatabase(&'static str),
-    /// The file of an export cannot be written.
-    #[error("cannot write the exported database: {0}")]
-    Export(io::Error),
-    /// The backup's database cannot be copied to a temporary file. `raftctl log` needs that copy to read the request
-    /// ids.
-    #[error(
-        "cannot copy the backup's database to a temporary file: {0}; set TMPDIR to a larger disk"
-    )]
-    TemporaryFile(io::Error),
     /// Another process uses this data directory.
     #[error("the data directory {0} is in use; stop its server first")]
     InUse(PathBuf),
@@ -164,6 +152,6 @@ impl BackupError {
     /// Returns whether this error could mean that the server's snapshot is corrupt. If so, a running server verifies
     /// the snapshot.
     pub(crate) fn suggests_corruption(&self) -> bool {
-        matches!(self, Self::Directory(error) if error.kind() != io::ErrorKind::StorageFull)
+        matches!(self, Self::Directory(_))
     }
 }

@@ -40,7 +40,7 @@ pub(crate) fn forge(backup: &[u8], random: &mut Rng) -> Vec<u8> {
     }
     let mut forged = Vec::new();
     let entries = forgery.entries.into_iter().map(Ok);
-    format::write(forgery.manifest, content.as_deref(), None, entries, &mut forged).unwrap();
+    format::write(forgery.manifest, content.as_deref(), entries, &mut forged).unwrap();
     forged
 }
 
@@ -117,8 +117,6 @@ impl Forgery {
             end.apply(entry);
         }
         self.manifest.snapshot = self.header.as_ref().map(|header| header.last);
-        self.manifest.snapshot_index =
-            self.header.as_ref().map_or(Index::ZERO, SnapshotHeader::last_applied);
         self.manifest.last = end.last;
         self.manifest.time = end.time;
         self.manifest.version = end.sessions.version();

@@ -1,10 +1,9 @@
-//! The format of a backup. It begins with the bytes `RAFT:BAK`, followed by the [records](record) listed below. The
+//! The format of a backup. It begins with the bytes `RAFT#BAK`, followed by the [records](record) listed below. The
 //! checksum of each record is the seed for the checksum of the next one.
 //!
 //! 1. The version of the format.
 //! 2. The [`Manifest`].
-//! 3. If there is a snapshot: its content, split into blocks and terminated by an empty block. For a state machine on
-//!    disk, the blocks contain only the snapshot header, and the [pieces](Piece) of the database follow them.
+//! 3. If there is a snapshot: its content, split into blocks and terminated by an empty block.
 //! 4. Each entry after the snapshot, up to the last entry that the manifest names.
 
 use std::fmt::Debug;
@@ -15,23 +14,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::manifest::Manifest;
-use super::validator::{self, CheckedEntry, Validator};
+use super::validator::{CheckedEntry, Validator};
 use super::{BackupError, BackupInfo};
 use crate::encoding::Slice;
 use crate::entry::LogEntry;
-use crate::id::MachineKind;
 use crate::machine::SnapshotHeader;
-use crate::storage::Pieces;
-use crate::storage::piece::Piece;
 use crate::storage::record::{self, Record};
 
-const MAGIC: &[u8] = b"RAFT:BAK";
+const MAGIC: &[u8] = b"RAFT#BAK";
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 64 << 10;
 
 /// The magic bytes of the formats that were used before the first release. Such a backup is rejected as format version
 /// 0.
-const UNRELEASED_MAGICS: [&[u8]; 3] = [b"RAFTBKUP", b"RAFTBACK", b"RAFT-BAK"];
+const UNRELEASED_MAGICS: [&[u8]; 4] = [b"RAFTBKUP", b"RAFTBACK", b"RAFT-BAK", b"RAFT:BAK"];
 
 /// The maximum size of a record, which is larger than the largest command. The limit keeps a corrupt length field from
 /// making the reader allocate more memory than this.
@@ -46,16 +42,12 @@ impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
 pub(super) fn write(
     manifest: Manifest,
     snapshot: Option<impl Read>,
-    database: Option<&dyn Pieces>,
     entries: impl Iterator<Item = io::Result<LogEntry>>,
     to: impl Write,
 ) -> Result<BackupInfo, BackupError> {
     let mut writer = Writer::new(manifest, to)?;
     if let Some(content) = snapshot {
         writer.records.write_blocks(content)?;
-    }
-    if let Some(database) = database {
-        writer.records.write_database(database)?;
     }
     for entry in entries {
         writer.write_entry(&entry.map_err(BackupError::Directory)?)?;
@@ -94,9 +86,6 @@ impl<W: Write> Writer<W> {
             self.records.write(&Slice(block))?;
         }
         self.records.write(&Slice(Bytes::new()))?;
-        while let Some(piece) = base.next_piece().map_err(BackupError::in_base)? {
-            self.records.write(&piece)?;
-        }
         Ok(())
     }
 
@@ -111,10 +100,9 @@ impl<W: Write> Writer<W> {
 }
 
 /// Reads a backup, and returns only data whose checksum is correct. The caller must read the parts in order: the blocks
-/// of the snapshot, then the pieces of the database, then the entries.
+/// of the snapshot, then the entries.
 ///
-/// `verify` and `restore` both read through this type, so they apply the same checks. The exception is the pages of a
-/// database, which this type does not check. A restore checks them separately.
+/// `verify` and `restore` both read through this type, so they apply the same checks.
 pub(crate) struct Reader<R> {
     records: Records<BufReader<R>>,
     manifest: Manifest,
@@ -122,8 +110,6 @@ pub(crate) struct Reader<R> {
     /// Buffers the first blocks of the snapshot until they contain the complete header. This is `None` once the header
     /// has been decoded.
     beginning: Option<Vec<u8>>,
-    /// How many bytes of the database remain to be read.
-    database_bytes: u64,
     validator: Validator,
 }
 
@@ -144,10 +130,8 @@ impl<R: Read> Reader<R> {
             return Err(BackupError::UnknownFormat(version));
         }
         let manifest: Manifest = records.read()?;
-        validator::check_manifest(&manifest)?;
         Ok(Self {
             records,
-            database_bytes: manifest.database_bytes,
             has_blocks: manifest.snapshot.is_some(),
             beginning: Some(Vec::new()),
             validator: Validator::default(),
@@ -157,11 +141,6 @@ impl<R: Read> Reader<R> {
 
     pub(super) fn manifest(&self) -> &Manifest {
         &self.manifest
-    }
-
-    /// Returns the kind of machine that can use the backup.
-    pub(crate) fn machine(&self) -> MachineKind {
-        self.manifest.machine
     }
 
     pub(super) fn next_block(&mut self) -> Result<Option<Bytes>, BackupError> {
@@ -180,20 +159,9 @@ impl<R: Read> Reader<R> {
         Ok(self.has_blocks.then_some(block))
     }
 
-    pub(super) fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
-        if self.database_bytes == 0 {
-            return Ok(None);
-        }
-        let piece: Piece = self.records.read()?;
-        let left = self.database_bytes.checked_sub(piece.length);
-        self.database_bytes = left.ok_or(BackupError::Invalid("its database exceeds its size"))?;
-        Ok(Some(piece))
-    }
-
     /// Reads and discards the rest of the snapshot, verifying its checksums.
     pub(super) fn skip_snapshot(&mut self) -> Result<(), BackupError> {
         while self.next_block()?.is_some() {}
-        while self.next_piece()?.is_some() {}
         Ok(())
     }
 
@@ -244,16 +212,6 @@ impl<W: Write> Records<W> {
         self.checksum = record::append(value, self.checksum, &mut self.buffer);
         self.offset += self.buffer.len() as u64;
         self.stream.write_all(&self.buffer).map_err(BackupError::Write)
-    }
-
-    fn write_database(&mut self, database: &dyn Pieces) -> Result<(), BackupError> {
-        // Send the buffered data now, because preparing the first piece can take a while. A client of the admin socket
-        // switches to a longer timeout once it has received some data.
-        self.stream.flush().map_err(BackupError::Write)?;
-        for piece in database.read_all() {
-            self.write(&piece.map_err(BackupError::Directory)?)?;
-        }
-        Ok(())
     }
 
     fn write_blocks(&mut self, mut content: impl Read) -> Result<(), BackupError> {

@@ -61,17 +61,8 @@ impl BackupInfo {
     }
 
     pub(super) fn new(manifest: Manifest, size: u64) -> Self {
-        let Manifest {
-            pid,
-            member,
-            snapshot_index,
-            last,
-            time,
-            membership,
-            version,
-            corruption,
-            ..
-        } = manifest;
+        let Manifest { pid, member, snapshot, last, time, membership, version, corruption } =
+            manifest;
         let describe = |(&id, &Member { pid, .. }): (&MemberId, &Member)| {
             let url = membership.address(pid)?.url.clone();
             Some(BackupMember { pid, voter: membership.is_voter(id), url })
@@ -84,7 +75,7 @@ impl BackupInfo {
             cluster_id: (last.index > Index::ZERO)
                 .then(|| format!("{:016x}", membership.cluster.0)),
             members,
-            snapshot: snapshot_index.position(),
+            snapshot: snapshot.unwrap_or_default().index.position(),
             index: last.index.position(),
             term: last.term.0,
             time: time.to_system_time(),

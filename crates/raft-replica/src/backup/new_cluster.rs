@@ -5,21 +5,19 @@
 //! time and the term must never go back, so they continue from the end of the whole backup, including the dropped
 //! entries.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 
 use super::commands::EntryDecoder;
 use super::cut::{Cut, Cutter, Extent};
 use super::format::Reader;
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
-use crate::data_directory;
 use crate::entry::{HardState, LogEntry, Payload};
-use crate::id::{ClusterId, LogId, MachineKind, SnapshotId, Term};
+use crate::id::{ClusterId, LogId, Term};
 use crate::machine::{RequestLimits, SnapshotHeader};
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
 use crate::secret::Secret;
-use crate::storage::error::needs_redb;
-use crate::storage::{Files, Import, Owner, SharedStore, WriteError};
+use crate::storage::{Files, Import, Owner, WriteError};
 use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 /// How many bytes of entries are written at once.
@@ -82,10 +80,10 @@ impl NewCluster {
         directory: F,
     ) -> Result<Prepared<F>, BackupError> {
         self.check(backup.manifest())?;
-        let mut import = data_directory::import(directory, &self.first)?;
+        let mut import = Import::begin(directory, &self.first)?;
         match self.extent {
             Extent::Everything | Extent::Before(_) => copy_snapshot(&mut backup, &mut import)?,
-            Extent::NoState(_) => backup.skip_snapshot()?,
+            Extent::NoState => backup.skip_snapshot()?,
         }
         let dropped_commands = self.write_log(&mut backup, &mut import)?;
         let info = backup.finish()?;
@@ -117,10 +115,9 @@ impl NewCluster {
     ) -> Result<u64, BackupError> {
         let mut counter = match self.extent {
             Extent::Before(index) => {
-                let rows = import.snapshots.request_rows().map_err(BackupError::Directory)?;
-                Some((EntryDecoder::new(backup.state(), rows, self.request_limits)?, index))
+                Some((EntryDecoder::new(backup.state(), self.request_limits), index))
             }
-            Extent::Everything | Extent::NoState(_) => None,
+            Extent::Everything | Extent::NoState => None,
         };
         let mut dropped_commands = 0;
         let old = backup.manifest();
@@ -197,45 +194,11 @@ fn copy_snapshot(
     import: &mut Import<impl Files>,
 ) -> Result<(), BackupError> {
     let Some(last) = backup.manifest().snapshot else { return Ok(()) };
-    match backup.machine() {
-        MachineKind::InMemory => copy_file(backup, last, &import.snapshots)?,
-        MachineKind::OnDisk => copy_database(backup, last, &import.snapshots)?,
-    }
-    import.wal.compact(last);
-    Ok(())
-}
-
-fn copy_file(
-    backup: &mut Reader<impl Read>,
-    last: LogId,
-    snapshots: &SharedStore<impl Files>,
-) -> Result<(), BackupError> {
-    let mut file = snapshots.create(last).map_err(BackupError::Directory)?;
+    let mut file = import.snapshots.create(last).map_err(BackupError::Directory)?;
     while let Some(block) = backup.next_block()? {
         file.write_all(&block).map_err(BackupError::Directory)?;
     }
     file.finish().map_err(BackupError::Directory)?;
+    import.wal.compact(last);
     Ok(())
-}
-
-fn copy_database(
-    backup: &mut Reader<impl Read>,
-    last: LogId,
-    snapshots: &SharedStore<impl Files>,
-) -> Result<(), BackupError> {
-    if snapshots.machine() != MachineKind::OnDisk {
-        return Err(BackupError::Directory(needs_redb()));
-    }
-    // Skip the blocks. They contain only the snapshot header, which the database also stores in its checkpoint.
-    while backup.next_block()?.is_some() {}
-    let id = SnapshotId { last, size: backup.manifest().database_bytes, nonce: Some(0) };
-    let mut database = snapshots.open_incoming(id).map_err(BackupError::Directory)?;
-    while let Some(piece) = backup.next_piece()? {
-        let offset = database.received();
-        database.write_chunk(offset, &piece.to_chunk()).map_err(BackupError::Directory)?;
-    }
-    database.finish().map_err(|error| match error.kind() {
-        ErrorKind::InvalidData => BackupError::Invalid("its database is corrupt"),
-        _ => BackupError::Directory(error),
-    })
 }

@@ -10,7 +10,7 @@ use super::cut::Extent;
 use super::format::Reader;
 use super::new_cluster::{NewCluster, Prepared, RestoreTime};
 use super::{BackupError, BackupInfo};
-use crate::id::{ClusterId, MachineKind, MemberId};
+use crate::id::{ClusterId, MemberId};
 use crate::machine::RequestLimits;
 use crate::membership::servers_of;
 use crate::secret::Secret;
@@ -70,15 +70,15 @@ impl RestoreOptions {
         self
     }
 
-    /// Drops the whole state, and prepares the directory for this kind of machine. Use this to migrate to a program
-    /// that cannot load the old state: restore without the state, and then propose the old data as commands. This
-    /// replaces an earlier call of [`before`](Self::before).
+    /// Drops the whole state. Use this to empty a cluster, or to migrate to a program that cannot
+    /// load the old state: restore without the state, and then propose the old data as commands.
+    /// This replaces an earlier call of [`before`](Self::before).
     ///
     /// Unlike a cluster that bootstraps, the new one continues `Entry::index` and `Entry::time` from the end of the backup,
     /// so it repeats no id or fencing token of the copied state. It keeps the version and the revoked keys, and answers the
     /// request ids of the old cluster with [`Expired`](crate::ProposeError::Expired) instead of applying their commands again.
-    pub fn without_state(mut self, machine: MachineKind) -> Self {
-        self.extent = Extent::NoState(machine);
+    pub fn without_state(mut self) -> Self {
+        self.extent = Extent::NoState;
         self
     }
 
@@ -104,7 +104,6 @@ impl RestoreOptions {
             first: Owner {
                 pid,
                 cluster_name: config.cluster().map(str::to_owned),
-                machine: self.machine(&backup),
                 new_member: MemberId(random()?),
                 listed_servers: config.pids().len(),
             },
@@ -117,14 +116,6 @@ impl RestoreOptions {
         let created = CreatedDirectories::needed_for(directory);
         let prepared = cluster.prepare(backup, Directory::open(directory)?)?;
         Ok(PreparedRestore { prepared, created })
-    }
-
-    /// Returns the kind of machine that the new cluster runs.
-    pub(crate) fn machine(self, backup: &Reader<impl Read>) -> MachineKind {
-        match self.extent {
-            Extent::Everything | Extent::Before(_) => backup.machine(),
-            Extent::NoState(machine) => machine,
-        }
     }
 }
 

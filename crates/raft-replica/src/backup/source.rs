@@ -10,11 +10,10 @@ use super::format::{self, Entries};
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::consensus::Raft;
-use crate::data_directory;
 use crate::entry::LogEntry;
-use crate::id::{Index, MachineKind, MemberId};
+use crate::id::{Index, MemberId};
 use crate::machine::{SnapshotHeader, StoredSnapshot};
-use crate::storage::{Files, History, Inspection, Recovered, SharedStore, Standing};
+use crate::storage::{self, Files, History, Inspection, Recovered, SnapshotStore, Standing};
 
 /// Consecutive committed entries that were copied from the log of a running server. The copy is cheap, because the
 /// entries share their command bytes with the log.
@@ -39,13 +38,11 @@ impl LogExcerpt {
 
 /// The content of a backup: an open snapshot, and the entries after it.
 ///
-/// This value does not keep the data directory locked. If the snapshot is a database checkpoint, it can be read only
-/// while its server is running, or while the caller holds the lock on the directory.
+/// This value does not keep the data directory locked.
 #[derive(Debug)]
 pub(crate) struct Source {
     pid: Option<Pid>,
     member: MemberId,
-    machine: MachineKind,
     snapshot: Option<StoredSnapshot>,
     entries: Box<dyn Entries>,
     /// The library's state after the last entry.
@@ -62,7 +59,7 @@ impl Source {
     /// the snapshot therefore covers the entries that were missed.
     pub(crate) fn running(
         pid: Pid,
-        snapshots: &SharedStore<impl Files>,
+        snapshots: &SnapshotStore<impl Files>,
         mut excerpt: impl FnMut(Index) -> Option<LogExcerpt>,
     ) -> Result<Self, BackupError> {
         let mut entries: Vec<LogEntry> = Vec::new();
@@ -81,13 +78,13 @@ impl Source {
             return Err(BackupError::Directory(io::Error::new(ErrorKind::NotFound, text)));
         }
         entries.retain(|entry| entry.id.index > start);
-        let (entries, end) = replay(snapshot.as_ref(), entries.into_iter().map(Ok))?;
+        let entries = entries.into_iter().map(Ok);
+        let end = replay(snapshot.as_ref(), entries.clone())?;
         Ok(Self {
             pid: Some(pid),
-            machine: snapshots.machine(),
             member,
             snapshot,
-            entries,
+            entries: Box::new(entries),
             end,
             corruption: None,
             standing: Standing::Current,
@@ -96,13 +93,13 @@ impl Source {
 
     /// Collects all readable data in the directory of a stopped server.
     pub(crate) fn stopped(directory: impl Files) -> Result<Self, BackupError> {
-        let Inspection { pid, recovered, replaced, standing, read_error, machine, snapshots } =
-            data_directory::inspect(directory)?;
+        let Inspection { pid, recovered, replaced, standing, read_error, snapshots } =
+            storage::inspect(directory)?;
         let Recovered { member, snapshot, entries, corruption, .. } = recovered;
         let snapshot = snapshot.map(|id| StoredSnapshot::open(&snapshots, id));
         let snapshot = snapshot.transpose().map_err(BackupError::Directory)?;
         let entries = replaced.chain(entries.into_iter().map(Ok));
-        let (entries, end) = replay(snapshot.as_ref(), entries)?;
+        let end = replay(snapshot.as_ref(), entries.clone())?;
         let corruption = match (corruption, read_error) {
             (Some(corruption), Some(error)) => {
                 Some(format!("{corruption}; the disk reports {error}"))
@@ -111,7 +108,7 @@ impl Source {
             (None, Some(error)) => Some(format!("the disk reports {error}")),
             (None, None) => None,
         };
-        Ok(Self { pid, member, machine, snapshot, entries, end, corruption, standing })
+        Ok(Self { pid, member, snapshot, entries: Box::new(entries), end, corruption, standing })
     }
 
     /// Fails if the data belongs to a server that is no longer a member. Such data may be stale, because the cluster
@@ -140,10 +137,10 @@ impl Source {
     pub(crate) fn write(self, to: impl Write) -> Result<BackupInfo, BackupError> {
         let manifest = self.manifest();
         let Some(StoredSnapshot { header, state, .. }) = self.snapshot else {
-            return format::write(manifest, None::<io::Empty>, None, self.entries, to);
+            return format::write(manifest, None::<io::Empty>, self.entries, to);
         };
-        let content = io::Cursor::new(header.encode()).chain(state.bytes);
-        format::write(manifest, Some(content), state.pieces.as_deref(), self.entries, to)
+        let content = io::Cursor::new(header.encode()).chain(state);
+        format::write(manifest, Some(content), self.entries, to)
     }
 
     /// Writes a backup that [continues](base) the earlier backup `base`. `directory` must be the data directory from
@@ -155,8 +152,8 @@ impl Source {
         to: impl Write,
     ) -> Result<BackupInfo, BackupError> {
         let manifest = self.manifest();
-        // Keep only the terms, and close the server's snapshot, because the backup uses the base's snapshot instead. An
-        // open checkpoint would take extra disk space until the backup is finished.
+        // Keep only the terms, and close the server's snapshot, because the backup uses the base's
+        // snapshot instead.
         let compacted = self.snapshot.map(|snapshot| snapshot.header.terms).unwrap_or_default();
         let history = History::of_member(directory, self.member);
         let log = ServerLog::new(history, compacted, self.entries, self.end);
@@ -164,16 +161,11 @@ impl Source {
     }
 
     fn manifest(&self) -> Manifest {
-        let snapshot = self.snapshot.as_ref();
         let end = &self.end;
-        let checkpoint = snapshot.filter(|snapshot| snapshot.id.is_checkpoint());
         Manifest {
             pid: self.pid,
             member: self.member,
-            snapshot: snapshot.map(|snapshot| snapshot.id.last),
-            snapshot_index: snapshot.map_or(Index::ZERO, |snapshot| snapshot.header.last_applied()),
-            machine: self.machine,
-            database_bytes: checkpoint.map_or(0, |checkpoint| checkpoint.id.size),
+            snapshot: self.snapshot.as_ref().map(|snapshot| snapshot.id.last),
             last: end.last,
             time: end.time,
             membership: Arc::clone(&end.membership),
@@ -183,34 +175,21 @@ impl Source {
     }
 }
 
-/// Replays `entries` on top of the snapshot's header. Returns the entries that the backup should contain, and the
-/// library's state after the last of them.
+/// Replays `entries` on top of the snapshot's header. Returns the library's state after the last
+/// of them.
 fn replay(
     snapshot: Option<&StoredSnapshot>,
-    entries: impl Entries + Clone + 'static,
-) -> Result<(Box<dyn Entries>, SnapshotHeader), BackupError> {
+    entries: impl Entries,
+) -> Result<SnapshotHeader, BackupError> {
     let mut state =
         snapshot.map_or_else(SnapshotHeader::default, |snapshot| snapshot.header.clone());
-    if let Some(batch) = state.unfinished_entry().cloned() {
-        let first = entries.clone().next().transpose().map_err(BackupError::Directory)?;
-        // The checkpoint was taken in the middle of a batch, so that batch is committed and should be the log's first
-        // entry. If it is not, the log is either empty or contains only uncommitted entries. In that case, back up only
-        // the part of the batch that the checkpoint stores.
-        //
-        // Compare terms rather than indexes. `batch` holds only the applied commands, so it ends at a lower index than
-        // the complete batch in the log.
-        if first.is_none_or(|first| first.id.term != batch.id.term) {
-            state.apply(&batch);
-            return Ok((Box::new([Ok(batch)].into_iter()), state));
-        }
-    }
-    for entry in entries.clone() {
+    for entry in entries {
         state.apply(&entry.map_err(BackupError::Directory)?);
     }
-    Ok((Box::new(entries), state))
+    Ok(state)
 }
 
-fn open_latest(snapshots: &SharedStore<impl Files>) -> io::Result<Option<StoredSnapshot>> {
+fn open_latest(snapshots: &SnapshotStore<impl Files>) -> io::Result<Option<StoredSnapshot>> {
     let open = || snapshots.latest()?.map(|id| StoredSnapshot::open(snapshots, id)).transpose();
     match open() {
         // A newer snapshot replaced the file between looking it up and opening it. Try once more.

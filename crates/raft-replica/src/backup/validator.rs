@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use super::BackupError;
 use super::manifest::Manifest;
 use crate::entry::{LogEntry, Payload};
-use crate::id::{Index, MachineKind, Term};
+use crate::id::{Index, Term};
 use crate::machine::SnapshotHeader;
 use crate::machine::item::Item;
 use crate::membership::Origin;
@@ -64,11 +64,7 @@ impl Validator {
         let Ok(state) = SnapshotHeader::read(&mut content) else {
             return Err(BackupError::Invalid("the header of its snapshot cannot be decoded"));
         };
-        let end = (Some(state.last), state.last_applied());
-        require(
-            end == (manifest.snapshot, manifest.snapshot_index),
-            "its snapshot ends at the wrong entry",
-        )?;
+        require(Some(state.last) == manifest.snapshot, "its snapshot ends at the wrong entry")?;
         require(state.last.index > Index::ZERO, "its snapshot includes no entry")?;
         require(state.is_consistent(), "the sessions in its snapshot are inconsistent")?;
         let validator = Self { state };
@@ -127,12 +123,6 @@ impl Validator {
         require(membership.voters().next().is_some(), "a membership has no voter")?;
         require(membership.origin.offset <= Origin::MAX_OFFSET, "its fencing tokens are too large")
     }
-}
-
-/// Checks that a backup contains a database if, and only if, its snapshot is a checkpoint.
-pub(super) fn check_manifest(manifest: &Manifest) -> Result<(), BackupError> {
-    let has_checkpoint = manifest.machine == MachineKind::OnDisk && manifest.snapshot.is_some();
-    require(has_checkpoint == (manifest.database_bytes > 0), "its manifest contradicts itself")
 }
 
 fn require(condition: bool, violation: &'static str) -> Result<(), BackupError> {

@@ -214,9 +214,7 @@ impl Members {
         } else if membership.members.contains_key(&from.member) {
             false
         } else {
-            let machine = self.joining.machine();
             let response = match raft.leader() {
-                _ if request.machine != machine => JoinResponse::OtherMachine(machine),
                 _ if request.version < sessions.version() => {
                     JoinResponse::TooOld(sessions.version())
                 }

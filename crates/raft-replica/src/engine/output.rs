@@ -103,24 +103,11 @@ pub(crate) enum ApplyJob {
 #[derive(Debug)]
 pub(crate) enum SnapshotJob {
     Write(CapturedSnapshot),
-    Verify {
-        snapshot: SnapshotId,
-        offset: u64,
-        /// Whether the verification was triggered by a failed read of the snapshot. In that case the storage verifies
-        /// the file as thoroughly as it can.
-        is_suspect: bool,
-    },
-    /// Gives the space of deleted data in the database back to the file system.
-    Trim,
-    WriteChunk {
-        from: MemberId,
-        chunk: Chunk,
-        data: Bytes,
-    },
+    Verify { snapshot: SnapshotId, offset: u64 },
+    WriteChunk { from: MemberId, chunk: Chunk, data: Bytes },
 }
 
-/// A job for the read worker. This worker reads files for lagging followers. It also does other file operations that
-/// are too urgent to queue behind the long jobs of the snapshot worker.
+/// A job for the read worker, which reads files for lagging followers.
 #[derive(Debug)]
 pub(crate) enum ReadJob {
     /// Reads entries that are no longer in memory from the log's segment files, for a follower that is behind.
@@ -129,9 +116,6 @@ pub(crate) enum ReadJob {
     Chunk { to: MemberId, chunk: Chunk, length: u64 },
     /// Closes a snapshot that no follower receives any more.
     Close(SnapshotId),
-    /// Does the preparatory work for the next snapshot, so that capturing the state later is quick. The read worker
-    /// runs this job because the snapshot worker may be busy for minutes.
-    PrepareSnapshot,
 }
 
 /// The result of a job.
@@ -156,10 +140,8 @@ pub(crate) enum JobResult {
 
 #[derive(Debug)]
 pub(crate) enum SnapshotReport {
-    Prepared(io::Result<()>),
     Captured(io::Result<CapturedSnapshot>),
     Written(io::Result<WrittenSnapshot>),
-    Trimmed(io::Result<()>),
     Verified {
         snapshot: SnapshotId,
         offset: u64,
@@ -188,16 +170,9 @@ pub(crate) enum SnapshotReport {
 pub(crate) struct WrittenSnapshot {
     pub id: SnapshotId,
     pub changed: Option<ChangedValue>,
-    /// Whether the writer has read the whole file back and found it intact. If it has, the periodic background check
-    /// for corruption (the scrub) treats the snapshot as just verified, and waits a full interval before checking it
-    /// again.
-    pub is_read_back: bool,
     /// Whether the writer ran low on memory while testing that the snapshot can be decoded, and therefore gave up the
     /// test.
     pub is_unchecked: bool,
-    /// Whether a read transaction that began before the previous checkpoint is still open. Such a transaction keeps the
-    /// database from reusing old pages, so the file grows.
-    pub has_old_reader: bool,
 }
 
 #[derive(Debug)]
@@ -217,7 +192,6 @@ impl JobResult {
         match self {
             Self::Written { is_awaited, .. } => *is_awaited,
             Self::Measured(_) => false,
-            Self::Applied(applied) if applied.needs_snapshot => true,
             // The state machine has reported its next deadline. Wake the engine only if that deadline is near. The
             // engine runs at least once per heartbeat interval, so it will see a more distant deadline in time.
             Self::Applied(Applied { deadline, time, .. }) => deadline.is_some_and(|deadline| {

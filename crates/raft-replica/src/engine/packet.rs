@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::consensus::{Body, Message};
 use crate::encoding::{self, Malformed, Slice};
 use crate::entry::{CommandBatch, OpenSession};
-use crate::id::{ClusterId, Index, MachineKind, MemberId, SessionId, SnapshotId, Term};
+use crate::id::{ClusterId, Index, MemberId, SessionId, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
 use crate::membership::{Key, Servers};
 use crate::status::ServerReport;
@@ -247,7 +247,6 @@ pub(crate) struct JoinRequest {
     pub bootstrap: Option<Vec<Pid>>,
     /// The `VERSION` of the sender's program.
     pub version: u32,
-    pub machine: MachineKind,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -261,8 +260,6 @@ pub(crate) enum JoinResponse {
     NotListed,
     /// The applicant's program is older than the cluster, which is at this version.
     TooOld(u32),
-    /// The cluster runs this kind of state machine (in memory or on disk), but the applicant runs the other kind.
-    OtherMachine(MachineKind),
     NoLeader,
     ForeignCluster,
 }

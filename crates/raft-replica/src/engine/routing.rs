@@ -345,18 +345,13 @@ mod tests {
     use crate::encoding::Slice;
     use crate::engine::packet::{Chunk, JoinRequest};
     use crate::engine::tests::{follower, keys, peer, pids};
-    use crate::id::MachineKind;
     use crate::id::{LogId, SessionId, SnapshotId, Term};
     use crate::membership::tests::voters;
     use crate::timestamp::Timestamp;
 
     const CLUSTER: Option<ClusterId> = Some(ClusterId(0));
-    const JOIN: Content = Content::JoinRequest(JoinRequest {
-        challenge: None,
-        bootstrap: None,
-        version: 0,
-        machine: MachineKind::InMemory,
-    });
+    const JOIN: Content =
+        Content::JoinRequest(JoinRequest { challenge: None, bootstrap: None, version: 0 });
     const ORDINARY: Content =
         Content::Checksums(SessionId { member: MemberId(2), nonce: 0 }, Vec::new());
     const EVICT: Content = Content::Evict(Eviction::Removed);
@@ -436,7 +431,7 @@ mod tests {
     fn a_member_with_entries_or_a_part_of_a_snapshot_never_leaves_its_cluster() {
         let mut routers = [(); 3].map(|()| router(peer(1, 1), CLUSTER));
         routers[1].handle_membership(&voters(&[1, 2]));
-        let snapshot = SnapshotId::of_file(LogId { term: Term(1), index: Index(1) }, 1);
+        let snapshot = SnapshotId { last: LogId { term: Term(1), index: Index(1) }, size: 1 };
         let chunk = Chunk { snapshot, attempt: 0, offset: 0 };
         let packet = packet(CLUSTER, 2, Content::InstallSnapshot(chunk, Slice(vec![0].into())));
         let via = Neighbor { pid: Pid::new(2), keys: &[] };

@@ -5,7 +5,6 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use crate::consensus;
-use crate::id::MachineKind;
 use crate::machine::RequestLimits;
 use crate::membership::{Key, Membership, Servers};
 use crate::secret::Secret;
@@ -18,9 +17,6 @@ pub(crate) struct Setup {
     pub key: Option<Key>,
     /// The `VERSION` of the program.
     pub version: u32,
-    /// Whether the state machine is in memory or on disk. All members of a cluster must run the same kind, because
-    /// neither kind can load the snapshots of the other.
-    pub machine: MachineKind,
     /// The servers in the configuration file.
     pub listed: Servers,
     /// Whether the server only joins an existing cluster, and never takes part in bootstrapping a new one.
@@ -34,17 +30,6 @@ pub(crate) struct Setup {
     pub new_secret: Secret,
 }
 
-impl Setup {
-    /// Makes this server's first snapshot due early, by an amount that depends on the server's position in the server
-    /// list. For example, three servers take their first snapshots after 3/4, 2/4 and 1/4 of the usual interval. The
-    /// purpose is to keep a majority from writing snapshots at the same time.
-    pub(crate) fn stagger_snapshots(&mut self) {
-        let rank = self.listed.range(..=self.pid).count();
-        let step = self.settings.snapshot_after_bytes / (self.listed.len() + 1);
-        self.settings.head_start_bytes = rank * step;
-    }
-}
-
 /// Intervals and limits.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
@@ -52,10 +37,6 @@ pub(crate) struct Settings {
     /// How many bytes of entries must be committed before a server takes its next snapshot. If a quarter of the last
     /// snapshot's size is more than this value, the server uses that quarter instead.
     pub snapshot_after_bytes: usize,
-    /// How many bytes earlier than usual a server's first snapshot is due. The value differs between servers, which
-    /// keeps them from all taking snapshots at the same time. The head start applies again after the server has
-    /// installed a snapshot from the leader.
-    pub head_start_bytes: usize,
     /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly behind.
     pub trailing_bytes: usize,
     /// How many bytes of compacted log segments stay on disk, for followers that need entries that are no longer in
@@ -82,13 +63,6 @@ pub(crate) struct Settings {
     /// nondeterministic `apply`. Older ones are kept because a lagging server reports its checksum for the same entries
     /// later.
     pub kept_checksums: usize,
-    /// The approximate limit for the number of commands in one database transaction. If the changed pages of a
-    /// transaction do not fit into the cache, redb must read and write each of them again at the commit.
-    pub transaction_commands: u64,
-    /// The interval between two trims while the disk has plenty of free space, in election timeouts. A trim gives a
-    /// database's unused space back to the file system. The interval can be long, because the database reuses its free
-    /// pages in the meantime.
-    pub trim_timeouts: u32,
     /// How many entries the engine copies for a backup in one turn. Copying the whole log at once could delay the
     /// engine's heartbeats.
     pub excerpt_entries: usize,
@@ -102,9 +76,6 @@ pub(crate) struct Settings {
     /// commands. It must therefore cover the bytes that a proposer may have in flight, and also be enough for one
     /// command of the maximum size.
     pub reserve_bytes_per_member: usize,
-    /// The additional disk space that is reserved for a database, or 0 for a state machine in memory. Until the next
-    /// checkpoint, the database writes each changed page to a new place, so even a deletion needs space.
-    pub database_reserve_bytes: u64,
 }
 
 impl Settings {
@@ -136,9 +107,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             raft: consensus::Config::default(),
-            database_reserve_bytes: 0,
             snapshot_after_bytes: 64 << 20,
-            head_start_bytes: 0,
             trailing_bytes: 16 << 20,
             history_bytes: 256 << 20,
             chunk_bytes: 256 << 10,
@@ -148,8 +117,6 @@ impl Default for Settings {
             waiting_bytes: 128 << 20,
             confirmed_reads: 1_024,
             kept_checksums: 64,
-            transaction_commands: 1_024,
-            trim_timeouts: 1_200,
             excerpt_entries: 16_384,
             response_bytes: 16 << 20,
             requests: RequestLimits::default(),

@@ -4,8 +4,8 @@
 //!
 //! - Entries are dropped from memory and from disk only after a worker has reported a durable snapshot that includes
 //!   them.
-//! - This server takes at most one snapshot at a time. A snapshot takes three jobs (prepare, capture and write), each
-//!   on a different worker. The engine issues each job when the previous one has reported its result.
+//! - This server takes at most one snapshot at a time. A snapshot takes two jobs (capture and write), each
+//!   on a different worker. The engine issues the second job when the first one has reported its result.
 //! - Each submodule counts the jobs that it has in flight. The counts stay correct because a worker reports the end of
 //!   every job, even a failed one.
 
@@ -14,7 +14,6 @@ mod history;
 mod receiver;
 mod scrub;
 mod sender;
-mod trim;
 
 use std::io;
 use std::time::Duration;
@@ -26,9 +25,7 @@ use self::history::HistoryReader;
 use self::receiver::SnapshotReceiver;
 use self::scrub::Scrub;
 use self::sender::{SnapshotSender, Transferred};
-use self::trim::Trim;
-pub(super) use self::trim::TrimSchedule;
-use super::output::{ApplyJob, LogJob, Output, ReadJob, Receipt, SnapshotJob, WrittenSnapshot};
+use super::output::{ApplyJob, LogJob, Output, Receipt, SnapshotJob, WrittenSnapshot};
 use super::packet::{Chunk, ChunkResult, Content};
 use super::routing::Router;
 use super::settings::Settings;
@@ -41,7 +38,7 @@ use crate::machine::CapturedSnapshot;
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{Retention, Verified};
 
-/// Coordinates the submodules (compaction, sending, receiving, verification and trimming), and turns their decisions
+/// Coordinates the submodules (compaction, sending, receiving and verification), and turns their decisions
 /// into jobs for the workers and packets for other servers.
 #[derive(Debug)]
 pub(super) struct SnapshotCoordinator {
@@ -58,7 +55,6 @@ pub(super) struct SnapshotCoordinator {
     written: Option<WrittenSnapshot>,
     /// Why the last attempt to take a snapshot failed, or `None` if it succeeded or there was none.
     failure: Option<String>,
-    trim: Trim,
 }
 
 impl SnapshotCoordinator {
@@ -72,7 +68,6 @@ impl SnapshotCoordinator {
             history: HistoryReader::default(),
             written: None,
             failure: None,
-            trim: Trim::default(),
             settings,
         }
     }
@@ -108,11 +103,6 @@ impl SnapshotCoordinator {
             let message = "the last snapshot was not checked, since a second state may not fit in memory; add memory";
             conditions.push(Condition::warning(ConditionKind::SnapshotUnchecked, message));
         }
-        if written.has_old_reader {
-            let message = "an old read transaction makes the database grow; do not keep a table after the \
-                           closure of a read has returned";
-            conditions.push(Condition::warning(ConditionKind::OldReadTransaction, message));
-        }
         if let Some(changed) = written.changed {
             let message = format!(
                 "snapshots turn `Some(None)` or `Some(())` in `{}` into `None`; use an enum of your own",
@@ -143,7 +133,6 @@ impl SnapshotCoordinator {
         self.sender.tick(elapsed);
         self.receiver.tick(elapsed);
         self.scrub.tick(elapsed);
-        self.trim.tick(elapsed);
     }
 
     pub(super) fn request(&mut self) {
@@ -151,7 +140,7 @@ impl SnapshotCoordinator {
     }
 
     /// Requests a snapshot, unless one is under way.
-    pub(super) fn request_unless_writing(&mut self) {
+    fn request_unless_writing(&mut self) {
         if !self.compaction.is_writing() {
             self.compaction.request();
         }
@@ -237,7 +226,7 @@ impl SnapshotCoordinator {
         // If the follower reports that the snapshot is corrupt, verify this server's copy of the file. Do so even if
         // this server has already given up the transfer, because the follower may take so long to check the file that
         // its report arrives late.
-        if result == ChunkResult::Corrupt && self.compaction.uses_file_of(chunk.snapshot) {
+        if result == ChunkResult::Corrupt && self.compaction.latest() == Some(chunk.snapshot) {
             self.scrub.suspect();
         }
     }
@@ -258,11 +247,10 @@ impl SnapshotCoordinator {
         let ended = self.sender.handle_response(to, chunk, ChunkResult::Corrupt);
         // Ignore the error if the snapshot is outdated. A newer snapshot may have replaced the file before the worker
         // could open it. That is harmless, because the next transfer will send the newer snapshot.
-        let is_replaced = error.kind() == io::ErrorKind::NotFound;
-        if is_replaced || self.compaction.latest() != Some(chunk.snapshot) {
+        if self.compaction.latest() != Some(chunk.snapshot) {
             return;
         }
-        if ended.is_some() && error.kind() != io::ErrorKind::StorageFull {
+        if ended.is_some() {
             self.scrub.suspect();
         }
         let message = format!("cannot read the snapshot for a follower: {error}");
@@ -285,54 +273,6 @@ impl SnapshotCoordinator {
                     "cannot read old entries, so a follower gets a snapshot; check the disk: {error}"
                 );
                 output.incidents.push(Condition::warning(ConditionKind::Corruption, message));
-            }
-        }
-    }
-
-    /// Continues a snapshot after its first step, the preparation, by asking the state machine to capture its state. A
-    /// failed preparation causes only a warning, and the snapshot continues. If the cause persists, a later step will
-    /// fail and report the error.
-    pub(super) fn handle_prepared(&self, result: io::Result<()>, output: &mut Output) {
-        debug_assert!(self.compaction.is_writing(), "no snapshot is under way");
-        if let Err(error) = result {
-            let message = format!("cannot prepare a snapshot: {error}");
-            output.incidents.push(Condition::warning(ConditionKind::SnapshotFailed, message));
-        }
-        output.apply.push(ApplyJob::Capture);
-    }
-
-    /// Begins a trim if one is due according to `schedule`. A trim returns the space of data that was deleted from the
-    /// database to the file system.
-    pub(super) fn trim(&mut self, schedule: TrimSchedule, output: &mut Output) {
-        if !self.trim.is_due(schedule.interval) || self.compaction.is_writing() {
-            return;
-        }
-        match self.compaction.latest() {
-            Some(latest) if self.trim.is_new(latest) => {
-                self.trim.handle_begun(latest);
-                output.snapshots.push(SnapshotJob::Trim);
-            }
-            // A trim can free nothing until there is a new snapshot. Space is scarce, so take that snapshot early. A
-            // few small commands may have deleted a lot of data, long before the log is large enough for a regular
-            // snapshot.
-            _ if schedule.needs_space => self.hurry(),
-            // The disk has enough space, so wait for the regular snapshot. An early snapshot has a cost: it removes the
-            // latest commands from the log, so the next backup would no longer contain those commands as individual
-            // entries.
-            _ => {}
-        }
-    }
-
-    pub(super) fn handle_trimmed(&mut self, result: io::Result<()>, output: &mut Output) {
-        match result {
-            Ok(()) => self.trim.handle_done(),
-            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
-                self.trim.handle_postponed(&self.settings);
-            }
-            Err(error) => {
-                self.trim.handle_failed(&self.settings);
-                let warning = Condition::warning(ConditionKind::SnapshotFailed, error.to_string());
-                output.incidents.push(warning);
             }
         }
     }
@@ -372,9 +312,7 @@ impl SnapshotCoordinator {
         let committed: Vec<_> = later.take_while(|entry| entry.id.index <= dispatched).collect();
         self.compaction.handle_written(written.id, committed.iter().map(|it| it.size()).sum());
         self.replaceable_bytes = committed.iter().map(|it| it.size_on_disk()).sum();
-        if written.is_read_back {
-            self.restart_scrub(written.id);
-        }
+        self.restart_scrub(written.id);
         raft.compact(last.index, self.settings.trailing_bytes);
         output.log.push(LogJob::Compact(last));
         output.events.push(Event::Snapshot(last.index.position()));
@@ -442,7 +380,7 @@ impl SnapshotCoordinator {
             self.compact_backup(dispatched, raft);
         }
         if self.compaction.poll_capture() {
-            output.file_reads.push(ReadJob::PrepareSnapshot);
+            output.apply.push(ApplyJob::Capture);
         }
         output.file_reads.extend(self.history.poll_reads(raft));
         self.send(raft, router, output);
@@ -485,6 +423,5 @@ impl SnapshotCoordinator {
         self.receiver.check_invariants(jobs.chunk_writes);
         self.scrub.check_invariants(jobs.verifications);
         self.history.check_invariants(jobs.entry_reads);
-        self.trim.check_invariants(jobs.trims);
     }
 }

@@ -20,7 +20,7 @@ use super::packet::FreeSpace;
 use super::refusal::Refusal;
 use super::routing::Router;
 use super::settings::Settings;
-use super::snapshots::{Compaction, SnapshotCoordinator, TrimSchedule};
+use super::snapshots::{Compaction, SnapshotCoordinator};
 use super::timer::Timer;
 use crate::consensus::Raft;
 use crate::entry::LogEntry;
@@ -85,10 +85,6 @@ impl Space {
         self.own_free_space() != FreeSpace::Enough
     }
 
-    pub(super) fn is_disk_ample(&self) -> bool {
-        self.disk.level() == Level::Ample
-    }
-
     pub(super) fn is_disk_almost_full(&self) -> bool {
         self.disk.level() == Level::AlmostFull
     }
@@ -149,16 +145,6 @@ impl Space {
         self.disk.reserved_bytes()
     }
 
-    /// Returns how often this server should trim its database, which gives unused space back to the file system.
-    /// Returns `None` if it has no database.
-    pub(super) fn trim_schedule(&self) -> Option<TrimSchedule> {
-        let timeouts = self.disk.trim_interval_timeouts(self.settings.trim_timeouts)?;
-        Some(TrimSchedule {
-            interval: self.settings.election_timeouts(timeouts),
-            needs_space: !self.is_disk_ample() || self.disk.lacks_space_for_transfer(),
-        })
-    }
-
     pub(super) fn free_bytes(&self) -> Option<u64> {
         self.disk.free_bytes()
     }
@@ -175,11 +161,6 @@ impl Space {
                 let message = "the disk has only its reserve left; enlarge it, or delete data";
                 conditions.push(Condition::warning(ConditionKind::DiskAlmostFull, message));
             }
-        }
-        if self.disk.lacks_space_for_transfer() {
-            let message = "the disk has no space for a second copy of the database, which this server needs if it \
-                           falls far behind; enlarge the disk";
-            conditions.push(Condition::warning(ConditionKind::NoSpaceForTransfer, message));
         }
         if self.log_free_space != FreeSpace::Enough {
             let message = "the log is full, because snapshots fail or take too long";
@@ -276,7 +257,6 @@ impl Space {
             reserve: self.settings.reserve_bytes(raft.log().membership()) as u64,
             snapshot: compaction.snapshot_bytes() as u64,
             entries: snapshots.replaceable_bytes() as u64,
-            growth: self.settings.database_reserve_bytes,
             is_compacting: !self.compacting.has_expired(),
         });
     }

@@ -11,7 +11,7 @@ use super::packet::PeerIdentity;
 use super::{Engine, Settings, Setup};
 use crate::consensus::{Attempt, Body, Config, Log, Message, Raft};
 use crate::entry::{HardState, LogEntry, Payload};
-use crate::id::{Index, LogId, MachineKind, MemberId, Term};
+use crate::id::{Index, LogId, MemberId, Term};
 use crate::membership::tests::voters;
 use crate::membership::{Address, Key, Membership, Servers};
 use crate::secret::Secret;
@@ -50,7 +50,6 @@ pub(super) fn setup(pid: u32, listed: Servers) -> Setup {
         pid,
         key: None,
         version: 0,
-        machine: MachineKind::InMemory,
         listed,
         is_join_only: false,
         leader_priority: 0,

@@ -86,12 +86,6 @@ impl Terms {
         Some(LogId { term: start.term, index: end })
     }
 
-    /// Shortens the range, so that it ends at an index.
-    pub(crate) fn truncate(&mut self, last: Index) {
-        self.starts.retain(|start| start.index <= last);
-        self.last = last;
-    }
-
     /// Shortens the range, so that it begins at an index.
     pub(crate) fn forget_before(&mut self, index: Index) {
         let Some(first) = self.id(index) else { return };

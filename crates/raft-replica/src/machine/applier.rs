@@ -1,14 +1,6 @@
 //! Applies committed entries to the state machine.
-//!
-//! With a state machine on disk, even small commands can change many pages of the database, and only a checkpoint frees
-//! the old versions of those pages. To limit the disk space that old pages take, the applier can end a transaction
-//! after any command, even in the middle of a batch, so that a checkpoint can be taken.
-//!
-//! In that case, the snapshot header names the entry before the batch as the last applied entry. The header also stores
-//! the outcomes of those commands of the batch that were already applied. When the batch is passed to the applier
-//! again, in this process or in one that has loaded the checkpoint, the applier skips the commands that have an
-//! outcome.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
@@ -16,16 +8,17 @@ use std::time::{Duration, SystemTime};
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::Entry;
 use super::checksum::Checksums;
+use super::dyn_machine::{DynMachine, EncodedResponse};
 use super::error::MachineError;
 use super::excerpt::TextExcerpt;
-use super::host::{Captured, DynMachine, EncodedResponse, StateWriter};
 use super::item::Item;
 use super::outcomes::{NoResponse, Outcomes};
 use super::rehearsal::Rehearsal;
-use super::requests::{KnownOutcome, Request, RequestLimits, RequestTable};
-use super::snapshot::{SnapshotHeader, StoredSnapshot, UnfinishedBatch};
+use super::requests::RequestLimits;
+use super::shared::SharedMachine;
+use super::snapshot::{CapturedSnapshot, SnapshotHeader, StoredSnapshot, catch_panic};
+use super::{Entry, State};
 use crate::entry::{Command, LogEntry, Payload};
 use crate::id::{Index, SessionId};
 use crate::secret::{Callback, RandomFields};
@@ -33,7 +26,9 @@ use crate::timestamp::Timestamp;
 
 /// Applies committed entries to the state machine in log order, and ensures that no command is applied twice.
 pub(crate) struct Applier {
-    machine: Arc<dyn DynMachine>,
+    machine: Arc<SharedMachine<dyn DynMachine>>,
+    /// The `VERSION` of the state machine.
+    version: u32,
     header: SnapshotHeader,
     checksums: Checksums,
     /// What the state machine's `deadline` method last returned.
@@ -55,7 +50,7 @@ pub(crate) struct Applier {
     progress: ApplyProgress,
 }
 
-/// The index of the last completed command, which other threads can read in the middle of a transaction.
+/// The index of the last completed command, which other threads can read while entries are being applied.
 ///
 /// Readers use the index only to see that the state machine advances, never to access other data, so relaxed ordering
 /// is enough.
@@ -103,30 +98,20 @@ pub(crate) struct Applied {
     pub deadline: Option<Deadline>,
     /// The time of the last entry.
     pub time: Timestamp,
-    /// Whether so many pages of the database have changed that a checkpoint is due. The applier leaves this `false`,
-    /// and the apply worker sets it.
-    pub needs_snapshot: bool,
-}
-
-/// The result of one call to `Applier::transact`.
-#[derive(Debug, Default)]
-pub(crate) struct Transaction {
-    /// How many entries are completely applied.
-    pub entries: usize,
-    /// The outcomes of the completely applied batches that this process proposed.
-    pub outcomes: Vec<Arc<Outcomes>>,
 }
 
 impl Applier {
     /// Creates an applier. The caller must pass `machine` in its initial state, with no entry applied yet.
     pub(crate) fn new(
-        machine: Arc<dyn DynMachine>,
+        machine: Arc<SharedMachine<dyn DynMachine>>,
+        version: u32,
         own: SessionId,
         max_response_bytes: usize,
         request_limits: RequestLimits,
     ) -> Self {
         Self {
             machine,
+            version,
             header: SnapshotHeader::default(),
             checksums: Checksums::after(Index::ZERO),
             deadline: None,
@@ -169,54 +154,36 @@ impl Applier {
             checksums: self.checksums,
             deadline,
             time: self.header.time,
-            needs_snapshot: false,
         }
     }
 
-    /// Returns how many bytes of the database have changed since its checkpoint.
-    pub(crate) fn changed_bytes(&self) -> u64 {
-        self.machine.changed_bytes()
-    }
-
-    /// Applies the entries that follow the last applied one, in one transaction.
-    ///
-    /// The transaction ends early, as soon as a command makes the [changed bytes](Self::changed_bytes) exceed
-    /// `max_changed_bytes`. The caller must then take a checkpoint, and pass the remaining entries again.
-    pub(crate) fn transact(
+    /// Applies the entries that follow the last applied one. Returns the outcomes of the batches
+    /// that this process proposed.
+    pub(crate) fn apply(
         &mut self,
         entries: &[LogEntry],
-        max_changed_bytes: u64,
-    ) -> Result<Transaction, MachineError> {
-        let mut transaction = Transaction::default();
-        Arc::clone(&self.machine).write(&mut |writer| {
+    ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
+        let mut outcomes = Vec::new();
+        Arc::clone(&self.machine).write(|machine| {
             for entry in entries {
-                if let Some(own) = self.apply_entry(writer, entry, max_changed_bytes)? {
-                    transaction.outcomes.push(own);
-                }
-                if self.header.unfinished.is_none() {
-                    transaction.entries += 1;
-                }
-                if self.header.unfinished.is_some() || self.changed_bytes() > max_changed_bytes {
-                    break;
+                if let Some(own) = self.apply_entry(machine, entry)? {
+                    outcomes.push(own);
                 }
             }
-            self.update_deadline(writer)
+            self.update_deadline(machine)
         })?;
         self.header.responses.release(&self.header.sessions);
-        Ok(transaction)
+        Ok(outcomes)
     }
 
-    /// Applies one entry. If the entry is a batch of commands, this stops in the middle of the batch once more than
-    /// `max_changed_bytes` of the database have changed. Returns the outcomes of the batch if it is now completely
-    /// applied and this process proposed it.
+    /// Applies one entry. Returns its outcomes if it is a batch that this process proposed.
     fn apply_entry(
         &mut self,
-        writer: &mut dyn StateWriter,
+        machine: &mut dyn DynMachine,
         entry: &LogEntry,
-        max_changed_bytes: u64,
     ) -> Result<Option<Arc<Outcomes>>, MachineError> {
-        let previous = self.header.last;
-        assert_eq!(entry.previous_index(), previous.index, "a committed entry is missing");
+        let previous = self.header.last.index;
+        assert_eq!(entry.previous_index(), previous, "a committed entry is missing");
         self.checksums.add_entry(entry.id.index, self.header.time, entry.time);
         if let Some(origin) = entry.origin() {
             self.header.requests.raise_floor(origin.request_floor);
@@ -224,56 +191,40 @@ impl Applier {
         // The time of the log goes backwards only if an operator has restored a backup with `--reset-time`. Some of the
         // remembered request ids may then lie in the future. Drop them, or they would displace the ids of new requests.
         if entry.time < self.header.time {
-            self.with_requests(writer, |requests| requests.reset_time(entry.time))?;
+            self.header.requests.reset_time(entry.time);
         }
-        let unfinished = self.header.unfinished.take();
         let takes_effect = self.header.apply(entry);
-        self.header.sessions.check_version(self.machine.version())?;
+        self.header.sessions.check_version(self.version)?;
         let command = match &entry.payload {
             Payload::Command(command) if takes_effect => command,
             _ => {
-                self.handle_deadline(writer, entry.id.index)?;
+                self.handle_deadline(machine, entry.id.index)?;
                 return Ok(None);
             }
         };
 
-        let count = command.body.count();
-        let mut outcomes =
-            unfinished.map_or_else(|| Outcomes::with_capacity(count), |batch| batch.outcomes);
-        let result =
-            self.apply_batch(writer, command, previous.index, &mut outcomes, max_changed_bytes);
-        if let Err(error) = result {
-            if command.session == self.own {
-                let sequence = command.sequence;
-                let position = outcomes.count();
-                self.failed_command =
-                    error.failed_apply().map(|index| FailedCommand { sequence, position, index });
+        let mut outcomes = Outcomes::with_capacity(command.body.count());
+        if let Err(error) = self.apply_batch(machine, command, previous, &mut outcomes) {
+            if let MachineError::ApplyPanicked { index, .. } = error {
+                let failed =
+                    FailedCommand { sequence: command.sequence, position: outcomes.count(), index };
+                self.failed_command = (command.session == self.own).then_some(failed);
             }
             return Err(error);
-        }
-        if outcomes.count() < count.into() {
-            let Some(entry) = entry.beginning(outcomes.count()) else {
-                unreachable!("each transaction applies at least one command");
-            };
-            let batch = UnfinishedBatch { entry, outcomes };
-            self.header.interrupt(previous, command.session, batch);
-            return Ok(None);
         }
         let outcomes = Arc::new(outcomes);
         self.header.responses.push(command.session, Arc::clone(&outcomes), self.max_response_bytes);
         Ok((command.session == self.own).then_some(outcomes))
     }
 
-    /// Applies the commands of a batch, skipping those that already have an outcome from an earlier transaction. The
-    /// application sees each command as a separate entry with its own index. Stops early once more than
-    /// `max_changed_bytes` of the database have changed.
+    /// Applies the commands of a batch. The application sees each command as a separate entry with
+    /// its own index.
     fn apply_batch(
         &mut self,
-        writer: &mut dyn StateWriter,
+        machine: &mut dyn DynMachine,
         Command { session, body, .. }: &Command,
         previous: Index,
         outcomes: &mut Outcomes,
-        max_changed_bytes: u64,
     ) -> Result<(), MachineError> {
         let sessions = &self.header.sessions;
         let older = (body.version > sessions.version()).then(|| sessions.older_than(body.version));
@@ -283,67 +234,35 @@ impl Applier {
         let limits = self.request_limits;
         outcomes.first_index = Some(self.header.entry_index(previous + 1));
         let mut buffer = Vec::new();
-        for (number, item) in (1..).zip(body.commands()).skip(outcomes.count()) {
+        for (number, item) in (1..).zip(body.commands()) {
             let index = previous + number;
-            self.handle_deadline(writer, index)?;
+            self.handle_deadline(machine, index)?;
             match Item::parse(item) {
                 Item::Command(command) => {
-                    let outcome = self.apply_command(writer, command, index, older, &mut buffer)?;
+                    let outcome =
+                        self.apply_command(machine, command, index, older, &mut buffer)?;
                     outcomes.push(outcome, max_bytes);
                 }
-                Item::Once(request, command) => match self.answer(writer, request)? {
-                    // The command is a retry or its request id was refused, so the outcome comes from the request
-                    // table. Do not add this outcome to the checksum that the servers compare. It can legitimately
-                    // differ, because some servers may still store the original response while others have dropped it.
-                    Some(answer) => {
-                        outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
+                Item::Once(request, command) => {
+                    match self.header.requests.answer(request, now, limits) {
+                        // The command is a retry or its request id was refused, so the outcome comes from the request
+                        // table. Do not add this outcome to the checksum that the servers compare. It can legitimately
+                        // differ, because some servers may still store the original response while others have dropped it.
+                        Some(answer) => {
+                            outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
+                        }
+                        None => {
+                            let outcome =
+                                self.apply_command(machine, command, index, older, &mut buffer)?;
+                            self.header.requests.record(request, outcome.as_deref(), now, limits);
+                            outcomes.push(outcome, max_bytes);
+                        }
                     }
-                    None => {
-                        let outcome =
-                            self.apply_command(writer, command, index, older, &mut buffer)?;
-                        self.with_requests(writer, |requests| {
-                            requests.record(request, outcome.as_deref(), now, limits)
-                        })?;
-                        outcomes.push(outcome, max_bytes);
-                    }
-                },
+                }
             }
             self.progress.set(index);
-            if self.changed_bytes() > max_changed_bytes {
-                break;
-            }
         }
         Ok(())
-    }
-
-    /// Looks up a request in the request table. Returns `None` if the request is new, in which case the caller must
-    /// apply its command.
-    fn answer(
-        &mut self,
-        writer: &dyn StateWriter,
-        request: Request,
-    ) -> Result<Option<KnownOutcome>, MachineError> {
-        let now = self.header.time;
-        let limits = self.request_limits;
-        self.with_requests(writer, |requests| {
-            requests.forget_old(now, limits)?;
-            requests.answer(request, now)
-        })
-    }
-
-    /// Runs `step` on the request table. With a state machine on disk, the table is stored in the application's
-    /// database, where the application's code may delete it. The table is therefore opened for each step, instead of
-    /// being kept open.
-    fn with_requests<R>(
-        &mut self,
-        writer: &dyn StateWriter,
-        step: impl FnOnce(&mut RequestTable<'_>) -> Result<R, MachineError>,
-    ) -> Result<R, MachineError> {
-        let requests = &mut self.header.requests;
-        match writer.stored_requests()? {
-            Some(mut stored) => step(&mut requests.table_with(&mut stored)),
-            None => step(&mut requests.table()),
-        }
     }
 
     /// Applies a command, and adds its response to the checksum. If some servers run a program that is too old for the
@@ -351,7 +270,7 @@ impl Applier {
     /// `NotUpgraded`.
     fn apply_command<'a>(
         &mut self,
-        writer: &mut dyn StateWriter,
+        machine: &mut dyn DynMachine,
         command: &[u8],
         index: Index,
         older: Option<&[Pid]>,
@@ -366,8 +285,10 @@ impl Applier {
                     index: entry.index,
                     command: TextExcerpt::of_command(command),
                 };
-                let response =
-                    MachineError::catch(|| writer.apply(command, &entry, buffer), on_panic)?;
+                let response = MachineError::catch(
+                    || machine.apply_encoded(command, &entry, buffer),
+                    on_panic,
+                )??;
                 if let Some(rehearsal) = self.rehearsal_at(index) {
                     rehearsal.add_response(entry.index, response.as_deref().unwrap_or(&[]));
                 }
@@ -381,10 +302,10 @@ impl Applier {
     /// Calls `on_deadline` if the time of the current entry is at or after the deadline.
     fn handle_deadline(
         &mut self,
-        writer: &mut dyn StateWriter,
+        machine: &mut dyn DynMachine,
         index: Index,
     ) -> Result<(), MachineError> {
-        self.update_deadline(writer)?;
+        self.update_deadline(machine)?;
         if let Some(rehearsal) = self.rehearsal_at(index) {
             let deadline = self.deadline.map(Timestamp::to_system_time);
             rehearsal.add_deadline(self.header.entry_index(index), deadline);
@@ -395,7 +316,7 @@ impl Applier {
         let entry = self.entry_for(Callback::OnDeadline, index);
         self.last_change = entry.index;
         let on_panic = || MachineError::OnDeadlinePanicked { index: entry.index };
-        MachineError::catch(|| writer.on_deadline(&entry), on_panic)
+        MachineError::catch(|| machine.handle_deadline(&entry), on_panic)
     }
 
     /// Returns the recorder of the rehearsal, if this server is replaying a backup in a rehearsal, and the entry at
@@ -426,9 +347,9 @@ impl Applier {
         self.deadline
     }
 
-    fn update_deadline(&mut self, writer: &dyn StateWriter) -> Result<(), MachineError> {
+    fn update_deadline(&mut self, machine: &dyn DynMachine) -> Result<(), MachineError> {
         let on_panic = || MachineError::DeadlinePanicked { index: self.last_change };
-        let deadline = MachineError::catch(|| writer.deadline(self.last_change), on_panic)?;
+        let deadline = MachineError::catch(|| machine.next_deadline(), on_panic)?;
         self.deadline = deadline.map(|time| {
             // Treat a deadline before 1970 as due at once. A `Timestamp` counts whole microseconds, so round the
             // deadline up. Rounding down could make `on_deadline` run just before the deadline.
@@ -438,24 +359,12 @@ impl Applier {
         Ok(())
     }
 
-    /// Captures the state after the last applied entry.
-    pub(crate) fn capture(&self) -> Result<Captured, MachineError> {
-        let Some(unfinished) = &self.header.unfinished else {
-            return self.machine.capture(&self.header);
-        };
-        // The batch is only partly applied, so the snapshot must store its outcomes so far. If this process proposed
-        // the batch, its responses were collected without a size limit. Apply the usual limit now, so that they cannot
-        // fill the disk.
-        let outcomes = unfinished.outcomes.limited_to(self.max_response_bytes);
-        let unfinished =
-            Some(Box::new(UnfinishedBatch { entry: unfinished.entry.clone(), outcomes }));
-        self.machine.capture(&SnapshotHeader { unfinished, ..self.header.clone() })
-    }
-
-    /// Calls [`DynMachine::end_reads`].
-    #[cfg(feature = "redb")]
-    pub(crate) fn end_reads(&self) -> Result<(), MachineError> {
-        self.machine.end_reads()
+    /// Captures the state after the last applied entry. An error fails only this snapshot, and does
+    /// not stop the server.
+    pub(crate) fn capture(&self) -> io::Result<CapturedSnapshot> {
+        let state = catch_panic(|| self.machine.read(Duration::MAX, State::snapshot))?;
+        let state = state.map_err(|_| io::Error::other("the state machine has failed"))?;
+        Ok(CapturedSnapshot { header: self.header.clone(), state })
     }
 
     /// Replaces the state with the state in a snapshot. The snapshot may cover batches that this process proposed but
@@ -465,17 +374,24 @@ impl Applier {
         &mut self,
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
-        let StoredSnapshot { header, state, .. } = snapshot;
+        let StoredSnapshot { header, mut state, .. } = snapshot;
         // Loading an older snapshot would undo changes that callers have already seen. It would also apply their
         // batches again, and deliver the outcomes a second time.
         assert!(header.last.index >= self.header.last.index, "a snapshot rolls the state back");
-        header.sessions.check_version(self.machine.version())?;
-        self.machine.load(state)?;
+        header.sessions.check_version(self.version)?;
+        self.machine
+            .write(|machine| {
+                catch_panic(|| machine.restore(&mut state))??;
+                // Read the rest of the file. If `restore` ignored a read error, the reader returns that
+                // error again here, so a partly loaded state is never accepted.
+                io::copy(&mut state, &mut io::sink()).map(drop)
+            })
+            .map_err(MachineError::LoadSnapshot)?;
         let answered = self.applied().answered;
-        self.checksums = Checksums::after(header.last_applied());
+        self.checksums = Checksums::after(header.last.index);
         self.header = header;
-        self.last_change = self.header.entry_index(self.header.last_applied());
-        Arc::clone(&self.machine).write(&mut |writer| self.update_deadline(writer))?;
+        self.last_change = self.header.entry_index(self.header.last.index);
+        Arc::clone(&self.machine).write(|machine| self.update_deadline(machine))?;
         // The snapshot may lack the outcomes of a batch, because stored responses have a size limit. Return an empty
         // `Outcomes` for such a batch, which reports each of its responses as lost.
         let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();
@@ -485,14 +401,6 @@ impl Applier {
 
 #[cfg(test)]
 impl Applier {
-    /// Applies entries without a limit. Returns the outcomes of the batches of this process.
-    pub(crate) fn apply(
-        &mut self,
-        entries: &[LogEntry],
-    ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
-        Ok(self.transact(entries, u64::MAX)?.outcomes)
-    }
-
     /// Checks that the applier's own state is consistent between two jobs. Tests that feed the applier forged entries
     /// or snapshots must not call this, because such input can make the checks fail.
     pub(crate) fn check_invariants(&self) {
@@ -500,7 +408,7 @@ impl Applier {
         assert!(self.header.is_consistent(), "a restore would refuse this state");
         assert_eq!(terms.last(), last.index, "the terms do not end with the last entry");
         let checked = self.checksums.current.last;
-        assert_eq!(checked, self.header.last_applied(), "the checksum covers other entries");
+        assert_eq!(checked, last.index, "the checksum covers other entries");
         responses.check_invariants(sessions);
         requests.check_invariants(self.request_limits);
     }
@@ -508,12 +416,11 @@ impl Applier {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, Read};
+    use std::io::Read;
 
     use super::*;
     use crate::id::{LogId, MemberId};
-    use crate::machine::shared::SharedMachine;
-    use crate::machine::{Snapshot, State, StateMachine};
+    use crate::machine::{Snapshot, StateMachine};
 
     const OWN: SessionId = SessionId { member: MemberId(1), nonce: 0 };
 
@@ -549,7 +456,7 @@ mod tests {
     #[test]
     fn loading_a_snapshot_fails_although_the_application_ignores_a_read_error() {
         let machine = Arc::new(SharedMachine::new(Careless));
-        let mut applier = Applier::new(machine, OWN, 0, RequestLimits::default());
+        let mut applier = Applier::new(machine, 0, OWN, 0, RequestLimits::default());
         let result = applier.load_snapshot(StoredSnapshot::of(LogId::default(), BrokenFile));
         assert!(matches!(result, Err(MachineError::LoadSnapshot(_))), "{result:?}");
     }

@@ -16,7 +16,7 @@ use super::Entry;
 /// an outbox.
 ///
 /// Because it is ordinary state, all servers see the same events, and snapshots and backups include them. A clone takes
-/// constant time. A machine on disk uses a `DiskFeed` instead.
+/// constant time.
 ///
 /// ```
 /// use raft_replica::{Entry, CursorGone, EventId, Feed};

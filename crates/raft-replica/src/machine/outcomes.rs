@@ -80,15 +80,6 @@ impl Outcomes {
         self.ranges.len()
     }
 
-    /// Returns a copy that is limited to about `max_bytes`. Responses that do not fit are marked as lost.
-    pub(super) fn limited_to(&self, max_bytes: usize) -> Self {
-        let mut copy = Self { ranges: Vec::with_capacity(self.count()), ..Self::default() };
-        for position in 0..self.count() {
-            copy.push(self.get(position).map_err(Clone::clone), max_bytes);
-        }
-        copy
-    }
-
     /// Returns about how many bytes the outcomes take.
     pub(super) fn size(&self) -> usize {
         OVERHEAD * self.ranges.len() + self.responses.len()

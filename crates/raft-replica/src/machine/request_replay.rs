@@ -1,17 +1,11 @@
 //! Reproduces the decisions of the request table without a state machine, so that tools that read a log can tell which
 //! commands were applied.
 
-use uuid::Uuid;
-
-use super::error::MachineError;
 use super::item::Item;
 use super::outcomes::NoResponse;
-use super::requests::{Request, RequestLimits, Requests};
+use super::requests::{RequestLimits, Requests};
 use super::snapshot::SnapshotHeader;
-use crate::encoding::decode;
 use crate::entry::LogEntry;
-use crate::request_id::RequestId;
-use crate::storage::RequestRows;
 use crate::timestamp::Timestamp;
 
 /// What the servers do with a command in the log.
@@ -39,21 +33,9 @@ pub(crate) struct RequestReplay {
 }
 
 impl RequestReplay {
-    /// Starts from the request table of a snapshot. For a machine on disk, the table is not in the header, so `rows`
-    /// must hold its rows from the database.
-    ///
-    /// Returns `None` if a row is malformed.
-    pub(crate) fn new(
-        snapshot: &SnapshotHeader,
-        rows: RequestRows,
-        limits: RequestLimits,
-    ) -> Option<Self> {
-        let mut requests = snapshot.requests.clone();
-        for (id, record) in rows {
-            let id = RequestId::try_from(Uuid::from_u128(id)).ok()?;
-            requests.add_record(id, decode(&record.into()).ok()?);
-        }
-        Some(Self { requests, limits, now: snapshot.time })
+    /// Starts from the request table of a snapshot.
+    pub(crate) fn new(snapshot: &SnapshotHeader, limits: RequestLimits) -> Self {
+        Self { requests: snapshot.requests.clone(), limits, now: snapshot.time }
     }
 
     /// Advances to the next entry, whether or not it contains commands.
@@ -62,7 +44,7 @@ impl RequestReplay {
             self.requests.raise_floor(origin.request_floor);
         }
         if entry.time < self.now {
-            infallible(self.requests.table().reset_time(entry.time));
+            self.requests.reset_time(entry.time);
         }
         self.now = entry.time;
     }
@@ -71,35 +53,19 @@ impl RequestReplay {
     /// command is a retry, or refuses its id, the result is `Retry` or `Refused`. Otherwise the result is `if_new`, the
     /// outcome that the caller has determined for a first attempt.
     pub(crate) fn decide(&mut self, item: Item<'_>, if_new: CommandOutcome) -> CommandOutcome {
-        match item {
-            Item::Command(_) => if_new,
-            Item::Once(request, _) => infallible(self.decide_request(request, if_new)),
-        }
-    }
-
-    fn decide_request(
-        &mut self,
-        request: Request,
-        if_new: CommandOutcome,
-    ) -> Result<CommandOutcome, MachineError> {
-        let mut table = self.requests.table();
-        table.forget_old(self.now, self.limits)?;
-        match table.answer(request, self.now)? {
+        let Item::Once(request, _) = item else { return if_new };
+        match self.requests.answer(request, self.now, self.limits) {
             Some(Ok(_) | Err(NoResponse::Invalid(_) | NoResponse::AlreadyApplied)) => {
-                Ok(CommandOutcome::Retry)
+                CommandOutcome::Retry
             }
-            Some(Err(_)) => Ok(CommandOutcome::Refused),
+            Some(Err(_)) => CommandOutcome::Refused,
             None => {
                 let not_upgraded = NoResponse::NotUpgraded(Vec::new());
                 let is_applied = if_new == CommandOutcome::Applied;
                 let outcome = if is_applied { Ok(&[][..]) } else { Err(&not_upgraded) };
-                table.record(request, outcome, self.now, self.limits)?;
-                Ok(if_new)
+                self.requests.record(request, outcome, self.now, self.limits);
+                if_new
             }
         }
     }
-}
-
-fn infallible<T>(result: Result<T, MachineError>) -> T {
-    result.unwrap_or_else(|error| unreachable!("a table in memory cannot fail: {error}"))
 }

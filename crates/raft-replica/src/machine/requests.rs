@@ -5,7 +5,7 @@
 //!
 //! **Each id that was ever recorded is either in the table, or at or below the floor.** An id counts as new only if it
 //! is above the floor and not in the table, so no command is applied twice. The only exception is
-//! [`RequestTable::reset_time`], which gives up this guarantee for the ids that it drops.
+//! [`Requests::reset_time`], which gives up this guarantee for the ids that it drops.
 //!
 //! Forgetting ids after a fixed time, without a floor, would not be safe. A partitioned server proposes its copy of a
 //! command when it reconnects, however late that is, and the command would then be applied again.
@@ -28,7 +28,6 @@ use raft_cluster::Pid;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::digest::Digest;
-use super::error::MachineError;
 use super::outcomes::NoResponse;
 use crate::request_id::RequestId;
 use crate::timestamp::Timestamp;
@@ -69,32 +68,20 @@ pub(crate) struct Request {
     pub digest: Digest,
 }
 
-/// The request table, as the header of a snapshot stores it. Clones share the maps, so capturing the table for a
+/// The recent request ids, and the outcomes of their commands. Clones share the maps, so capturing the table for a
 /// snapshot takes constant time.
 ///
-/// With a state machine on disk, both maps here stay empty. Their content is stored in the application's database
-/// instead, so that a checkpoint writes only the rows that have changed.
+/// The table may come from a forged backup, so the code that uses it must not panic on any value.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Requests {
+pub(super) struct Requests {
     #[serde(deserialize_with = "decode_map")]
     records: OrdMap<RequestId, RequestRecord>,
+    /// The responses to the latest commands, oldest first.
     #[serde(deserialize_with = "decode_map")]
     responses: OrdMap<ResponseKey, Response>,
-    summary: Summary,
-}
-
-/// The counters and the floor of the request table. An id that is not in the table is rejected as too old if it is at
-/// or below the floor.
-///
-/// These values may come from a forged backup, so the code that uses them must not panic on any value.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Summary {
     /// The greatest id that was forgotten, either because the table evicted it or because a restore from a backup left
-    /// its command out.
+    /// its command out. An id that is not in the table is rejected as too old if it is at or below the floor.
     floor: Option<RequestId>,
-    /// The greatest id that the table recorded. If the application deletes the table from its database, this id becomes
-    /// the floor.
-    greatest: Option<RequestId>,
     /// How many ids the table recorded in total.
     recorded: u64,
     /// The size of all responses.
@@ -103,7 +90,7 @@ struct Summary {
 
 /// What the table stores for one request id. All servers store the same record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RequestRecord {
+struct RequestRecord {
     digest: Digest,
     /// If the command was rejected with `NotUpgraded`, the servers that ran an older version.
     not_upgraded: Option<Arc<[Pid]>>,
@@ -113,86 +100,22 @@ pub(crate) struct RequestRecord {
 /// The key of a stored response. The keys sort in log order, so the oldest response comes first. The request id cannot
 /// serve as the key, because ids sort by a timestamp that comes from the client's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct ResponseKey {
+struct ResponseKey {
     /// How many ids the table had recorded before the id of this response.
-    pub(crate) number: u64,
+    number: u64,
     /// The time of the entry.
-    pub(crate) time: Timestamp,
+    time: Timestamp,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Response {
+enum Response {
     Encoded(Arc<[u8]>),
     /// Says why the response cannot be encoded.
     Invalid(Arc<str>),
 }
 
-/// A sorted map, in memory or in a database.
-pub(crate) trait SortedMap<K, V> {
-    fn count(&self) -> Result<usize, MachineError>;
-    fn smallest(&self) -> Result<Option<K>, MachineError>;
-    fn greatest(&self) -> Result<Option<K>, MachineError>;
-    fn get(&self, key: K) -> Result<Option<V>, MachineError>;
-    fn insert(&mut self, key: K, value: V) -> Result<(), MachineError>;
-    fn remove(&mut self, key: K) -> Result<Option<V>, MachineError>;
-}
-
-/// The two maps of the request table for a state machine on disk. They are tables in its database, so an id is recorded
-/// in the same transaction as the effects of its command.
-pub(crate) struct StoredRequests<'a> {
-    pub records: Box<dyn SortedMap<RequestId, RequestRecord> + 'a>,
-    pub responses: Box<dyn SortedMap<ResponseKey, Response> + 'a>,
-}
-
-/// A mutable view of the request table, which stores the recent request ids and the outcomes of their commands. The
-/// view works the same way whether the maps are in memory or in a database.
-pub(super) struct RequestTable<'a> {
-    records: &'a mut dyn SortedMap<RequestId, RequestRecord>,
-    /// The responses to the latest commands, oldest first.
-    responses: &'a mut dyn SortedMap<ResponseKey, Response>,
-    summary: &'a mut Summary,
-}
-
 /// The outcome of a request that is answered without applying its command, because it is a retry or its id is refused.
 pub(super) type KnownOutcome = Result<Arc<[u8]>, NoResponse>;
-
-impl Requests {
-    /// Returns the table of a machine in memory.
-    pub(super) fn table(&mut self) -> RequestTable<'_> {
-        let Self { records, responses, summary } = self;
-        RequestTable { records, responses, summary }
-    }
-
-    /// Returns the request table of a state machine on disk. `stored` gives access to the two maps in its database.
-    pub(super) fn table_with<'a>(
-        &'a mut self,
-        stored: &'a mut StoredRequests<'_>,
-    ) -> RequestTable<'a> {
-        let StoredRequests { records, responses } = stored;
-        RequestTable {
-            records: &mut **records,
-            responses: &mut **responses,
-            summary: &mut self.summary,
-        }
-    }
-
-    /// Copies a record from the database of a state machine on disk into the map in memory. Tools that read a log use
-    /// this to make [`table`](Self::table) reach the same decisions as that state machine.
-    pub(super) fn add_record(&mut self, id: RequestId, record: RequestRecord) {
-        self.records.insert(id, record);
-    }
-
-    /// Raises the floor, so that unknown ids up to `floor` are refused. Ids that are still in the table keep their
-    /// outcomes.
-    pub(super) fn raise_floor(&mut self, floor: Option<RequestId>) {
-        self.summary.floor = self.summary.floor.max(floor);
-    }
-
-    /// Returns the greatest id that was recorded, or the floor if that is greater.
-    pub(super) fn greatest(&self) -> Option<RequestId> {
-        self.summary.floor.max(self.summary.greatest)
-    }
-}
 
 /// Returns whether an id is so far ahead of the entry time `now` that the client's clock must be wrong. The table
 /// refuses such ids.
@@ -200,75 +123,66 @@ pub(crate) fn is_from_the_future(id: RequestId, now: Timestamp) -> bool {
     id.time().ahead_of(now) > MAX_AHEAD
 }
 
-impl RequestTable<'_> {
-    /// Evicts the smallest ids until the table is within its limit, and raises the floor to the last evicted id. Also
-    /// drops a few expired responses.
-    pub(super) fn forget_old(
+impl Requests {
+    /// Raises the floor, so that unknown ids up to `floor` are refused. Ids that are still in the table keep their
+    /// outcomes.
+    pub(super) fn raise_floor(&mut self, floor: Option<RequestId>) {
+        self.floor = self.floor.max(floor);
+    }
+
+    /// Returns the greatest id in the table, or the floor if that is greater.
+    pub(super) fn greatest(&self) -> Option<RequestId> {
+        self.floor.max(self.records.get_max().map(|&(id, _)| id))
+    }
+
+    /// Looks up a request. For a retry, this returns the outcome of the first attempt. For an id that must be refused,
+    /// it returns the reason. For a new request, it returns `None`, and the caller must apply the command.
+    pub(super) fn answer(
         &mut self,
+        request: Request,
         now: Timestamp,
         limits: RequestLimits,
-    ) -> Result<(), MachineError> {
-        self.forget_deleted()?;
-        while self.records.count()? > limits.max_ids {
-            let Some(smallest) = self.records.smallest()? else { break };
-            self.remove(smallest)?;
-            self.summary.floor = self.summary.floor.max(Some(smallest));
+    ) -> Option<KnownOutcome> {
+        self.forget_old(now, limits);
+        let answer = match self.records.get(&request.id) {
+            Some(record) if record.digest == request.digest => self.first_outcome(record),
+            Some(_) => Err(NoResponse::Reused),
+            None if Some(request.id) <= self.floor => Err(NoResponse::Expired),
+            None if is_from_the_future(request.id, now) => Err(NoResponse::WrongClock),
+            None => return None,
+        };
+        Some(answer)
+    }
+
+    /// Evicts the smallest ids until the table is within its limit, and raises the floor to the last evicted id. Also
+    /// drops a few expired responses.
+    fn forget_old(&mut self, now: Timestamp, limits: RequestLimits) {
+        while self.records.len() > limits.max_ids {
+            let Some(&(smallest, _)) = self.records.get_min() else { break };
+            self.remove(smallest);
+            self.raise_floor(Some(smallest));
         }
         for _ in 0..MAX_EXPIRED {
-            let Some(oldest) = self.responses.smallest()? else { break };
+            let Some(&(oldest, _)) = self.responses.get_min() else { break };
             // Use the absolute difference, because after a reset of the time, the oldest response may be stamped with a
             // time in the far future.
             let age = now.since_epoch().abs_diff(oldest.time.since_epoch());
             if age <= RESPONSE_RETENTION {
                 break;
             }
-            self.drop_response(oldest)?;
+            self.drop_response(oldest);
         }
-        Ok(())
     }
 
-    /// Checks whether the application has deleted the request table, and if so, raises the floor to the greatest id
-    /// that was ever recorded. All deleted ids are then refused as too old, so none of their commands is applied again.
-    ///
-    /// Such a deletion is possible with a state machine on disk, where the table is part of the application's database.
-    /// All servers apply the same deletion, so they still agree.
-    fn forget_deleted(&mut self) -> Result<(), MachineError> {
-        if self.records.count()? == 0 {
-            self.summary.floor = self.summary.floor.max(self.summary.greatest);
-        }
-        if self.responses.count()? == 0 {
-            self.summary.response_bytes = 0;
-        }
-        Ok(())
-    }
-
-    /// Looks up a request. For a retry, this returns the outcome of the first attempt. For an id that must be refused,
-    /// it returns the reason. For a new request, it returns `None`, and the caller must apply the command.
-    pub(super) fn answer(
-        &self,
-        request: Request,
-        now: Timestamp,
-    ) -> Result<Option<KnownOutcome>, MachineError> {
-        let answer = match self.records.get(request.id)? {
-            Some(record) if record.digest == request.digest => self.first_outcome(&record)?,
-            Some(_) => Err(NoResponse::Reused),
-            None if Some(request.id) <= self.summary.floor => Err(NoResponse::Expired),
-            None if is_from_the_future(request.id, now) => Err(NoResponse::WrongClock),
-            None => return Ok(None),
-        };
-        Ok(Some(answer))
-    }
-
-    fn first_outcome(&self, record: &RequestRecord) -> Result<KnownOutcome, MachineError> {
+    fn first_outcome(&self, record: &RequestRecord) -> KnownOutcome {
         if let Some(pids) = &record.not_upgraded {
-            return Ok(Err(NoResponse::NotUpgraded(pids.to_vec())));
+            return Err(NoResponse::NotUpgraded(pids.to_vec()));
         }
-        let answer = match self.responses.get(record.response)? {
-            Some(Response::Encoded(bytes)) => Ok(bytes),
+        match self.responses.get(&record.response) {
+            Some(Response::Encoded(bytes)) => Ok(Arc::clone(bytes)),
             Some(Response::Invalid(cause)) => Err(NoResponse::Invalid(cause.to_string())),
             None => Err(NoResponse::AlreadyApplied),
-        };
-        Ok(answer)
+        }
     }
 
     /// Records the outcome of a new request.
@@ -281,43 +195,35 @@ impl RequestTable<'_> {
         outcome: Result<&[u8], &NoResponse>,
         now: Timestamp,
         limits: RequestLimits,
-    ) -> Result<(), MachineError> {
+    ) {
         let Request { id, digest } = request;
-        assert!(Some(id) > self.summary.floor, "a new id is above the floor");
-        self.forget_deleted()?;
-        self.summary.greatest = self.summary.greatest.max(Some(id));
-        let key = ResponseKey { number: self.summary.recorded, time: now };
-        self.summary.recorded = self.summary.recorded.wrapping_add(1);
+        assert!(Some(id) > self.floor, "a new id is above the floor");
+        let key = ResponseKey { number: self.recorded, time: now };
+        self.recorded = self.recorded.wrapping_add(1);
         let mut record = RequestRecord { digest, not_upgraded: None, response: key };
         match outcome {
-            Ok(bytes) => self.keep(key, Response::Encoded(bytes.into()), limits)?,
+            Ok(bytes) => self.keep(key, Response::Encoded(bytes.into()), limits),
             Err(NoResponse::Invalid(cause)) => {
-                self.keep(key, Response::Invalid(cause.as_str().into()), limits)?;
+                self.keep(key, Response::Invalid(cause.as_str().into()), limits);
             }
             Err(NoResponse::NotUpgraded(pids)) => record.not_upgraded = Some(pids[..].into()),
             Err(other) => unreachable!("{other:?} is not the outcome of a new request"),
         }
-        self.records.insert(id, record)
+        self.records.insert(id, record);
     }
 
     /// Keeps a response, and drops the oldest ones to stay within the limit.
-    fn keep(
-        &mut self,
-        key: ResponseKey,
-        response: Response,
-        limits: RequestLimits,
-    ) -> Result<(), MachineError> {
+    fn keep(&mut self, key: ResponseKey, response: Response, limits: RequestLimits) {
         // A response that is too large to keep must not evict the others.
         if response.size() > limits.max_response_bytes {
-            return Ok(());
+            return;
         }
-        self.summary.response_bytes = self.summary.response_bytes.saturating_add(response.size());
-        self.responses.insert(key, response)?;
-        while self.summary.response_bytes > limits.max_response_bytes {
-            let Some(oldest) = self.responses.smallest()? else { break };
-            self.drop_response(oldest)?;
+        self.response_bytes = self.response_bytes.saturating_add(response.size());
+        self.responses.insert(key, response);
+        while self.response_bytes > limits.max_response_bytes {
+            let Some(&(oldest, _)) = self.responses.get_min() else { break };
+            self.drop_response(oldest);
         }
-        Ok(())
     }
 
     /// Adjusts the table after an operator has reset the log's time to the earlier time `now`. Lowers the floor (the
@@ -326,29 +232,25 @@ impl RequestTable<'_> {
     ///
     /// Without this adjustment, a floor in the future would cause all new ids to be refused. The ids with future
     /// timestamps would also take up the table's capacity until the log's time had caught up with them.
-    pub(super) fn reset_time(&mut self, now: Timestamp) -> Result<(), MachineError> {
-        self.forget_deleted()?;
+    pub(super) fn reset_time(&mut self, now: Timestamp) {
         let present = RequestId::first_at(now);
-        self.summary.floor = self.summary.floor.min(Some(present));
-        while let Some(latest) = self.records.greatest()? {
+        self.floor = self.floor.min(Some(present));
+        while let Some(&(latest, _)) = self.records.get_max() {
             if latest.time() <= now {
                 break;
             }
-            self.remove(latest)?;
+            self.remove(latest);
         }
-        self.summary.greatest = self.records.greatest()?;
-        Ok(())
     }
 
-    fn remove(&mut self, id: RequestId) -> Result<(), MachineError> {
-        let Some(record) = self.records.remove(id)? else { return Ok(()) };
-        self.drop_response(record.response)
+    fn remove(&mut self, id: RequestId) {
+        let Some(record) = self.records.remove(&id) else { return };
+        self.drop_response(record.response);
     }
 
-    fn drop_response(&mut self, key: ResponseKey) -> Result<(), MachineError> {
-        let Some(response) = self.responses.remove(key)? else { return Ok(()) };
-        self.summary.response_bytes = self.summary.response_bytes.saturating_sub(response.size());
-        Ok(())
+    fn drop_response(&mut self, key: ResponseKey) {
+        let Some(response) = self.responses.remove(&key) else { return };
+        self.response_bytes = self.response_bytes.saturating_sub(response.size());
     }
 }
 
@@ -358,33 +260,6 @@ impl Response {
             Self::Encoded(bytes) => bytes.len(),
             Self::Invalid(cause) => cause.len(),
         }
-    }
-}
-
-impl<K: Copy + Ord, V: Clone> SortedMap<K, V> for OrdMap<K, V> {
-    fn count(&self) -> Result<usize, MachineError> {
-        Ok(self.len())
-    }
-
-    fn smallest(&self) -> Result<Option<K>, MachineError> {
-        Ok(self.get_min().map(|&(key, _)| key))
-    }
-
-    fn greatest(&self) -> Result<Option<K>, MachineError> {
-        Ok(self.get_max().map(|&(key, _)| key))
-    }
-
-    fn get(&self, key: K) -> Result<Option<V>, MachineError> {
-        Ok(OrdMap::get(self, &key).cloned())
-    }
-
-    fn insert(&mut self, key: K, value: V) -> Result<(), MachineError> {
-        OrdMap::insert(self, key, value);
-        Ok(())
-    }
-
-    fn remove(&mut self, key: K) -> Result<Option<V>, MachineError> {
-        Ok(OrdMap::remove(self, &key))
     }
 }
 
@@ -404,17 +279,13 @@ where
 #[cfg(test)]
 impl Requests {
     pub(super) fn check_invariants(&self, limits: RequestLimits) {
-        let Self { records, responses, summary } = self;
-        assert!(summary.response_bytes <= limits.max_response_bytes, "the responses are unbounded");
-        // The remaining checks need the maps. With a state machine on disk, the maps are in the database, and `records`
-        // is empty.
-        let Some((greatest, _)) = records.get_max() else { return };
-        assert!(Some(*greatest) <= self.greatest(), "a restore would not refuse {greatest:?}");
+        let Self { records, responses, response_bytes, .. } = self;
+        assert!(*response_bytes <= limits.max_response_bytes, "the responses are unbounded");
         // The table can exceed its limit by one, because it evicts old ids before it records a new one.
         assert!(records.len() <= limits.max_ids + 1, "the ids are unbounded");
         assert!(responses.len() <= records.len(), "a response outlives its id");
         let bytes: usize = responses.values().map(Response::size).sum();
-        assert_eq!(summary.response_bytes, bytes, "the size of the responses is miscounted");
+        assert_eq!(*response_bytes, bytes, "the size of the responses is miscounted");
     }
 }
 
@@ -442,12 +313,10 @@ mod tests {
         now: u64,
         response: &str,
     ) -> Result<String, NoResponse> {
-        let mut table = requests.table();
-        table.forget_old(millisecond(now), LIMITS).unwrap();
-        if let Some(outcome) = table.answer(request(id), millisecond(now)).unwrap() {
+        if let Some(outcome) = requests.answer(request(id), millisecond(now), LIMITS) {
             return outcome.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap());
         }
-        table.record(request(id), Ok(response.as_bytes()), millisecond(now), LIMITS).unwrap();
+        requests.record(request(id), Ok(response.as_bytes()), millisecond(now), LIMITS);
         Ok(response.to_owned())
     }
 
@@ -486,13 +355,12 @@ mod tests {
     fn a_command_after_an_idle_day_drops_only_eight_responses_and_no_id() {
         let limits = RequestLimits::default();
         let mut requests = Requests::default();
-        let mut table = requests.table();
         for id in 1..=100 {
-            table.record(request(id), Ok(&[]), millisecond(id), limits).unwrap();
+            requests.record(request(id), Ok(&[]), millisecond(id), limits);
         }
-        table.forget_old(millisecond(2 * DAY), limits).unwrap();
-        assert_eq!(table.responses.count().unwrap(), 92);
-        assert_eq!(table.records.count().unwrap(), 100);
+        requests.forget_old(millisecond(2 * DAY), limits);
+        assert_eq!(requests.responses.len(), 92);
+        assert_eq!(requests.records.len(), 100);
     }
 
     #[test]
@@ -512,7 +380,7 @@ mod tests {
         for id in [10, 20, 30, 5_000, 6_000] {
             propose(&mut requests, id, id, "a").unwrap();
         }
-        requests.table().reset_time(millisecond(100)).unwrap();
+        requests.reset_time(millisecond(100));
         assert_eq!(propose(&mut requests, 10, 100, "b"), Err(NoResponse::Expired));
         assert_eq!(propose(&mut requests, 30, 100, "b").unwrap(), "a");
         assert_eq!(propose(&mut requests, 5_000, 100, "b"), Err(NoResponse::WrongClock));

@@ -76,15 +76,6 @@ impl Sessions {
         }
     }
 
-    /// Makes a session forget its last batch. Call this if only some of the batch's commands were applied. Otherwise
-    /// the batch would count as a duplicate when it is applied again, and its remaining commands would be skipped.
-    pub(super) fn reopen_last_batch(&mut self, id: SessionId) {
-        let Some(session) = self.get_mut(id) else {
-            unreachable!("the batch has just taken effect")
-        };
-        session.last -= 1;
-    }
-
     /// Returns the application version that the cluster has reached. When a command requires a later version, the
     /// cluster moves to that version if all servers support it. Otherwise the command is rejected.
     pub(crate) fn version(&self) -> u32 {

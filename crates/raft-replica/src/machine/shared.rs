@@ -7,12 +7,12 @@ use parking_lot::RwLock;
 
 /// The state machine of a server. Readers never see a change that failed halfway.
 #[derive(Debug)]
-pub struct SharedMachine<M>(RwLock<Guarded<M>>);
+pub(crate) struct SharedMachine<M: ?Sized>(RwLock<Guarded<M>>);
 
 #[derive(Debug)]
-struct Guarded<M> {
-    machine: M,
+struct Guarded<M: ?Sized> {
     is_poisoned: bool,
+    machine: M,
 }
 
 /// Why the state machine cannot be read.
@@ -28,7 +28,9 @@ impl<M> SharedMachine<M> {
     pub(crate) fn new(machine: M) -> Self {
         Self(RwLock::new(Guarded { machine, is_poisoned: false }))
     }
+}
 
+impl<M: ?Sized> SharedMachine<M> {
     pub(crate) fn read<R>(
         &self,
         timeout: Duration,
@@ -66,10 +68,10 @@ thread_local! {
 }
 
 /// A guard that sets `IS_INSIDE` for the current thread, and clears it when the guard is dropped.
-pub(crate) struct Inside;
+struct Inside;
 
 impl Inside {
-    pub(crate) fn enter() -> Self {
+    fn enter() -> Self {
         assert_outside();
         IS_INSIDE.set(true);
         Self

@@ -10,17 +10,16 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::codec::ChangedValue;
-use super::outcomes::Outcomes;
 use super::requests::Requests;
 use super::responses::Responses;
 use super::sessions::Sessions;
 use crate::consensus::Log;
 use crate::encoding::{decode, encode};
 use crate::entry::{LogEntry, Payload, Terms};
-use crate::id::{Index, LogId, SessionId, SnapshotId};
+use crate::id::{Index, LogId, SnapshotId};
 use crate::membership::Membership;
 use crate::request_id::RequestId;
-use crate::storage::{Files, SharedStore, SnapshotContent};
+use crate::storage::{Files, SnapshotStore};
 use crate::timestamp::Timestamp;
 
 /// A captured state that can be written to a file. [`snapshot`](crate::State::snapshot) returns it.
@@ -155,26 +154,11 @@ pub(crate) struct SnapshotHeader {
     /// the state machine, updates this field and `responses`. Tools that apply entries to a header without running a
     /// state machine leave both fields unchanged.
     pub(super) requests: Requests,
-    /// Set if the snapshot was taken in the middle of a batch of commands. That batch is the entry after `last`, and
-    /// the state already includes its first commands. Only a state machine on disk takes snapshots in the middle of a
-    /// batch.
-    pub(super) unfinished: Option<Box<UnfinishedBatch>>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct UnfinishedBatch {
-    /// The batch's log entry, with only the commands that were applied. A backup may need this copy, because a server
-    /// can apply a committed entry before it has written the entry to its own log. The commands that were not applied
-    /// yet are left out, because a restore is allowed to drop them.
-    pub entry: LogEntry,
-    /// The outcomes of the commands that were applied.
-    pub outcomes: Outcomes,
 }
 
 impl SnapshotHeader {
     /// Advances to the next entry. Returns whether the entry takes effect.
     pub(crate) fn apply(&mut self, entry: &LogEntry) -> bool {
-        self.unfinished = None;
         self.last = entry.id;
         self.time = entry.time;
         entry.add_to(&mut self.terms);
@@ -194,36 +178,6 @@ impl SnapshotHeader {
     /// table has recorded, and the limit up to which it refuses ids as too old.
     pub(crate) fn greatest_request_id(&self) -> Option<RequestId> {
         self.requests.greatest()
-    }
-
-    /// Records that only the first commands of the last batch were applied. The header moves back to `previous`, the
-    /// entry before that batch, and keeps the applied commands in `unfinished`.
-    ///
-    /// The time and the cluster version are not rewound, because the commands that were applied have already seen the
-    /// batch's values.
-    pub(super) fn interrupt(
-        &mut self,
-        previous: LogId,
-        session: SessionId,
-        batch: UnfinishedBatch,
-    ) {
-        self.last = previous;
-        self.terms.truncate(previous.index);
-        self.sessions.reopen_last_batch(session);
-        self.unfinished = Some(Box::new(batch));
-    }
-
-    /// Returns the entry of the partly applied batch, with only the commands that were applied. Returns `None` unless
-    /// the snapshot was taken in the middle of a batch.
-    pub(crate) fn unfinished_entry(&self) -> Option<&LogEntry> {
-        self.unfinished.as_ref().map(|batch| &batch.entry)
-    }
-
-    /// Returns the index of the last command that the state includes. Each command of a batch has its own index, so the
-    /// result is greater than `last.index` if the snapshot was taken in the middle of a batch.
-    pub(crate) fn last_applied(&self) -> Index {
-        let commands = self.unfinished.as_ref().map_or(0, |batch| batch.outcomes.count());
-        Index(self.last.index.0.saturating_add(commands as u64))
     }
 
     /// Reads the header at the beginning of a snapshot's content.
@@ -283,20 +237,20 @@ pub(crate) struct StoredSnapshot {
     pub id: SnapshotId,
     pub header: SnapshotHeader,
     /// The rest of the content, after the header.
-    pub state: SnapshotContent,
+    pub state: Box<dyn Read + Send>,
 }
 
 impl StoredSnapshot {
-    pub(crate) fn open(snapshots: &SharedStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
+    pub(crate) fn open(snapshots: &SnapshotStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut state = snapshots.open(id)?;
-        let header = SnapshotHeader::read(&mut state.bytes)?;
+        let header = SnapshotHeader::read(&mut state)?;
         // The engine decides whether to install a snapshot by looking at `id.last`, but after the installation it
         // continues from `header.last`. A faulty sender could supply two different values, so check that they agree.
         if header.last != id.last {
             let message = "the header of the snapshot and its file disagree about the last entry";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
-        Ok(Self { id, header, state })
+        Ok(Self { id, header, state: Box::new(state) })
     }
 
     /// Returns an empty log whose next entry will directly follow the snapshot.
@@ -316,8 +270,7 @@ impl StoredSnapshot {
     /// Returns a snapshot without members and without a file.
     pub(crate) fn of(last: LogId, state: impl Read + Send + 'static) -> Self {
         let header = SnapshotHeader { last, ..SnapshotHeader::default() };
-        let state = SnapshotContent { bytes: Box::new(state), pieces: None };
-        Self { id: SnapshotId::of_file(last, 0), header, state }
+        Self { id: SnapshotId { last, size: 0 }, header, state: Box::new(state) }
     }
 }
 
@@ -326,21 +279,19 @@ mod tests {
     use raft_cluster::Pid;
 
     use super::*;
-    use crate::data_directory;
-    use crate::id::{MachineKind, MemberId, Term};
-    use crate::storage::{Owner, SimulatedDisk};
+    use crate::id::{MemberId, Term};
+    use crate::storage::{self, Owner, SimulatedDisk};
 
     #[test]
     fn a_snapshot_whose_header_contradicts_its_id_is_refused() {
         let owner = Owner {
             pid: Pid::new(1),
             cluster_name: None,
-            machine: MachineKind::InMemory,
             new_member: MemberId(1),
             listed_servers: 1,
         };
         let files = SimulatedDisk::new(4_096).start_process();
-        let snapshots = data_directory::open(files, &owner).unwrap().snapshots;
+        let snapshots = storage::open(files, &owner).unwrap().snapshots;
         let mut file = snapshots.create(LogId { term: Term(1), index: Index(9) }).unwrap();
         file.write_all(&SnapshotHeader::default().encode()).unwrap();
         let id = file.finish_with_check(|_, _| Ok(())).unwrap();

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 use std::path::Path;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use raft_cluster::{BusyPoll, Config, Pid, SecretKey};
@@ -10,10 +10,10 @@ use raft_cluster::{BusyPoll, Config, Pid, SecretKey};
 use super::Replica;
 use super::error::StartError;
 use super::start::StartOptions;
-use crate::machine::{Host, Machine, Rehearsal};
+use crate::machine::{Rehearsal, SharedMachine, StateMachine};
 use crate::runtime::workers::CheckPolicy;
 
-impl<M: Machine> Replica<M> {
+impl<M: StateMachine> Replica<M> {
     /// Starts server `pid` of the cluster with the default options.
     ///
     /// `directory` holds the log and the snapshots. It is created if it is missing. Each server needs its own.
@@ -38,7 +38,7 @@ impl<M: Machine> Replica<M> {
 
     /// Returns a builder, which sets the options of a server and starts it.
     pub fn builder(config: &Config, pid: Pid, directory: impl AsRef<Path>) -> Builder<M> {
-        let options = StartOptions::new(config, pid, directory.as_ref(), M::Host::KIND);
+        let options = StartOptions::new(config, pid, directory.as_ref(), M::VERSION);
         Builder { options, machine: PhantomData }
     }
 }
@@ -51,7 +51,7 @@ pub struct Builder<M> {
     machine: PhantomData<fn(M)>,
 }
 
-impl<M: Machine> Builder<M> {
+impl<M: StateMachine> Builder<M> {
     /// Sets how long [`propose`](Replica::propose), [`read`](Replica::read) and the other blocking calls wait.
     /// The default is 10 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
@@ -105,12 +105,12 @@ impl<M: Machine> Builder<M> {
         self
     }
 
-    /// Sets how many bytes of new entries trigger a snapshot. The default is 64 MiB, or 32 MiB for a machine on disk.
+    /// Sets how many bytes of new entries trigger a snapshot. The default is 64 MiB.
     /// Entries are measured by the memory that they take: the size of their commands, plus 320 bytes per entry and 64
     /// bytes per command.
     ///
-    /// A smaller value needs less memory and shortens a restart, but writes the state more often. For a machine in memory,
-    /// the threshold is never below a quarter of the size of the last snapshot.
+    /// A smaller value needs less memory and shortens a restart, but writes the state more often. The
+    /// threshold is never below a quarter of the size of the last snapshot.
     ///
     /// The server also keeps older entries on its disk: four times this value, which is 256 MiB by default, or the size
     /// of the last snapshot if that is more. A server that missed at most that much catches up without a snapshot.
@@ -161,18 +161,8 @@ impl<M: Machine> Builder<M> {
     ///
     /// [`StartError`] lists all causes.
     pub fn start(self, machine: M) -> Result<Replica<M>, StartError> {
-        // Keep only a weak reference here. If the start fails, the state must be dropped while the data directory is
-        // still locked.
-        let mut opened = Weak::new();
-        let database_reserve_bytes = self.options.settings.database_reserve_bytes;
-        let running = self.options.start(Box::new(|snapshots| {
-            let host = Arc::new(M::Host::open(machine, snapshots, database_reserve_bytes)?);
-            opened = Arc::downgrade(&host);
-            Ok(host)
-        }))?;
-        let Some(machine) = opened.upgrade() else {
-            unreachable!("a running server holds its machine")
-        };
+        let machine = Arc::new(SharedMachine::new(machine));
+        let running = self.options.start(Arc::clone(&machine) as _)?;
         Ok(Replica { machine, running })
     }
 }

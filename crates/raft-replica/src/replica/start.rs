@@ -3,7 +3,6 @@
 //! Nothing here is generic over the state machine, so applications do not compile it again.
 
 use std::borrow::Borrow;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,18 +12,17 @@ use raft_cluster::{BusyPoll, Config, Mailbox, Pid, SecretKey, Server};
 
 use super::admin;
 use super::error::StartError;
-use crate::data_directory;
 use crate::engine::output::JobResult;
 use crate::engine::{Settings, Setup};
-use crate::id::{MachineKind, MemberId};
-use crate::machine::{DynMachine, Rehearsal};
+use crate::id::MemberId;
+use crate::machine::{DynMachine, Rehearsal, SharedMachine};
 use crate::membership::{Key, servers_of};
 use crate::runtime::memory::Memory;
-use crate::runtime::workers::{CheckPolicy, ProcessParts, default_settings};
+use crate::runtime::workers::{CheckPolicy, ProcessParts};
 use crate::runtime::{DropOnLargeStack, Network, Shared, Threads};
 use crate::secret::Secret;
 use crate::status::{Condition, ConditionKind};
-use crate::storage::{Directory, OpenError, Opened, Owner, SharedStore};
+use crate::storage::{self, Directory, OpenError, Opened, Owner};
 
 /// How long a shutdown waits for the threads, after the leadership transfer.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -35,7 +33,8 @@ pub(super) struct StartOptions {
     pub config: Config,
     pub pid: Pid,
     pub directory: PathBuf,
-    pub machine: MachineKind,
+    /// The `VERSION` of the state machine.
+    pub version: u32,
     pub secret_key: Option<SecretKey>,
     pub listen: Option<String>,
     pub busy_poll: BusyPoll,
@@ -46,9 +45,6 @@ pub(super) struct StartOptions {
     pub timeout: Duration,
     pub rehearsal: Option<Rehearsal>,
 }
-
-/// Opens the state machine, which may keep its state in the store of the snapshots.
-type OpenMachine<'a> = dyn FnOnce(&SharedStore<Directory>) -> io::Result<Arc<dyn DynMachine>> + 'a;
 
 /// All of a running [`Replica`](super::Replica) that is independent of the application's types.
 pub(crate) struct Running {
@@ -64,7 +60,7 @@ pub(crate) struct Running {
     pub directory: PathBuf,
     /// This must be the last field, so that it holds the last reference to the state and drops it on a large stack.
     /// Dropping a deeply nested state could overflow the stack of the caller.
-    _machine: DropOnLargeStack<Arc<dyn DynMachine>>,
+    _machine: DropOnLargeStack<Arc<SharedMachine<dyn DynMachine>>>,
 }
 
 /// Hides [`Running`] behind a trait object, so that its destructor is compiled only once, in this library. Rust
@@ -73,18 +69,18 @@ pub(crate) struct Running {
 pub(super) type BoxedRunning = Box<dyn Borrow<Running> + Send + Sync>;
 
 impl StartOptions {
-    pub(super) fn new(config: &Config, pid: Pid, directory: &Path, machine: MachineKind) -> Self {
+    pub(super) fn new(config: &Config, pid: Pid, directory: &Path, version: u32) -> Self {
         Self {
             config: config.clone(),
             pid,
             directory: directory.to_owned(),
-            machine,
+            version,
             secret_key: None,
             listen: None,
             busy_poll: BusyPoll::default(),
             is_join_only: false,
             leader_priority: 0,
-            settings: default_settings(machine),
+            settings: Settings::default(),
             snapshot_check: CheckPolicy::IfItFits(Memory::measure),
             timeout: Duration::from_secs(10),
             rehearsal: None,
@@ -93,7 +89,7 @@ impl StartOptions {
 
     pub(super) fn start(
         self,
-        open_machine: Box<OpenMachine<'_>>,
+        machine: Arc<SharedMachine<dyn DynMachine>>,
     ) -> Result<BoxedRunning, StartError> {
         let pid = self.pid;
         // Check the pid first, so that a mistyped pid does not leave a new data directory behind.
@@ -108,19 +104,15 @@ impl StartOptions {
         let owner = Owner {
             pid,
             cluster_name: self.config.cluster().map(str::to_owned),
-            machine: self.machine,
             new_member: MemberId(random()?),
             listed_servers: self.config.pids().len(),
         };
         let (directory, opened) =
             open_directory(&self.directory, &owner).map_err(|error| self.directory_error(error))?;
-        let machine =
-            open_machine(&opened.snapshots).map_err(|error| self.directory_error(error))?;
         let setup = Setup {
             pid,
             key: self.secret_key.as_ref().map(|key| Key::from(&key.public_key())),
-            version: machine.version(),
-            machine: self.machine,
+            version: self.version,
             listed: servers_of(&self.config),
             is_join_only: self.is_join_only,
             leader_priority: self.leader_priority,
@@ -195,7 +187,7 @@ impl StartOptions {
 fn open_directory(path: &Path, owner: &Owner) -> Result<(Directory, Opened<Directory>), OpenError> {
     let directory = Directory::open(path)?;
     directory.check_owner(rustix::process::geteuid().as_raw())?;
-    let opened = data_directory::open(directory.clone(), owner)?;
+    let opened = storage::open(directory.clone(), owner)?;
     Ok((directory, opened))
 }
 

@@ -23,7 +23,7 @@ use crate::backup::{BackupError, BackupInfo, Source};
 use crate::engine::output::{JobResult, SnapshotReport};
 use crate::engine::{Call, Settings};
 use crate::status::{Condition, ConditionKind, Role, Status};
-use crate::storage::{Directory, SharedStore};
+use crate::storage::{Directory, SnapshotStore};
 
 /// The state that a replica's threads share with the application. There is no overall lock, because each field does its
 /// own synchronization. The methods of this type are the operations that involve several fields.
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     reports: Sender<JobResult>,
     /// The snapshot store, from which backups are read. The store holds the lock on the data directory, so this field
     /// is set to `None` when the server stops.
-    snapshots: Mutex<Option<SharedStore<Directory>>>,
+    snapshots: Mutex<Option<SnapshotStore<Directory>>>,
 }
 
 /// The receivers on which the engine thread gets its input from `Shared`.
@@ -64,7 +64,7 @@ impl Shared {
     pub(super) fn new(
         pid: Pid,
         settings: Settings,
-        snapshots: SharedStore<Directory>,
+        snapshots: SnapshotStore<Directory>,
     ) -> (Self, Inputs) {
         let (engine, signal) = Signal::new();
         let (control, requests) = Control::new();
@@ -157,7 +157,7 @@ impl Shared {
 
     /// Waits until this server's commit index covers every command that any server has answered so far, so that the
     /// backup will contain those commands. Returns the snapshot store.
-    fn begin_backup(&self, timeout: Duration) -> Result<SharedStore<Directory>, BackupError> {
+    fn begin_backup(&self, timeout: Duration) -> Result<SnapshotStore<Directory>, BackupError> {
         let barrier = self.control.call(Call::Barrier, timeout).ok_or(BackupError::Stopped)?;
         barrier.map_err(|_| BackupError::TimedOut)?;
         // Log the backup when it begins rather than when it ends. Even a backup that is abandoned just before its end

@@ -45,8 +45,7 @@ condition_kinds! {
     NoCluster = "no_cluster",
     /// A server runs, but the cluster does not list it.
     NotListed = "not_listed",
-    /// The cluster refuses a server because its program declares an old [`VERSION`](crate::StateMachine::VERSION), or
-    /// runs the other [kind of machine](crate::backup::MachineKind).
+    /// The cluster refuses a server because its program declares an old [`VERSION`](crate::StateMachine::VERSION).
     IncompatibleProgram = "incompatible_program",
     /// Two configurations list different servers, urls, keys or cluster names.
     ConfigMismatch = "config_mismatch",
@@ -93,8 +92,6 @@ condition_kinds! {
     DiskLow = "disk_low",
     /// This server's disk is full except for its reserved space.
     DiskAlmostFull = "disk_almost_full",
-    /// This server's disk lacks the space for a second copy of its database, which it needs if it falls far behind.
-    NoSpaceForTransfer = "no_space_for_transfer",
     /// The log has reached its size limit, because snapshots fail or take too long.
     LogFull = "log_full",
     /// Too few voters have free space, so commands fail with [`NoSpace`](crate::ProposeError::NoSpace) unless they
@@ -122,8 +119,7 @@ condition_kinds! {
     LoadingSnapshot = "loading_snapshot",
     /// Commands wait for a slow snapshot.
     SnapshotOverdue = "snapshot_overdue",
-    /// The last snapshot [failed](crate::State#failed-snapshots), so the log grows until one succeeds. This kind is
-    /// also reported if a database could not return its free pages to the file system.
+    /// The last snapshot [failed](crate::State#failed-snapshots), so the log grows until one succeeds.
     SnapshotFailed = "snapshot_failed",
     /// The last snapshot was not checked by decoding it, because a second copy of the state might not have fit in
     /// memory.
@@ -133,8 +129,6 @@ condition_kinds! {
     SnapshotChangesValue = "snapshot_changes_value",
     /// A snapshot could not be sent or received. The servers keep trying.
     TransferFailed = "transfer_failed",
-    /// A read transaction of a machine on disk has been open for two checkpoints, so the database grows.
-    OldReadTransaction = "old_read_transaction",
 
     // The process
 

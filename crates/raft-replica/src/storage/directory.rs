@@ -53,12 +53,6 @@ impl Directory {
         Self::lock(&path, FlockOperation::NonBlockingLockExclusive, OFlags::RDWR)
     }
 
-    /// Opens the directory of a stopped server with write access, for use by an offline tool. Fails if the directory
-    /// does not exist.
-    pub(crate) fn open_existing(path: &Path) -> Result<Self, OpenError> {
-        Self::lock(path, FlockOperation::NonBlockingLockExclusive, OFlags::RDWR)
-    }
-
     /// Opens the directory of a stopped server, without creating or changing anything.
     pub(crate) fn open_read_only(path: &Path) -> Result<Self, OpenError> {
         Self::lock(path, FlockOperation::NonBlockingLockShared, OFlags::RDONLY)
@@ -113,14 +107,6 @@ impl Directory {
         let file = with_path(&path, file)?;
         Ok(DirectoryFile { file: file.into(), path })
     }
-}
-
-/// Returns how many bytes of the disk a file takes.
-#[cfg(any(feature = "prometheus", feature = "redb"))]
-pub(crate) fn allocated_size(file: &fs::Metadata) -> u64 {
-    // `blocks` counts units of 512 bytes on every file system. Cap the result at the file's length, so that blocks
-    // which are allocated beyond the end of the file are not counted.
-    file.blocks().saturating_mul(512).min(file.len())
 }
 
 /// Creates a directory and its parents, so that they survive a power cut.
@@ -210,33 +196,6 @@ impl File for DirectoryFile {
         Ok(with_path(&self.path, self.file.metadata())?.len())
     }
 
-    #[cfg(feature = "redb")]
-    fn allocated_size(&self) -> io::Result<u64> {
-        Ok(allocated_size(&with_path(&self.path, self.file.metadata())?))
-    }
-
-    #[cfg(all(feature = "redb", target_os = "linux"))]
-    fn discard(&self, offset: u64, length: u64) -> io::Result<()> {
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        with_path(&self.path, retry_on_intr(|| fallocate(&self.file, flags, offset, length)))
-    }
-
-    #[cfg(all(feature = "redb", not(target_os = "linux")))]
-    fn discard(&self, _: u64, _: u64) -> io::Result<()> {
-        with_path(&self.path, Err(Errno::NOTSUP))
-    }
-
-    #[cfg(feature = "redb")]
-    fn grow(&self, size: u64) -> io::Result<()> {
-        with_path(&self.path, self.file.set_len(size))
-    }
-
-    #[cfg(feature = "redb")]
-    fn truncate(&self, size: u64) -> io::Result<()> {
-        with_path(&self.path, self.file.set_len(size))?;
-        self.sync()
-    }
-
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let result = match self.file.read_exact_at(buffer, offset) {
             #[cfg(target_os = "linux")]
@@ -260,13 +219,12 @@ impl File for DirectoryFile {
     }
 
     #[cfg(target_os = "linux")]
-    fn drop_cache(&self, bytes: std::ops::Range<u64>) {
+    fn drop_cache(&self, length: u64) {
         use rustix::fs::{Advice, fadvise};
-        let length = std::num::NonZero::new(bytes.end - bytes.start);
         // Ignore a failure, because the kernel evicts the pages anyway when it needs the memory. The only drawback is
         // that the periodic check for corruption reads the cached pages, and not the device, for as long as they stay
         // cached.
-        let _ = fadvise(&self.file, bytes.start, length, Advice::DontNeed);
+        let _ = fadvise(&self.file, 0, std::num::NonZero::new(length), Advice::DontNeed);
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -9,8 +9,6 @@ use std::path::{Path, PathBuf};
 use raft_cluster::Pid;
 use rustix::io::Errno;
 
-use crate::id::MachineKind;
-
 /// How many times reading a file must fail with the same error before the file counts as corrupt. In addition, a test
 /// write to another file must succeed after each attempt, so that a temporary outage of the whole disk is not mistaken
 /// for corruption.
@@ -32,8 +30,6 @@ pub(crate) enum OpenError {
         "it belongs to the cluster {found:?}, not to {expected:?}; if you have renamed the cluster, delete {path}"
     )]
     OtherCluster { path: PathBuf, found: String, expected: String },
-    #[error("it belongs to {found}, but this program has {expected}")]
-    OtherMachine { found: MachineKind, expected: MachineKind },
     #[error(
         "{0}, and no other server has a copy. Use `raftctl backup` to save the data that is left"
     )]
@@ -94,21 +90,6 @@ impl From<io::Error> for WriteError {
     }
 }
 
-/// Returns the error for a program that finds a database in its data directory, but was built without the feature
-/// `redb`.
-pub(crate) fn needs_redb() -> io::Error {
-    let text = "the data belongs to a machine on disk; use a program with the feature `redb`";
-    io::Error::new(ErrorKind::Unsupported, text)
-}
-
-/// Returns the error for an incoming snapshot of the wrong kind: the leader's state machine is on disk and this
-/// server's is in memory, or the other way round.
-pub(crate) fn other_kind_of_leader() -> io::Error {
-    let text = "the leader and this server run different kinds of state machine, one in memory and one on disk; \
-                start the same program on both";
-    io::Error::new(ErrorKind::Unsupported, text)
-}
-
 /// Returns whether space or file descriptors have run out.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
@@ -121,26 +102,10 @@ pub(crate) fn is_disk_error(error: &io::Error) -> bool {
     matches!(error_code(error), Some(Errno::IO | Errno::BADMSG))
 }
 
-/// Returns the code that the operating system reported, even if a path or an offset was added to the error.
-pub(crate) fn error_code(error: &io::Error) -> Option<Errno> {
+/// Returns the code that the operating system reported, even if a path was added to the error.
+fn error_code(error: &io::Error) -> Option<Errno> {
     let Some(inner) = error.get_ref() else { return Errno::from_io_error(error) };
-    match inner.downcast_ref::<PathError>() {
-        Some(with_path) => error_code(&with_path.error),
-        None => error_code(&inner.downcast_ref::<OffsetError>()?.error),
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("{error} at byte {offset}")]
-struct OffsetError {
-    offset: u64,
-    error: io::Error,
-}
-
-/// Adds the offset in a file to the message of an error.
-#[cfg(feature = "redb")]
-pub(crate) fn with_offset(offset: u64, error: io::Error) -> io::Error {
-    io::Error::new(error.kind(), OffsetError { offset, error })
+    error_code(&inner.downcast_ref::<PathError>()?.error)
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -5,7 +5,6 @@
 
 use std::fmt::Debug;
 use std::io;
-use std::ops::Range;
 use std::path::PathBuf;
 
 /// The number of bytes that a disk is assumed to write atomically. A disk with larger sectors also meets this
@@ -63,16 +62,9 @@ pub(crate) struct DiskSpace {
     pub free_bytes: u64,
 }
 
-/// An open file, which stays readable even after it is removed from the directory. The methods behind the feature
-/// `redb` handle sparse files, and are used only for the database of a state machine on disk.
+/// An open file, which stays readable even after it is removed from the directory.
 pub(crate) trait File: Debug + Send + Sync + 'static {
     fn size(&self) -> io::Result<u64>;
-
-    /// Returns how many bytes of the disk the file takes. Holes take none.
-    #[cfg(feature = "redb")]
-    fn allocated_size(&self) -> io::Result<u64> {
-        self.size()
-    }
 
     /// Reads exactly `buffer.len()` bytes, starting at `offset`.
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
@@ -83,23 +75,9 @@ pub(crate) trait File: Debug + Send + Sync + 'static {
     /// supports preallocation.
     fn allocate(&self, size: u64) -> io::Result<()>;
 
-    /// Extends the file to `size`, which must not be less than the current size. The new bytes read as zeros, and take
-    /// no disk space until they are written.
-    #[cfg(feature = "redb")]
-    fn grow(&self, size: u64) -> io::Result<()>;
-
-    /// Shortens the file to `size`, which must not exceed the current size, and syncs the file.
-    #[cfg(feature = "redb")]
-    fn truncate(&self, size: u64) -> io::Result<()>;
-
-    /// Punches a hole into the file: frees the disk space of a range, which then reads as zeros. The range must consist
-    /// of whole blocks of 4 KiB. Fails if the file system does not support holes.
-    #[cfg(feature = "redb")]
-    fn discard(&self, offset: u64, length: u64) -> io::Result<()>;
-
-    /// Asks the operating system to evict a range of the file from the page cache. Bytes that still wait for a sync
-    /// stay cached.
-    fn drop_cache(&self, _bytes: Range<u64>) {}
+    /// Asks the operating system to evict the first `length` bytes of the file from the page cache.
+    /// Bytes that still wait for a sync stay cached.
+    fn drop_cache(&self, _length: u64) {}
 
     /// Makes all data that was written to the file durable.
     ///

@@ -1,7 +1,7 @@
 //! The file `identity` records which server and which member own this data directory. The file is replaced only when
 //! the server becomes a new member.
 //!
-//! The file consists of the magic bytes `RAFT:DIR`, a [record] with the format version of all files, and a record with
+//! The file consists of the magic bytes `RAFT#DIR`, a [record] with the format version of all files, and a record with
 //! the [`Identity`]. Future formats must keep the magic bytes and the version record, so that an older program can
 //! recognize a format that it cannot read.
 //!
@@ -22,21 +22,20 @@ use super::files::Files;
 use super::names::{self, Name};
 use super::record;
 use super::salvage::Salvage;
-use crate::id::{MachineKind, MemberId};
+use crate::id::MemberId;
 
 pub(super) const IDENTITY: &str = "identity";
-const MAGIC: &[u8] = b"RAFT:DIR";
+const MAGIC: &[u8] = b"RAFT#DIR";
 const VERSION: u32 = 1;
 
 /// The magic bytes of the formats that were used before the first release. Such a file is refused, and reported as
 /// format version 0.
-const UNRELEASED_MAGICS: [&[u8]; 3] = [b"RAFTREPL", b"RAFTDATA", b"RAFT-DIR"];
+const UNRELEASED_MAGICS: [&[u8]; 4] = [b"RAFTREPL", b"RAFTDATA", b"RAFT-DIR", b"RAFT:DIR"];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub pid: Pid,
     pub member: MemberId,
-    pub machine: MachineKind,
     pub is_join_only: bool,
     /// The earlier members of this server whose files were in the directory when `member` was created.
     pub former: BTreeSet<MemberId>,

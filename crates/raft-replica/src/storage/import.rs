@@ -17,7 +17,7 @@ use super::log::wal::Wal;
 use super::names::{self, MemberFiles, Name};
 use super::open::{Owner, create_member, remove_unfinished, write_cluster_name};
 use super::recovery::Found;
-use super::snapshots::{NewStore, SharedStore};
+use super::snapshots::SnapshotStore;
 use crate::id::MemberId;
 
 /// A freshly formatted volume contains this subdirectory, so a data directory that contains nothing else counts as
@@ -29,7 +29,7 @@ const LOST_AND_FOUND: &str = "lost+found";
 #[derive(Debug)]
 pub(crate) struct Import<F: Files> {
     pub wal: Wal<F>,
-    pub snapshots: SharedStore<F>,
+    pub snapshots: SnapshotStore<F>,
     unfinished: Unfinished<F>,
 }
 
@@ -41,11 +41,7 @@ struct Unfinished<F: Files> {
 }
 
 impl<F: Files> Import<F> {
-    pub(crate) fn begin(
-        directory: F,
-        owner: &Owner,
-        new_store: NewStore<F>,
-    ) -> Result<Self, OpenError> {
+    pub(crate) fn begin(directory: F, owner: &Owner) -> Result<Self, OpenError> {
         let abandoned = unfinished_members(&directory)?;
         let is_ignored = |name: &str| {
             name == LOST_AND_FOUND
@@ -58,19 +54,14 @@ impl<F: Files> Import<F> {
             remove_unfinished(&MemberFiles::new(&directory, member))?;
         }
         let member = owner.new_member;
-        let identity = Identity {
-            pid: owner.pid,
-            member,
-            machine: owner.machine,
-            is_join_only: true,
-            former: BTreeSet::new(),
-        };
+        let identity =
+            Identity { pid: owner.pid, member, is_join_only: true, former: BTreeSet::new() };
         let unfinished = Unfinished { files: MemberFiles { directory, member } };
         let files = &unfinished.files;
         create_member(files, &identity)?;
         write_cluster_name(files, owner)?;
-        let snapshots = new_store(files, owner.machine);
-        let found = Found::read_all(files, &snapshots)?;
+        let snapshots = SnapshotStore::new(files);
+        let found = Found::read_all(files)?;
         let wal = Wal::open(files.clone(), &found)?;
         Ok(Self { wal, snapshots, unfinished })
     }

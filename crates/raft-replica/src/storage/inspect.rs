@@ -16,12 +16,12 @@ use super::error::OpenError;
 use super::files::Files;
 use super::identity::StoredMembers;
 use super::log::history::ReplacedEntries;
-use super::names::{MemberFiles, Name};
+use super::names::MemberFiles;
 use super::open::Recovered;
-use super::recovery::Found;
+use super::recovery::{Found, Purpose};
 use super::salvage::Salvage;
-use super::snapshots::{Depth, NewStore, SharedStore};
-use crate::id::{ClusterId, MachineKind, MemberId};
+use super::snapshots::SnapshotStore;
+use crate::id::{ClusterId, MemberId};
 
 /// The data that `inspect` found in a data directory.
 #[derive(Debug)]
@@ -36,8 +36,7 @@ pub(crate) struct Inspection<F: Files> {
     pub standing: Standing,
     /// The first error that the disk reported.
     pub read_error: Option<io::Error>,
-    pub machine: MachineKind,
-    pub snapshots: SharedStore<F>,
+    pub snapshots: SnapshotStore<F>,
 }
 
 /// The status of the inspected member within its directory.
@@ -51,27 +50,22 @@ pub(crate) enum Standing {
     Former,
 }
 
-struct FoundMember<F: Files> {
+struct FoundMember {
     member: MemberId,
-    snapshots: SharedStore<F>,
     found: Found,
 }
 
 /// Reads as much as possible of one member's data. If the directory contains files of several members, this considers
 /// those of the most recent cluster, and picks the one with the most up-to-date log.
-pub(crate) fn inspect<F: Files>(
-    directory: F,
-    new_store: NewStore<F>,
-) -> Result<Inspection<F>, OpenError> {
+pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
     let mut salvage = Salvage::default();
     let members = StoredMembers::read(&directory, &mut salvage)?;
     let current = current_member(&members);
     let mut candidates = Vec::new();
     for &member in &members.all {
         let files = MemberFiles::new(&directory, member);
-        let snapshots = new_store(&files, kind_of_files(&files)?);
-        let found = Found::read(&files, &snapshots, Depth::Everything, &mut salvage)?;
-        candidates.push(FoundMember { member, snapshots, found });
+        let found = Found::read(&files, Purpose::Backup, &mut salvage)?;
+        candidates.push(FoundMember { member, found });
     }
 
     let own = candidates.iter().find(|candidate| Some(candidate.member) == current);
@@ -86,7 +80,7 @@ pub(crate) fn inspect<F: Files>(
     let best = candidates
         .into_iter()
         .max_by_key(|candidate| (candidate.found.last(), Some(candidate.member) == current));
-    let Some(FoundMember { member, snapshots, mut found }) = best else {
+    let Some(FoundMember { member, mut found }) = best else {
         salvage.require_all()?;
         return Err(OpenError::Empty(directory.path("")));
     };
@@ -99,29 +93,15 @@ pub(crate) fn inspect<F: Files>(
         Standing::Former
     };
     found.corruption = found.corruption.or(own_corruption).or(members.corruption);
-    let machine = match (snapshots.machine(), found.snapshot, &members.identity) {
-        // Without a snapshot or a database, the files do not show whether the state machine is in memory or on disk, so
-        // take that from the `identity` file.
-        (MachineKind::InMemory, None, Some(identity)) => identity.machine,
-        (machine, ..) => machine,
-    };
     let files = MemberFiles { directory, member };
     Ok(Inspection {
         pid: members.identity.as_ref().map(|identity| identity.pid),
+        snapshots: SnapshotStore::new(&files),
         replaced: ReplacedEntries::new(files, &found),
         recovered: Recovered::new(member, members.identity.as_ref(), found),
         standing,
         read_error: salvage.into_error(),
-        machine,
-        snapshots,
     })
-}
-
-/// Infers from a member's files whether its state machine is in memory or on disk. The `identity` file records that
-/// too, but it may be lost, or may describe another member.
-fn kind_of_files(files: &MemberFiles<impl Files>) -> io::Result<MachineKind> {
-    let has_database = files.list()?.into_iter().any(Name::is_database);
-    Ok(if has_database { MachineKind::OnDisk } else { MachineKind::InMemory })
 }
 
 /// Returns the member that ran last, if the directory shows that.
@@ -135,7 +115,7 @@ fn current_member(members: &StoredMembers) -> Option<MemberId> {
 
 /// Returns the cluster id that the candidates' files contain, or `None` if no candidate has recorded one. Fails if the
 /// candidates belong to different clusters.
-fn only_cluster(candidates: &[FoundMember<impl Files>]) -> Result<Option<ClusterId>, OpenError> {
+fn only_cluster(candidates: &[FoundMember]) -> Result<Option<ClusterId>, OpenError> {
     let mut clusters = BTreeSet::new();
     let mut descriptions = Vec::new();
     for FoundMember { member, found, .. } in candidates {

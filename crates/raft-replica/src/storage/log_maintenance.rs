@@ -23,7 +23,6 @@ use super::log::notes::{Note, Notes};
 use super::log::segment::{Segment, Spare};
 use super::names::{MemberFiles, Name};
 use super::recovery;
-use super::snapshots::SharedStore;
 use crate::id::{ClusterId, MemberId};
 
 /// Updates the notes file (which records how far the log was synced), detects files that were deleted from outside,
@@ -34,7 +33,6 @@ pub(crate) struct LogMaintenance<F: Files> {
     identity: F::File,
     notes: Notes<F>,
     shared: Arc<SharedLog<F>>,
-    snapshots: SharedStore<F>,
     /// The segments that the log no longer needs, the oldest first.
     released: VecDeque<Released>,
     /// The number of the oldest segment that has not been added to `released` yet.
@@ -78,9 +76,6 @@ pub(crate) struct DiskUsage {
     pub space: Option<DiskSpace>,
     /// The size of the old segments, which the log maintenance deletes when their space is needed.
     pub history_bytes: u64,
-    /// The disk space that the state machine's database occupies, not counting holes in the file. It is 0 for a state
-    /// machine in memory.
-    pub database_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +112,6 @@ impl<F: Files> LogMaintenance<F> {
     pub(super) fn open(
         files: MemberFiles<F>,
         shared: Arc<SharedLog<F>>,
-        snapshots: SharedStore<F>,
         former: BTreeSet<MemberId>,
     ) -> io::Result<Self> {
         let oldest_needed = shared.progress.lock().oldest;
@@ -137,7 +131,6 @@ impl<F: Files> LogMaintenance<F> {
             identity,
             notes,
             shared,
-            snapshots,
             released,
             oldest_needed,
             former,
@@ -158,7 +151,6 @@ impl<F: Files> LogMaintenance<F> {
         self.check_in_place(&self.identity, IDENTITY)?;
         let Segment { number, file, .. } = &*progress.segment;
         self.check_in_place(file, &Name::Segment(*number).of(self.files.member))?;
-        self.snapshots.maintain()?;
         // Delete old files even if the notes file could not be written for lack of space, because the deletion may free
         // enough space for the next attempt.
         if !matches!(noted, Err(WriteError::Failed(_))) {
@@ -173,12 +165,8 @@ impl<F: Files> LogMaintenance<F> {
         Ok(false)
     }
 
-    pub(crate) fn measure(&self) -> io::Result<DiskUsage> {
-        Ok(DiskUsage {
-            space: self.files.directory.disk_space(),
-            history_bytes: self.history_bytes(),
-            database_bytes: self.snapshots.state_bytes()?,
-        })
+    pub(crate) fn measure(&self) -> DiskUsage {
+        DiskUsage { space: self.files.directory.disk_space(), history_bytes: self.history_bytes() }
     }
 
     fn history_bytes(&self) -> u64 {

@@ -30,11 +30,6 @@ pub(crate) enum Name {
     NewSnapshot(u64),
     /// A snapshot that is being received. The fields are its last entry, and the size that the complete file will have.
     Incoming(LogId, u64),
-    /// The database of a state machine on disk. The id is that of the last entry that the database included when the
-    /// member created or received it.
-    Database(LogId),
-    /// A database that is being received. The fields are the last entry, the size and the nonce from its `SnapshotId`.
-    IncomingDatabase(LogId, u64, u64),
 }
 
 impl Name {
@@ -51,24 +46,14 @@ impl Name {
             Self::Incoming(id, size) => {
                 format!("{member}-{}-{}-{size}.incoming", id.index, id.term)
             }
-            Self::Database(id) => format!("{member}-{:012}-{}.database", id.index, id.term),
-            Self::IncomingDatabase(id, size, nonce) => {
-                format!("{member}-{}-{}-{size}-{nonce}.incoming", id.index, id.term)
-            }
         }
-    }
-
-    pub(crate) fn is_database(self) -> bool {
-        matches!(self, Self::Database(_))
     }
 
     /// Returns whether this file can be deleted once a snapshot up to the entry `snapshot` is durable.
     pub(crate) fn is_superseded_by(self, snapshot: LogId) -> bool {
         match self {
             Self::Snapshot(other) => other.index < snapshot.index,
-            Self::Incoming(other, _) | Self::IncomingDatabase(other, ..) => {
-                other.index <= snapshot.index
-            }
+            Self::Incoming(other, _) => other.index <= snapshot.index,
             _ => false,
         }
     }
@@ -91,10 +76,6 @@ impl Name {
             ("snapshot", &[index, term]) => Self::Snapshot(log_id(index, term)),
             ("new", &[number]) => Self::NewSnapshot(number),
             ("incoming", &[index, term, size]) => Self::Incoming(log_id(index, term), size),
-            ("database", &[index, term]) => Self::Database(log_id(index, term)),
-            ("incoming", &[index, term, size, nonce]) => {
-                Self::IncomingDatabase(log_id(index, term), size, nonce)
-            }
             _ => return None,
         };
         (name.of(member) == text).then_some((member, name))

@@ -9,7 +9,6 @@
 //! - **All files of a member exist before `identity` names it.** A missing file thus cannot be the result of a crash.
 
 use std::io;
-use std::sync::Arc;
 
 use raft_cluster::Pid;
 
@@ -24,23 +23,22 @@ use super::log::wal::Wal;
 use super::log_maintenance::LogMaintenance;
 use super::names::{MemberFiles, Name};
 use super::record;
-use super::recovery::Found;
+use super::recovery::{Found, Purpose};
 use super::salvage::Salvage;
-use super::snapshots::{Depth, NewStore, SharedStore};
+use super::snapshots::SnapshotStore;
 use crate::entry::{HardState, LogEntry};
-use crate::id::{MachineKind, MemberId, SnapshotId};
+use crate::id::{MemberId, SnapshotId};
 
 /// The size of a new member's first segment. It is smaller than later segments in order to speed up the start, which
 /// reads the whole file even if it is nearly empty.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// Describes the server that opens a data directory. The directory is refused if it belongs to another server, another
-/// cluster or another kind of state machine.
+/// Describes the server that opens a data directory. The directory is refused if it belongs to another server or
+/// another cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     pub pid: Pid,
     pub cluster_name: Option<String>,
-    pub machine: MachineKind,
     /// A fresh random id, which becomes the member id if the server has to start as a new member.
     pub new_member: MemberId,
     /// How many servers the configuration lists.
@@ -52,7 +50,7 @@ pub(crate) struct Owner {
 pub(crate) struct Opened<F: Files> {
     pub wal: Wal<F>,
     pub maintenance: LogMaintenance<F>,
-    pub snapshots: SharedStore<F>,
+    pub snapshots: SnapshotStore<F>,
     pub history: History<F>,
     pub recovered: Recovered,
 }
@@ -85,11 +83,7 @@ impl Recovered {
 /// corrupt, or if the cluster has removed the current member.
 ///
 /// All data that this function returns is durable, even if the previous process did not get to sync it.
-pub(crate) fn open<F: Files>(
-    directory: F,
-    owner: &Owner,
-    new_store: NewStore<F>,
-) -> Result<Opened<F>, OpenError> {
+pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
     let mut salvage = Salvage::default();
     let StoredMembers { identity, mut corruption, all, unfinished } =
         StoredMembers::read(&directory, &mut salvage)?;
@@ -97,11 +91,10 @@ pub(crate) fn open<F: Files>(
     if let Some(identity) = identity {
         let files = MemberFiles::new(&directory, identity.member);
         check_owner(&files, &identity, owner)?;
-        let snapshots = new_store(&files, owner.machine);
-        let mut found = read_member(&files, &snapshots)?;
+        let mut found = read_member(&files)?;
         corruption = corruption.or(found.corruption.take());
         if corruption.is_none() && !found.is_retired {
-            return Ok(resume(files, snapshots, &identity, owner, found)?);
+            return Ok(resume(files, &identity, owner, found)?);
         }
     }
     if let Some(corruption) = &corruption {
@@ -114,14 +107,12 @@ pub(crate) fn open<F: Files>(
     }
     let member = owner.new_member;
     let is_join_only = corruption.is_some() || !all.is_empty();
-    let identity =
-        Identity { pid: owner.pid, member, machine: owner.machine, is_join_only, former: all };
+    let identity = Identity { pid: owner.pid, member, is_join_only, former: all };
     let files = MemberFiles { directory, member };
     create_member(&files, &identity)?;
     files.directory.rename(&Name::NewIdentity.of(member), IDENTITY)?;
-    let snapshots = new_store(&files, owner.machine);
-    let found = Found { corruption, ..Found::read_all(&files, &snapshots)? };
-    Ok(resume(files, snapshots, &identity, owner, found)?)
+    let found = Found { corruption, ..Found::read_all(&files)? };
+    Ok(resume(files, &identity, owner, found)?)
 }
 
 /// Reads the files of a member, and retries after a read error.
@@ -129,14 +120,11 @@ pub(crate) fn open<F: Files>(
 /// btrfs and ZFS report a flipped bit as a read error, so a read error can mean corruption. A file counts as corrupt if
 /// reading it fails `READ_ATTEMPTS` times in the same way, while a test write (`probe`) shows each time that the disk
 /// works. Any other read error does not prove corruption, so the server refuses to start and keeps its data.
-fn read_member<F: Files>(
-    files: &MemberFiles<F>,
-    snapshots: &SharedStore<F>,
-) -> Result<Found, OpenError> {
+fn read_member<F: Files>(files: &MemberFiles<F>) -> Result<Found, OpenError> {
     let mut failures = Vec::new();
     loop {
         let mut salvage = Salvage::default();
-        let found = Found::read(files, snapshots, Depth::Header, &mut salvage)?;
+        let found = Found::read(files, Purpose::Start, &mut salvage)?;
         let Some(error) = salvage.into_error() else { return Ok(found) };
         if probe(files).is_err() {
             return Err(OpenError::Unreadable(error));
@@ -158,7 +146,7 @@ fn probe(files: &MemberFiles<impl Files>) -> io::Result<()> {
     let name = Name::NewSnapshot(0);
     let file = files.create(name)?;
     let result = file.write_and_sync(&CONTENT, 0).and_then(|()| {
-        file.drop_cache(0..CONTENT.len() as u64);
+        file.drop_cache(CONTENT.len() as u64);
         file.read_all()
     });
     files.remove(name)?;
@@ -170,13 +158,9 @@ fn check_owner(
     identity: &Identity,
     owner: &Owner,
 ) -> Result<(), OpenError> {
-    let Identity { pid, machine, .. } = *identity;
-    if pid != owner.pid {
+    if identity.pid != owner.pid {
         let path = files.directory.path(IDENTITY);
-        return Err(OpenError::OtherServer { path, found: pid, expected: owner.pid });
-    }
-    if machine != owner.machine {
-        return Err(OpenError::OtherMachine { found: machine, expected: owner.machine });
+        return Err(OpenError::OtherServer { path, found: identity.pid, expected: owner.pid });
     }
     let expected = owner.cluster_name.clone().unwrap_or_default();
     let mut salvage = Salvage::default();
@@ -231,10 +215,9 @@ pub(super) fn remove_unfinished(files: &MemberFiles<impl Files>) -> io::Result<(
 /// opens the log for writing.
 fn resume<F: Files>(
     files: MemberFiles<F>,
-    snapshots: SharedStore<F>,
     identity: &Identity,
     owner: &Owner,
-    mut found: Found,
+    found: Found,
 ) -> io::Result<Opened<F>> {
     // Sync the directory, because the previous process may have renamed a file and crashed before the rename was
     // durable.
@@ -242,7 +225,6 @@ fn resume<F: Files>(
     // Remove unfinished files first, so that the writes below find free space on a full disk. On btrfs, even
     // overwriting a block needs free space.
     files.remove_if(|name| matches!(name, Name::NewSegment | Name::NewSnapshot(_)))?;
-    found.snapshot = snapshots.resume(found.snapshot, owner.new_member.0)?;
     // The recovered snapshot is now certain to be durable, so it is safe to delete the older snapshots. Also delete any
     // preallocated segment after the end of the log.
     files.remove_if(|name| match name {
@@ -251,13 +233,13 @@ fn resume<F: Files>(
     })?;
     let wal = Wal::open(files.clone(), &found)?;
     let former = identity.former.clone();
-    let mut maintenance =
-        LogMaintenance::open(files.clone(), wal.shared(), Arc::clone(&snapshots), former)?;
+    let mut maintenance = LogMaintenance::open(files.clone(), wal.shared(), former)?;
     // A lack of space or file descriptors must not keep the server from starting, and these two writes can wait. The
     // log maintenance retries the notes file, and the next start writes the cluster name.
     ignore_shortage(maintenance.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found);
+    let snapshots = SnapshotStore::new(&files);
     let history = History::new(files);
     Ok(Opened { wal, maintenance, snapshots, history, recovered })
 }

@@ -26,9 +26,18 @@ use super::log::notes::Note;
 use super::log::segment::{self, Needed, SegmentContent};
 use super::names::{MemberFiles, Name};
 use super::salvage::Salvage;
-use super::snapshots::{Depth, SharedStore};
+use super::snapshots::format::SnapshotReader;
 use crate::entry::LogEntry;
 use crate::id::{ClusterId, Index, LogId, SnapshotId, Term};
+
+/// Why the files of a member are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A server wants to run as this member, which any corruption rules out.
+    Start,
+    /// A backup wants all data that is left.
+    Backup,
+}
 
 /// The readable data of a member.
 #[derive(Debug, Default)]
@@ -55,12 +64,9 @@ pub(crate) struct Found {
 
 impl Found {
     /// Reads the files of a member. Fails if the disk reports an error.
-    pub(super) fn read_all<F: Files>(
-        files: &MemberFiles<F>,
-        snapshots: &SharedStore<F>,
-    ) -> Result<Self, OpenError> {
+    pub(super) fn read_all<F: Files>(files: &MemberFiles<F>) -> Result<Self, OpenError> {
         let mut salvage = Salvage::default();
-        let found = Self::read(files, snapshots, Depth::Header, &mut salvage)?;
+        let found = Self::read(files, Purpose::Start, &mut salvage)?;
         salvage.require_all()?;
         Ok(found)
     }
@@ -68,8 +74,7 @@ impl Found {
     /// Reads the files of a member. An unreadable sector counts as corruption.
     pub(super) fn read<F: Files>(
         files: &MemberFiles<F>,
-        snapshots: &SharedStore<F>,
-        depth: Depth,
+        purpose: Purpose,
         salvage: &mut Salvage,
     ) -> io::Result<Self> {
         let names = files.list()?;
@@ -81,14 +86,8 @@ impl Found {
             found.report(files.corruption(Name::Notes, 0));
         }
 
-        let snapshot = snapshots.recover(&names, depth, salvage)?;
-        found.snapshot = snapshot.id;
-        if let Some(corruption) = snapshot.corruption {
-            found.report(corruption);
-        }
-        if depth == Depth::Header && found.corruption.is_some() {
-            // `Depth::Header` means that the caller wants to use the member, not to salvage its data. A corrupt member
-            // cannot be used whatever its log contains, so skip reading the log.
+        found.find_snapshot(files, &names, salvage)?;
+        if purpose == Purpose::Start && found.corruption.is_some() {
             return Ok(found);
         }
         let numbers = found.find_segments(files, &names, salvage)?;
@@ -99,8 +98,7 @@ impl Found {
         // report is kept, so report the snapshot first, because it is the real cause.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
-            let name = snapshot.reused_file.unwrap_or(Name::Snapshot(expected));
-            found.report(files.corruption(name, 0));
+            found.report(files.corruption(Name::Snapshot(expected), 0));
         }
         if let Some(corruption) = log_corruption {
             found.report(corruption);
@@ -131,6 +129,27 @@ impl Found {
 
     fn report(&mut self, corruption: Corruption) {
         self.corruption.get_or_insert(corruption);
+    }
+
+    /// Finds the latest intact snapshot, and reports the corrupt ones after it.
+    fn find_snapshot(
+        &mut self,
+        files: &MemberFiles<impl Files>,
+        names: &[Name],
+        salvage: &mut Salvage,
+    ) -> io::Result<()> {
+        for &name in names.iter().rev() {
+            let Name::Snapshot(last) = name else { continue };
+            let verified = SnapshotReader::open(files, name, last).and_then(SnapshotReader::verify);
+            match salvage.find_corruption(files, name, verified)? {
+                Ok(size) => {
+                    self.snapshot = Some(SnapshotId { last, size });
+                    break;
+                }
+                Err(corruption) => self.report(corruption),
+            }
+        }
+        Ok(())
     }
 
     /// Returns the numbers of the segments that can contain entries after the snapshot, the oldest first.

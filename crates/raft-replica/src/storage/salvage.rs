@@ -14,7 +14,7 @@ use super::names::{MemberFiles, Name};
 
 /// Lets recovery continue after read errors, and remembers the first such error for the caller to examine afterwards.
 #[derive(Debug, Default)]
-pub(crate) struct Salvage {
+pub(super) struct Salvage {
     error: Option<io::Error>,
 }
 
@@ -62,7 +62,7 @@ impl Salvage {
     /// Separates corruption from other failures in `verified`, the result of verifying the file `name`. Returns
     /// `Ok(Err(_))` if the file is corrupt or the disk cannot read it, and `Err(_)` for any other failure, such as a
     /// missing permission.
-    pub(crate) fn find_corruption<T>(
+    pub(super) fn find_corruption<T>(
         &mut self,
         files: &MemberFiles<impl Files>,
         name: Name,

@@ -13,7 +13,6 @@ mod process;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::mem;
-use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -23,7 +22,7 @@ use super::files::SECTOR;
 
 pub(crate) use process::SimulatedFiles;
 
-/// The size of a page in bytes. A hole in a sparse file consists of whole pages, and takes no disk space.
+/// The size of a page of the page cache, in bytes.
 const PAGE: usize = 4096;
 
 /// The disk of a simulated server.
@@ -53,7 +52,6 @@ struct State {
     space: Option<usize>,
     is_space_hidden: bool,
     is_copy_on_write: bool,
-    cannot_punch_holes: bool,
     lacks_descriptors: bool,
     /// How many reads the processes tried.
     reads: u64,
@@ -74,8 +72,6 @@ struct FileContent {
     synced: Vec<u8>,
     /// The writes that are not on the disk yet, each with its offset.
     unsynced: Vec<(usize, Vec<u8>)>,
-    /// The numbers of the pages that take no space, since they were never written.
-    holes: BTreeSet<usize>,
     /// The numbers of the sectors that fail each read.
     unreadable: BTreeSet<usize>,
     /// The process that was running when a background write of this file failed. If that process syncs the file, the
@@ -207,7 +203,7 @@ impl SimulatedDisk {
         // reference to a file until its removal is synced.
         let is_open = |file: &SharedContent| file.lock().handles > 0;
         let removed = state.files().into_iter().filter(|file| !is_named(file) && is_open(file));
-        removed.map(|content| content.lock().used_space()).sum()
+        removed.map(|content| content.lock().cached.len()).sum()
     }
 
     /// Returns how many modifying operations, such as writes, syncs and renames, have been attempted on this disk.
@@ -257,11 +253,6 @@ impl SimulatedDisk {
     /// the disk is full, either the write or the following sync fails.
     pub(crate) fn use_copy_on_write(&self) {
         self.state.lock().is_copy_on_write = true;
-    }
-
-    /// Makes each attempt to punch a hole fail, as on NFS 3.
-    pub(crate) fn refuse_holes(&self) {
-        self.state.lock().cannot_punch_holes = true;
     }
 
     /// Cancels the faults that are still pending.
@@ -331,19 +322,13 @@ impl SimulatedDisk {
             let mut content = content.lock();
             change(&mut content.cached);
             change(&mut content.synced);
-            let pages = content.cached.len() / PAGE;
-            content.holes.split_off(&pages);
         }
     }
 }
 
 impl FileContent {
-    fn used_space(&self) -> usize {
-        self.cached.len() - self.holes.len() * PAGE
-    }
-
     /// Returns how much free space a sync of this file needs on a copy-on-write file system. Bytes that were written
-    /// several times count once, and bytes in holes do not count.
+    /// several times count once.
     fn unsynced_space(&self) -> usize {
         let mut writes: Vec<_> =
             self.unsynced.iter().map(|(at, bytes)| (*at, at + bytes.len())).collect();
@@ -351,22 +336,10 @@ impl FileContent {
         let mut space = 0;
         let mut position = 0;
         for (start, end) in writes {
-            position = position.max(start);
-            while position < end {
-                let page = position / PAGE;
-                let next = end.min((page + 1) * PAGE);
-                if !self.holes.contains(&page) {
-                    space += next - position;
-                }
-                position = next;
-            }
+            space += end.saturating_sub(position.max(start));
+            position = position.max(end);
         }
         space
-    }
-
-    /// Returns the numbers of the pages that are holes now, and that a write of `length` bytes at `offset` would fill.
-    fn holes_within(&self, offset: usize, length: usize) -> Vec<usize> {
-        self.holes.range(offset / PAGE..(offset + length).div_ceil(PAGE)).copied().collect()
     }
 
     fn cut_power(&mut self, survives: &mut impl FnMut(Unsynced) -> bool) {
@@ -413,17 +386,15 @@ impl FileContent {
         for (offset, bytes) in &self.unsynced {
             write(&mut self.cached, *offset, bytes);
         }
-        self.holes.split_off(&(self.cached.len() / PAGE));
     }
 
-    /// Works like `drop_cache`, but only for a range of the file.
-    fn drop_cache_within(&mut self, bytes: Range<usize>) {
+    /// Works like `drop_cache`, but only for the bytes before `end`.
+    fn drop_cache_before(&mut self, end: usize) {
         let mut before = mem::take(&mut self.cached);
         self.drop_cache();
-        if bytes.start > 0 || bytes.end < before.len() {
-            let end = bytes.end.min(before.len()).min(self.cached.len());
-            let start = bytes.start.min(end);
-            before[start..end].copy_from_slice(&self.cached[start..end]);
+        if end < before.len() {
+            let end = end.min(self.cached.len());
+            before[..end].copy_from_slice(&self.cached[..end]);
             self.cached = before;
         }
     }
@@ -442,7 +413,7 @@ impl State {
     }
 
     fn used_space(&self) -> usize {
-        self.directory.values().map(|content| content.lock().used_space()).sum()
+        self.directory.values().map(|content| content.lock().cached.len()).sum()
     }
 
     fn check_space(&self, bytes: usize) -> io::Result<()> {

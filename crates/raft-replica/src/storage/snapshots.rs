@@ -1,219 +1,102 @@
-//! Stores the snapshots of a member.
+//! Stores the snapshots of a member. Each snapshot has its own file.
 //!
-//! The rest of the library sees only the trait [`SnapshotStore`], which has two implementations. For a state machine in
-//! memory, [`files::SnapshotFiles`] writes each snapshot to its own file. For a state machine on disk, a snapshot is a
-//! checkpoint of its database, and the module `disk` implements the trait.
+//! # Invariants
+//!
+//! - **A file with the name of a snapshot is complete, synced and verified.** It is written under a temporary name, and
+//!   renamed at the end. A failed write is remembered, and prevents the rename.
+//! - **The latest snapshot is never removed.** Older ones are deleted only after the rename of their successor is
+//!   durable.
 
-pub(crate) mod files;
 pub(super) mod format;
-pub(crate) mod piece;
 
-use std::any::Any;
-use std::fmt::Debug;
-use std::io::{self, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use self::files::SnapshotWriter;
-use self::piece::Piece;
-use super::error::{Corruption, is_shortage};
-use super::files::{DiskSpace, Files};
+use self::format::{Appender, BLOCK, ChecksumChain, SnapshotReader};
+use super::error::{if_found, is_shortage};
+use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
-use super::salvage::Salvage;
-use crate::id::{LogId, MachineKind, SnapshotId};
+use crate::id::{LogId, SnapshotId};
 
-/// A closure that does the slow part of freeing a database's unused disk space.
-/// [`begin_trim`](SnapshotStore::begin_trim) returns the closure, and the caller runs it.
-pub(crate) type PendingTrim = Box<dyn FnOnce() -> io::Result<()>>;
+/// The snapshots of a member. Any number of threads can use its clones, and the data directory stays
+/// locked for as long as one exists.
+#[derive(Clone, Debug)]
+pub(crate) struct SnapshotStore<F: Files> {
+    files: MemberFiles<F>,
+    /// The number of `SnapshotWriter`s created so far. It gives each writer a unique name for its temporary file.
+    writers: Arc<AtomicU64>,
+}
 
-/// A shared handle to the snapshots of a member. The data directory stays locked for as long as a handle exists.
-pub(crate) type SharedStore<F> = Arc<dyn SnapshotStore<F>>;
-
-/// A function that creates the snapshot store for a member, given the kind of its state machine. The function does no
-/// I/O.
-pub(crate) type NewStore<F> = fn(&MemberFiles<F>, MachineKind) -> SharedStore<F>;
-
-/// The request ids that a state machine on disk has stored in order to detect retried commands. Each row consists of a
-/// request id, converted to a number, and the encoded data that is stored for that request.
-pub(crate) type RequestRows = Vec<(u128, Vec<u8>)>;
-
-/// The snapshots of a member. Any number of threads can use them.
-///
-/// [`prepare`](Self::prepare) and the methods below it do nothing by default. Only a state machine on disk needs them,
-/// because its live state and its latest snapshot share one database file.
-pub(crate) trait SnapshotStore<F: Files>: Any + Debug + Send + Sync {
-    /// Returns the kind of machine whose snapshots this store can hold.
-    fn machine(&self) -> MachineKind;
-
-    /// Finds the latest intact snapshot among the member's files, and changes none of them. Call this before any other
-    /// method, unless the member is new.
-    fn recover(
-        &self,
-        names: &[Name],
-        depth: Depth,
-        salvage: &mut Salvage,
-    ) -> io::Result<FoundSnapshot>;
-
-    /// Prepares the store for use by a running server, and returns the id under which the recovered snapshot is known
-    /// from now on. A snapshot file keeps its id. A database checkpoint gets a new id in each process, derived from
-    /// `seed`, so the caller must pass a random `seed`.
-    fn resume(&self, recovered: Option<SnapshotId>, seed: u64) -> io::Result<Option<SnapshotId>>;
+impl<F: Files> SnapshotStore<F> {
+    pub(super) fn new(files: &MemberFiles<F>) -> Self {
+        Self { files: files.clone(), writers: Arc::default() }
+    }
 
     /// Returns the latest snapshot that the directory contains now.
-    fn latest(&self) -> io::Result<Option<SnapshotId>>;
-
-    /// Begins the snapshot of a machine in memory. Write its content, then call [`finish`](SnapshotWriter::finish).
-    fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>>;
-
-    /// Opens the content of a snapshot for reading. Fails with `NotFound` if a later snapshot has replaced the
-    /// requested one.
-    fn open(&self, id: SnapshotId) -> io::Result<SnapshotContent>;
-
-    /// Opens a snapshot in order to send it to another server. `NotFound` always means that a later snapshot has
-    /// replaced the requested one. A file that is missing for any other reason gives a different error.
-    fn open_outgoing(&self, id: SnapshotId) -> io::Result<Box<dyn Outgoing>>;
-
-    /// Begins to receive a snapshot, or resumes an interrupted transfer of the same snapshot. Deletes any other
-    /// snapshot that was only partly received.
-    fn open_incoming(&self, id: SnapshotId) -> io::Result<Box<dyn Incoming>>;
-
-    /// Checks one part of a snapshot for corruption, so that a large snapshot can be verified in small steps. Pass an
-    /// `offset` of 0 for the first part, and then the offset that the previous call returned.
-    fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified;
-
-    /// Verifies a part of a snapshot that is suspected to be corrupt, because reading the snapshot has failed.
-    fn verify_suspect(&self, id: SnapshotId, offset: u64) -> Verified {
-        self.verify_part(id, offset)
-    }
-
-    /// Does some of the next snapshot's work in advance, such as syncing the database. This shortens the time for which
-    /// the state machine pauses when it takes that snapshot.
-    fn prepare(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// Begins a *trim*, which frees the disk space that the latest snapshot no longer needs, by punching holes into the
-    /// database file. Returns the slow part of that work as a closure. The state machine may write and take checkpoints
-    /// while the closure runs.
-    ///
-    /// Fails with `ResourceBusy` if the trim cannot run yet, for example because an open read still uses the pages.
-    /// Fails with `Unsupported` if the file system does not support holes.
-    fn begin_trim(&self) -> io::Result<PendingTrim> {
-        Ok(Box::new(|| Ok(())))
-    }
-
-    /// Frees the database's unused disk space in one call, by calling `begin_trim` and running the closure that it
-    /// returns.
-    fn trim(&self) -> io::Result<()> {
-        self.begin_trim()?()
-    }
-
-    /// Frees unused space in the database even if a backup, a transfer or another trim is still reading an earlier
-    /// snapshot. Those readers then fail, which is better than a full disk that stops the server. Only the apply thread
-    /// may call this.
-    fn force_trim(&self) -> io::Result<()> {
-        Ok(())
-    }
-
-    /// Shrinks the database of a stopped server as far as possible. Returns `None` if the store has no database.
-    fn compact(&self) -> io::Result<Option<Compacted>> {
+    pub(crate) fn latest(&self) -> io::Result<Option<SnapshotId>> {
+        for name in self.files.list()?.into_iter().rev() {
+            if let Name::Snapshot(last) = name {
+                let size = self.files.open(name)?.size()?;
+                return Ok(Some(SnapshotId { last, size }));
+            }
+        }
         Ok(None)
     }
 
-    /// Returns the request ids that the database stores in order to detect retried commands. The result is empty for a
-    /// state machine in memory, which keeps these ids in the header of its snapshot.
-    fn request_rows(&self) -> io::Result<RequestRows> {
-        Ok(Vec::new())
+    /// Begins a snapshot. Write its content, then call [`finish`](SnapshotWriter::finish).
+    pub(crate) fn create(&self, last: LogId) -> io::Result<SnapshotWriter<F>> {
+        let number = self.writers.fetch_add(1, Ordering::Relaxed);
+        let name = Name::NewSnapshot(number);
+        let files = self.files.clone();
+        let checksums = ChecksumChain::new(last);
+        let file = Appender::new(files.create(name)?)?;
+        Ok(SnapshotWriter { files, name, last, file, block: Vec::new(), checksums })
     }
 
-    /// Removes obsolete files, and fails if the database file has had an I/O error or was deleted. The log maintenance
-    /// calls this periodically, so that even an idle server notices such a failure and stops.
-    fn maintain(&self) -> io::Result<()> {
-        Ok(())
+    /// Opens the content of a snapshot, which stays readable even after a later snapshot has replaced
+    /// it. Fails with `NotFound` if that has happened already.
+    pub(crate) fn open(&self, id: SnapshotId) -> io::Result<SnapshotReader<F>> {
+        SnapshotReader::open(&self.files, Name::Snapshot(id.last), id.last)
     }
 
-    /// Returns the disk space in bytes that the database occupies, or 0 if there is no database.
-    fn state_bytes(&self) -> io::Result<u64> {
-        Ok(0)
+    /// Opens a snapshot in order to send it to another server.
+    pub(crate) fn open_outgoing(&self, id: SnapshotId) -> io::Result<Outgoing<F>> {
+        let file = self.files.open(Name::Snapshot(id.last))?;
+        Ok(Outgoing { files: self.files.clone(), id, file })
     }
 
-    /// Returns the total and the free space of the file system that holds the database. Returns `None` for a state
-    /// machine in memory, or if the file system does not report its space.
-    fn space_for_state(&self) -> Option<DiskSpace> {
-        None
+    /// Begins to receive a snapshot, or resumes an interrupted transfer of the same snapshot. Deletes any other
+    /// snapshot that was only partly received.
+    pub(crate) fn open_incoming(&self, id: SnapshotId) -> io::Result<Incoming<F>> {
+        let name = Name::Incoming(id.last, id.size);
+        self.files.remove_if(|other| matches!(other, Name::Incoming(..)) && other != name)?;
+        let file = match if_found(self.files.open(name))? {
+            Some(file) if file.size()? <= id.size => file,
+            _ => self.files.create(name)?,
+        };
+        Ok(Incoming { files: self.files.clone(), id, file: Appender::new(file)? })
     }
 
-    /// Makes all further reads and writes of the state fail. Call this before the directory is unlocked.
-    fn close(&self) {}
-}
-
-/// The result of [`SnapshotStore::recover`].
-#[derive(Debug, Default)]
-pub(crate) struct FoundSnapshot {
-    pub id: Option<SnapshotId>,
-    /// The name of the file that holds every snapshot, if the store reuses one file, as a database does. Recovery names
-    /// this file in its error if the log shows that a later snapshot than `id` once existed.
-    pub reused_file: Option<Name>,
-    /// The first corruption that was found.
-    pub corruption: Option<Corruption>,
-}
-
-impl FoundSnapshot {
-    pub(crate) fn report(&mut self, corruption: Corruption) {
-        self.corruption.get_or_insert(corruption);
+    /// Checks one part of a snapshot for corruption, so that a large snapshot can be verified in small steps. Pass an
+    /// `offset` of 0 for the first part, and then the offset that the previous call returned.
+    pub(crate) fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified {
+        let verify = || {
+            let file = self.open(id)?;
+            file.check_size(id.size)?;
+            file.verify_part(offset)
+        };
+        match verify() {
+            Ok(Some(end)) => Verified::UpTo(end),
+            Ok(None) => Verified::ToEnd,
+            Err(error) if is_shortage(&error) => Verified::Postponed,
+            // Any other error counts as corruption, including an I/O error, because that is how btrfs and ZFS report a
+            // flipped bit.
+            Err(error) => Verified::Corrupt(error.to_string()),
+        }
     }
-}
-
-/// The content of a snapshot, opened for reading. The content stays readable even after a newer snapshot has replaced
-/// this one.
-pub(crate) struct SnapshotContent {
-    /// A reader for the library's `SnapshotHeader`. For a state machine in memory, the application's state follows the
-    /// header.
-    pub bytes: Box<dyn Read + Send>,
-    /// The state of a machine on disk.
-    pub pieces: Option<Box<dyn Pieces>>,
-}
-
-/// Reads the database file of a state machine on disk, piece by piece. The length of the file is the
-/// [size](SnapshotId::size) in the snapshot's id.
-pub(crate) trait Pieces: Any + Send {
-    /// Returns the pieces of the whole file in order. Yields an error if the pages of the database are inconsistent,
-    /// because a restore would reject such a file.
-    fn read_all(&self) -> Box<dyn Iterator<Item = io::Result<Piece>> + '_>;
-}
-
-/// A snapshot that is being sent to another server. It stays readable even after a newer snapshot has replaced it.
-pub(crate) trait Outgoing: Debug + Send {
-    fn id(&self) -> SnapshotId;
-
-    /// Returns the data for one chunk of the transfer. For a snapshot file, the data is the raw bytes of the range. For
-    /// a database, it is an encoded [`Piece`].
-    fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes>;
-}
-
-/// A snapshot that is being received. After an I/O error, the caller must drop this value and call `open_incoming`
-/// again.
-pub(crate) trait Incoming: Debug + Send {
-    fn id(&self) -> SnapshotId;
-
-    /// Returns how many bytes of the snapshot have arrived.
-    fn received(&self) -> u64;
-
-    /// Returns whether the partly received file still exists. The file is deleted if this server stores a snapshot that
-    /// is at least as recent while the transfer is in progress.
-    fn is_in_place(&self) -> io::Result<bool>;
-
-    /// Appends those bytes of a chunk that have not been received yet. Ignores a chunk that starts beyond the received
-    /// bytes, because it would leave a gap. An empty chunk writes nothing: the sender uses it to ask how much has
-    /// arrived.
-    fn write_chunk(&mut self, offset: u64, data: &Bytes) -> io::Result<()>;
-
-    /// Verifies the snapshot, and makes it durable.
-    ///
-    /// Fails with `InvalidData` if the snapshot is corrupt. In that case the received data is discarded, and the next
-    /// transfer starts from the first byte.
-    fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
 /// The result of checking one part of a snapshot for corruption.
@@ -225,42 +108,167 @@ pub(crate) enum Verified {
     ToEnd,
     /// The file is missing, corrupt or unreadable.
     Corrupt(String),
-    /// The part could not be verified now, and should be tried again later. Either the process ran out of file
-    /// descriptors, or the disk lacks the space to keep a stable view of the database while it is read.
+    /// The part could not be verified now, and should be tried again later. The process ran out of file
+    /// descriptors.
     Postponed,
 }
 
-impl Verified {
-    /// Converts an `io::Result` into a `Verified`. `Ok(Some(end))` stands for an intact part that ends at the offset
-    /// `end`, and `Ok(None)` for an intact last part.
-    pub(crate) fn of(result: io::Result<Option<u64>>) -> Self {
-        match result {
-            Ok(Some(end)) => Self::UpTo(end),
-            Ok(None) => Self::ToEnd,
-            Err(error) if is_shortage(&error) => Self::Postponed,
-            // Any other error counts as corruption, including an I/O error, because that is how btrfs and ZFS report a
-            // flipped bit.
-            Err(error) => Self::Corrupt(error.to_string()),
+/// A snapshot that is being sent to another server. It stays readable even after a newer snapshot has replaced it.
+#[derive(Debug)]
+pub(crate) struct Outgoing<F: Files> {
+    files: MemberFiles<F>,
+    id: SnapshotId,
+    file: F::File,
+}
+
+impl<F: Files> Outgoing<F> {
+    pub(crate) fn id(&self) -> SnapshotId {
+        self.id
+    }
+
+    /// Returns a range of the file without verifying its checksums. Fails with `InvalidData` if the file's size differs
+    /// from the size in the snapshot's id.
+    pub(crate) fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
+        let size = self.file.size()?;
+        if size != self.id.size {
+            return Err(self.files.corruption(Name::Snapshot(self.id.last), size).into());
         }
+        if offset.saturating_add(length) > size {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        self.file.read_range(offset, length).map(Bytes::from)
     }
 }
 
-/// Selects how much of a snapshot recovery reads and verifies.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Depth {
-    /// Skips the state of a machine on disk, so that the startup time does not grow with the size of the state.
-    Header,
-    Everything,
+/// Writes the content of a snapshot. After an error, the snapshot cannot be finished.
+#[derive(Debug)]
+pub(crate) struct SnapshotWriter<F: Files> {
+    files: MemberFiles<F>,
+    name: Name,
+    last: LogId,
+    file: Appender<F::File>,
+    block: Vec<u8>,
+    checksums: ChecksumChain,
 }
 
-/// The result of [`compact_directory`](crate::backup::compact_directory).
-///
-/// The sizes leave out the holes of the file, as `du` does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Compacted {
-    /// The size of the database before the compaction, in bytes.
-    pub bytes_before: u64,
-    /// The size of the database after the compaction, in bytes.
-    pub bytes_after: u64,
+impl<F: Files> SnapshotWriter<F> {
+    /// Makes the snapshot durable, and removes older ones.
+    pub(crate) fn finish(self) -> io::Result<SnapshotId> {
+        self.finish_with_check(|_, _| Ok(()))
+    }
+
+    /// Works like `finish`, but first calls `check` with a reader for the written content and with the size of the
+    /// file. If `check` fails, the snapshot is discarded.
+    pub(crate) fn finish_with_check(
+        mut self,
+        check: impl FnOnce(&mut dyn Read, u64) -> io::Result<()>,
+    ) -> io::Result<SnapshotId> {
+        self.end_block()?;
+        self.file.sync()?;
+        let size = self.file.size();
+        let mut content = SnapshotReader::open(&self.files, self.name, self.last)?;
+        check(&mut content, size)?;
+        // Read the rest of the file, so that all checksums are verified even if the check stopped early. The reader
+        // remembers errors, so this also fails if the check ignored a read error.
+        io::copy(&mut content, &mut io::sink())?;
+        publish(&self.files, self.name, self.last)?;
+        Ok(SnapshotId { last: self.last, size })
+    }
+
+    fn end_block(&mut self) -> io::Result<()> {
+        assert!(self.block.len() <= BLOCK, "a reader would split this block");
+        let checksum = self.checksums.add(&self.block);
+        self.block.extend(checksum);
+        let result = self.file.append(&self.block);
+        self.block.clear();
+        result
+    }
+}
+
+impl<F: Files> Write for SnapshotWriter<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let length = bytes.len().min(BLOCK - self.block.len());
+        self.block.extend_from_slice(&bytes[..length]);
+        if self.block.len() == BLOCK {
+            self.end_block()?;
+        }
+        Ok(length)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl<F: Files> Drop for SnapshotWriter<F> {
+    fn drop(&mut self) {
+        // Remove the temporary file of an unfinished snapshot. A finished snapshot has been renamed, so it is not
+        // affected. An error can be ignored, because the next start removes temporary files too.
+        let _ = self.files.remove(self.name);
+    }
+}
+
+/// A snapshot that is being received. After an I/O error, the caller must drop this value and call `open_incoming`
+/// again.
+#[derive(Debug)]
+pub(crate) struct Incoming<F: Files> {
+    files: MemberFiles<F>,
+    id: SnapshotId,
+    file: Appender<F::File>,
+}
+
+impl<F: Files> Incoming<F> {
+    pub(crate) fn id(&self) -> SnapshotId {
+        self.id
+    }
+
+    /// Returns how many bytes of the snapshot have arrived.
+    pub(crate) fn received(&self) -> u64 {
+        self.file.size()
+    }
+
+    /// Returns whether the partly received file still exists. The file is deleted if this server stores a snapshot that
+    /// is at least as recent while the transfer is in progress.
+    pub(crate) fn is_in_place(&self) -> io::Result<bool> {
+        self.file.is_in_place()
+    }
+
+    /// Appends those bytes of a chunk that have not been received yet. Ignores a chunk that starts beyond the received
+    /// bytes, because it would leave a gap. An empty chunk writes nothing: the sender uses it to ask how much has
+    /// arrived.
+    pub(crate) fn write_chunk(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        // After a retransmission, the chunk may begin with bytes that the file already contains.
+        let known = self.received().checked_sub(offset);
+        let new = known.and_then(|known| data.get(usize::try_from(known).ok()?..));
+        let Some(new @ [_, ..]) = new else { return Ok(()) };
+        if self.received() + new.len() as u64 > self.id.size {
+            return Err(io::Error::new(ErrorKind::InvalidData, "the snapshot exceeds its size"));
+        }
+        self.file.append(new)
+    }
+
+    /// Verifies the snapshot, and makes it durable.
+    ///
+    /// Fails with `InvalidData` if the snapshot is corrupt. In that case the received data is discarded, and the next
+    /// transfer starts from the first byte.
+    pub(crate) fn finish(mut self) -> io::Result<()> {
+        let name = Name::Incoming(self.id.last, self.id.size);
+        self.file.sync()?;
+        let error = match SnapshotReader::open(&self.files, name, self.id.last)?.verify() {
+            Ok(size) if size == self.id.size => return publish(&self.files, name, self.id.last),
+            Ok(size) => self.files.corruption(name, size).into(),
+            Err(error) => error,
+        };
+        self.files.remove(name)?;
+        Err(error)
+    }
+}
+
+/// Renames the synced temporary file `name` to the final name of the snapshot, and removes older snapshots.
+fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
+    files.rename(name, Name::Snapshot(last))?;
+    // Ignore errors during the cleanup. The rename has made the new snapshot durable, and an error would make the
+    // caller believe otherwise. The next snapshot or the next start retries the removal.
+    let _ = files.remove_if(|other| other.is_superseded_by(last));
+    Ok(())
 }

@@ -14,7 +14,6 @@ mod torn_writes;
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use raft_cluster::Pid;
@@ -25,11 +24,11 @@ use super::log::segment::SegmentContent;
 use super::names::{MemberFiles, Name};
 use super::simulated::Unsynced;
 use super::{
-    Files, Inspection, LogMaintenance, OpenError, Opened, Owner, Recovered, SharedStore,
-    SimulatedDisk, SimulatedFiles, SnapshotFiles, Wal, WriteError,
+    LogMaintenance, OpenError, Opened, Owner, Recovered, SimulatedDisk, SimulatedFiles,
+    SnapshotStore, Wal, WriteError, inspect, open,
 };
 use crate::entry::{HardState, LogEntry, Payload};
-use crate::id::{ClusterId, Index, LogId, MachineKind, MemberId, SessionId, SnapshotId, Term};
+use crate::id::{ClusterId, Index, LogId, MemberId, SessionId, SnapshotId, Term};
 use crate::timestamp::Timestamp;
 
 const PID: Pid = Pid::new(1);
@@ -52,27 +51,9 @@ const POWER_CUTS: [Option<Survives>; 8] = [
     Some(|change| change != Unsynced::Sector(1)),
 ];
 
-fn new_store<F: Files>(files: &MemberFiles<F>, _: MachineKind) -> SharedStore<F> {
-    Arc::new(SnapshotFiles::new(files))
-}
-
-fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
-    super::open(directory, owner, new_store)
-}
-
-fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
-    super::inspect(directory, new_store)
-}
-
 fn owner(new_member: u64) -> Owner {
     let cluster_name = Some("test".into());
-    Owner {
-        pid: PID,
-        machine: MachineKind::InMemory,
-        cluster_name,
-        new_member: MemberId(new_member),
-        listed_servers: 3,
-    }
+    Owner { pid: PID, cluster_name, new_member: MemberId(new_member), listed_servers: 3 }
 }
 
 fn segment(number: u64) -> String {
@@ -120,16 +101,16 @@ fn entries(term: u64, indexes: impl IntoIterator<Item = u64>) -> Vec<LogEntry> {
 }
 
 /// Writes a snapshot whose state is as many bytes as its index.
-fn create_snapshot(snapshots: &SharedStore<SimulatedFiles>, at: LogId) -> io::Result<SnapshotId> {
+fn create_snapshot(snapshots: &SnapshotStore<SimulatedFiles>, at: LogId) -> io::Result<SnapshotId> {
     let mut writer = snapshots.create(at)?;
     writer.write_all(&vec![7; usize::try_from(at.index.0).unwrap()])?;
     writer.finish()
 }
 
 /// Reads a snapshot to its end. Returns the state of the machine.
-fn read_snapshot(snapshots: &SharedStore<SimulatedFiles>, at: LogId) -> io::Result<Vec<u8>> {
+fn read_snapshot(snapshots: &SnapshotStore<SimulatedFiles>, at: LogId) -> io::Result<Vec<u8>> {
     let mut state = Vec::new();
-    snapshots.open(SnapshotId::of_file(at, 0))?.bytes.read_to_end(&mut state)?;
+    snapshots.open(SnapshotId { last: at, size: 0 })?.read_to_end(&mut state)?;
     Ok(state)
 }
 
@@ -196,7 +177,7 @@ impl From<Recovered> for Expected {
 struct Server {
     wal: Wal<SimulatedFiles>,
     maintenance: LogMaintenance<SimulatedFiles>,
-    snapshots: SharedStore<SimulatedFiles>,
+    snapshots: SnapshotStore<SimulatedFiles>,
     history: History<SimulatedFiles>,
     state: HardState,
 }
@@ -265,13 +246,13 @@ fn restart(disk: &SimulatedDisk) -> Recovered {
 /// Returns the file of another server's snapshot.
 fn snapshot_file(at: LogId) -> (SnapshotId, Bytes) {
     let files = MemberFiles::new(&SimulatedDisk::new(0).start_process(), MemberId(9));
-    let snapshots = new_store(&files, MachineKind::InMemory);
+    let snapshots = SnapshotStore::new(&files);
     let id = create_snapshot(&snapshots, at).unwrap();
     (id, snapshots.open_outgoing(id).unwrap().read_chunk(0, id.size).unwrap())
 }
 
 /// Receives a snapshot from another server, in small chunks.
-fn receive_snapshot(snapshots: &SharedStore<SimulatedFiles>, at: LogId) -> io::Result<()> {
+fn receive_snapshot(snapshots: &SnapshotStore<SimulatedFiles>, at: LogId) -> io::Result<()> {
     let (id, file) = snapshot_file(at);
     let mut incoming = snapshots.open_incoming(id)?;
     let missing = &file[incoming.received() as usize..];

@@ -27,11 +27,9 @@ use super::server::{Server, file};
 use crate::consensus::Raft;
 use crate::engine::packet::Packet;
 use crate::engine::{CallError, Settings, Setup};
-use crate::id::MachineKind;
-use crate::machine::{Host, Machine};
+use crate::machine::StateMachine;
 use crate::membership::Servers;
 use crate::runtime::Claim;
-use crate::runtime::workers::default_settings;
 use crate::secret::Secret;
 use crate::storage::{DiskFault, OpenError, SimulatedDisk};
 
@@ -85,11 +83,11 @@ pub struct Cluster<M> {
 /// It receives the packets that the server is about to send, and may remove some of them.
 type Observer<M> = dyn Fn(&Cluster<M>, Pid, &mut Vec<(Pid, Packet)>);
 
-impl<M: Machine> Cluster<M> {
+impl<M: StateMachine> Cluster<M> {
     /// Starts a cluster of `servers` servers, with the pids 1, 2 and so on. `machine` returns the initial state for
     /// each server.
     pub fn new(servers: u32, seed: u64, machine: impl FnMut() -> M + 'static) -> Self {
-        Self::with_settings(servers, seed, default_settings(M::Host::KIND), machine)
+        Self::with_settings(servers, seed, Settings::default(), machine)
     }
 
     pub(crate) fn with_settings(
@@ -108,19 +106,9 @@ impl<M: Machine> Cluster<M> {
         settings: Settings,
         machine: impl FnMut() -> M + 'static,
     ) -> Self {
-        Self::with_program(file, seed, settings, Program::new(machine))
-    }
-
-    /// Starts a cluster whose servers run `program`. The program must use the same commands and responses as `M`.
-    pub(crate) fn with_program(
-        file: &Servers,
-        seed: u64,
-        settings: Settings,
-        program: Program,
-    ) -> Self {
         let mut cluster = Self {
             servers: BTreeMap::new(),
-            program,
+            program: Program::new(machine),
             machine: PhantomData,
             settings,
             network: Network::new(),
@@ -200,7 +188,6 @@ impl<M: Machine> Cluster<M> {
             pid,
             key: server.key.clone(),
             version: program.version,
-            machine: program.machine,
             listed: server.file.clone(),
             is_join_only: server.is_join_only,
             leader_priority: server.leader_priority,
@@ -222,7 +209,7 @@ impl<M: Machine> Cluster<M> {
     ///
     /// Create the cluster with the latest version of your state machine, because that determines the types of its
     /// commands and responses. To begin with an older version, deploy that version on a server before any time passes.
-    pub fn deploy<V: Machine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
+    pub fn deploy<V: StateMachine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
         self.kill(pid);
         self.server(pid).program = Some(Program::new(machine));
         self.start(pid);
@@ -241,10 +228,6 @@ impl<M: Machine> Cluster<M> {
         self.end_process(pid, Exit::Killed);
     }
 
-    pub(crate) fn machine_kind(&self) -> MachineKind {
-        self.program.machine
-    }
-
     /// Begins a graceful shutdown.
     pub(crate) fn shutdown(&mut self, pid: Pid) {
         self.push(pid, Input::Shutdown);
@@ -253,16 +236,10 @@ impl<M: Machine> Cluster<M> {
     /// Kills the process of a server in the middle of its writes.
     pub(crate) fn crash(&mut self, pid: Pid) {
         let mut random = self.random.fork();
-        let machine = self.machine_kind();
         let server = self.server(pid);
         if let Some(process) = &mut server.process {
-            let mut changes = 8;
-            let mut workers = vec![Worker::Log, Worker::Snapshots, Worker::LogMaintenance];
-            if machine == MachineKind::OnDisk {
-                workers.extend([Worker::Apply, Worker::Reader]);
-                changes = 32;
-            }
-            server.disk.inject(server.disk.changes() + random.u64(..changes), DiskFault::Crash);
+            let mut workers = [Worker::Log, Worker::Snapshots, Worker::LogMaintenance];
+            server.disk.inject(server.disk.changes() + random.u64(..8), DiskFault::Crash);
             random.shuffle(&mut workers);
             // Let each worker run its job until it hits the injected crash. The results are discarded, because a
             // crashed process would never see them.
@@ -331,7 +308,7 @@ impl<M: Machine> Cluster<M> {
 }
 
 /// Shows the state of each server.
-impl<M: Machine> fmt::Debug for Cluster<M> {
+impl<M: StateMachine> fmt::Debug for Cluster<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut servers = f.debug_map();
         for (pid, server) in &self.servers {

@@ -12,37 +12,23 @@ use crossbeam_channel::Receiver;
 use fastrand::Rng;
 use raft_cluster::Pid;
 
-use crate::data_directory;
-use crate::engine::output::{
-    ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob, SnapshotReport,
-};
+use crate::engine::output::{ApplyJob, JobResult, LogJob, Output, ReadJob, SnapshotJob};
 use crate::engine::packet::Packet;
 #[cfg(test)]
 use crate::engine::tests::audit::Audit;
-use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Settings, Setup, Stop};
+use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Setup, Stop};
 use crate::entry::{OpenBatch, Terms};
-use crate::id::{Index, MachineKind, MemberId};
-use crate::machine::{DynMachine, Host, Machine, MachineError, Outcomes, SpaceUse};
+use crate::id::{Index, MemberId};
+use crate::machine::{DynMachine, MachineError, Outcomes, SharedMachine, SpaceUse, StateMachine};
 use crate::membership::{Key, Servers};
 use crate::runtime::WRITE_RETRY;
 use crate::runtime::commands::CommandQueue;
 use crate::runtime::memory::Memory;
 use crate::runtime::reads::ReadQueue;
 use crate::runtime::signal::Signal;
-use crate::runtime::workers::{CheckPolicy, ProcessParts, run_maintenance};
-use crate::storage::{OpenError, Owner, PendingTrim, SharedStore, SimulatedFiles};
+use crate::runtime::workers::{CheckPolicy, ProcessParts, run_apply_job, run_maintenance};
+use crate::storage::{self, OpenError, Owner, SimulatedFiles};
 use crate::timestamp::Timestamp;
-
-#[cfg(test)]
-thread_local! {
-    /// The session id of the process that most recently ran its state machine. A test's `DiskMachine` reads this to
-    /// find out which server it is running on, because it has no fields in which to store that.
-    pub(crate) static APPLYING: std::cell::Cell<Option<crate::id::SessionId>> = const { std::cell::Cell::new(None) };
-}
-
-/// The simulated time that a trim needs to find the unused blocks of a database, before it gives them back to the file
-/// system. The state machine keeps writing during this time.
-const TRIM_TIME: Duration = Duration::from_millis(50);
 
 /// Identifies one of the simulated threads of a process, other than the engine thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,7 +74,7 @@ pub(crate) struct Submission {
 
 pub(crate) struct Process {
     pub parts: ProcessParts<SimulatedFiles>,
-    /// The [`Host`] of the state machine.
+    /// The [`SharedMachine`], which tests downcast in order to read it.
     pub machine: Arc<dyn Any>,
     /// The configuration file with which this process was started.
     pub file: Servers,
@@ -127,9 +113,6 @@ pub(crate) struct Process {
     log_jobs: Vec<LogJob>,
     apply_jobs: VecDeque<ApplyJob>,
     snapshot_jobs: VecDeque<SnapshotJob>,
-    /// The second half of a database trim that is in progress. A trim is split into two steps, so that the state
-    /// machine can write between them, as it can on a real server.
-    trim: Option<PendingTrim>,
     read_jobs: VecDeque<ReadJob>,
     is_busy: [bool; Worker::ALL.len()],
     #[cfg(test)]
@@ -160,26 +143,22 @@ pub(crate) struct FinishedJob {
 /// One version of an application. It creates the state machine for each new process that runs this version.
 pub(crate) struct Program {
     pub version: u32,
-    pub machine: MachineKind,
-    open: Box<Open>,
+    new_machine: Box<dyn FnMut() -> NewMachine>,
 }
 
-type Open = dyn FnMut(&SharedStore<SimulatedFiles>, &Settings) -> io::Result<OpenMachine>;
-
-/// A state machine's [`Host`], as two trait objects: one for applying entries, and one that tests downcast for reading.
-struct OpenMachine {
-    applied: Arc<dyn DynMachine>,
+/// A state machine as two trait objects: one for applying entries, and one for reading.
+struct NewMachine {
+    applied: Arc<SharedMachine<dyn DynMachine>>,
     readable: Arc<dyn Any>,
 }
 
 impl Program {
-    pub(crate) fn new<M: Machine>(mut machine: impl FnMut() -> M + 'static) -> Self {
-        let open = move |snapshots: &SharedStore<SimulatedFiles>, settings: &Settings| {
-            let host =
-                Arc::new(M::Host::open(machine(), snapshots, settings.database_reserve_bytes)?);
-            Ok(OpenMachine { applied: Arc::clone(&host) as _, readable: host })
+    pub(crate) fn new<M: StateMachine>(mut machine: impl FnMut() -> M + 'static) -> Self {
+        let new_machine = move || {
+            let shared = Arc::new(SharedMachine::new(machine()));
+            NewMachine { applied: Arc::clone(&shared) as _, readable: shared }
         };
-        Self { version: M::Host::VERSION, machine: M::Host::KIND, open: Box::new(open) }
+        Self { version: M::VERSION, new_machine: Box::new(new_machine) }
     }
 }
 
@@ -193,16 +172,15 @@ impl Process {
         let pid = setup.pid;
         let listed_servers = setup.listed.len();
         let new_member = MemberId(Rng::with_seed(!setup.seed).u64(..));
-        let owner =
-            Owner { pid, cluster_name: None, machine: program.machine, new_member, listed_servers };
+        let owner = Owner { pid, cluster_name: None, new_member, listed_servers };
         let (engine, signal) = Signal::new();
         let commands = CommandQueue::new(engine.clone(), &setup.settings);
         // Pretend that memory is unlimited, so that the simulation does not depend on the machine that runs it.
         let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
         let file = setup.listed.clone();
-        let opened = data_directory::open(files, &owner)?;
-        let OpenMachine { applied, readable } = (program.open)(&opened.snapshots, &setup.settings)?;
+        let opened = storage::open(files, &owner)?;
+        let NewMachine { applied, readable } = (program.new_machine)();
         let parts = ProcessParts::new(setup, opened, applied, check)?;
         Ok(Self {
             url: file.get(&pid).expect("the file lists its server").url.clone(),
@@ -231,7 +209,6 @@ impl Process {
             log_jobs: Vec::new(),
             apply_jobs: VecDeque::new(),
             snapshot_jobs: VecDeque::new(),
-            trim: None,
             read_jobs: VecDeque::new(),
             is_busy: [false; Worker::ALL.len()],
         })
@@ -308,7 +285,7 @@ impl Process {
                 !self.parts.log.is_idle()
             }
             Worker::Apply => !self.apply_jobs.is_empty(),
-            Worker::Snapshots => !self.snapshot_jobs.is_empty() || self.trim.is_some(),
+            Worker::Snapshots => !self.snapshot_jobs.is_empty(),
             Worker::Reader => !self.read_jobs.is_empty(),
             Worker::LogMaintenance => true,
         };
@@ -380,24 +357,16 @@ impl Process {
             }
             Worker::Apply => {
                 let Some(job) = self.apply_jobs.pop_front() else { return Ok(None) };
+                let applied =
+                    run_apply_job(&mut self.parts.applier, job).map_err(machine_failed)?;
                 #[cfg(test)]
-                APPLYING.set(Some(self.parts.engine.session()));
-                let applied = self.parts.apply.run(job).map_err(machine_failed)?;
-                #[cfg(test)]
-                self.audit.check_job(
-                    self.parts.apply.applier(),
-                    &applied.report,
-                    &applied.outcomes,
-                );
+                self.audit.check_job(&self.parts.applier, &applied.report, &applied.outcomes);
                 report = applied.report;
                 work.outcomes = applied.outcomes;
             }
             Worker::Snapshots => {
-                let report = self.run_snapshot_job();
-                if self.trim.is_some() {
-                    work.pause = TRIM_TIME;
-                }
-                return Ok(report);
+                let Some(job) = self.snapshot_jobs.pop_front() else { return Ok(None) };
+                report = self.parts.snapshots.run(job, &AtomicBool::new(false));
             }
             Worker::Reader => {
                 let Some(mut job) = self.read_jobs.pop_front() else { return Ok(None) };
@@ -418,23 +387,6 @@ impl Process {
             }
         }
         Ok(Some(report))
-    }
-
-    fn run_snapshot_job(&mut self) -> Option<JobResult> {
-        let trimmed = |result| JobResult::Snapshot(SnapshotReport::Trimmed(result));
-        if let Some(finish) = self.trim.take() {
-            return Some(trimmed(finish()));
-        }
-        match self.snapshot_jobs.pop_front()? {
-            SnapshotJob::Trim => match self.parts.snapshots.store().begin_trim() {
-                Ok(finish) => {
-                    self.trim = Some(finish);
-                    None
-                }
-                Err(error) => Some(trimmed(Err(error))),
-            },
-            job => Some(self.parts.snapshots.run(job, &AtomicBool::new(false))),
-        }
     }
 
     /// Finishes the queued log writes after the engine has stopped, and runs the log maintenance one last time.

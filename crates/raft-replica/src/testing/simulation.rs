@@ -7,13 +7,13 @@
 mod clock;
 mod copies;
 mod difference;
-pub(super) mod effect;
-pub(super) mod extremes;
-pub(super) mod failure;
-pub(super) mod generator;
-pub(super) mod log;
-pub(super) mod proposer;
-pub(super) mod shrinking;
+mod effect;
+mod extremes;
+mod failure;
+mod generator;
+mod log;
+mod proposer;
+mod shrinking;
 #[cfg(test)]
 mod tests;
 mod upgrade;

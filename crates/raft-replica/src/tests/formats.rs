@@ -2,7 +2,6 @@
 //!
 //! Each field of a sample gets a different value, so that reordering the fields changes the encoding.
 
-mod database;
 mod files;
 pub(super) mod packets;
 mod requests;

@@ -2,7 +2,6 @@
 
 mod flaw;
 mod labelled;
-mod on_disk;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
@@ -18,10 +17,6 @@ use serde::{Deserialize, Serialize};
 pub(super) use self::flaw::Flaw;
 use self::flaw::FlawedValue;
 pub(super) use self::labelled::Labelled;
-use self::on_disk::FEED;
-pub(super) use self::on_disk::{DELETION_INTERVAL, DiskJournal, begin_query, diverge_on_disk};
-use crate::disk::OnDisk;
-use crate::id::MachineKind;
 use crate::machine::{CursorGone, Entry, EventId, Feed, Snapshot, State, StateMachine};
 use crate::testing::Cluster;
 use crate::testing::process::Program;
@@ -43,7 +38,7 @@ pub(super) struct Content {
     /// The ids of the appended commands, in order.
     pub ids: Vec<u64>,
     pub alarm: Option<SystemTime>,
-    /// Publishes the id of each labelled command. A journal on disk stores the feed in a table instead.
+    /// Publishes the id of each labelled command.
     #[serde(default, skip_serializing_if = "Feed::is_empty")]
     feed: Feed<u64>,
     /// Makes the snapshots larger.
@@ -82,10 +77,6 @@ pub(super) enum Command<const VERSION: u32 = 1> {
     RaiseVersion,
     AddBallast(Bytes),
     DropBallast,
-    /// Replaces a large row of ballast in a database, so a small command changes many bytes.
-    RewriteBallast(u8),
-    /// Makes a machine on disk return an I/O error of its own.
-    ReturnError,
     AppendLabelled(Labelled<VERSION>),
     /// Is so short that a thousand of them fit into a small log.
     Nop,
@@ -117,12 +108,8 @@ impl<const VERSION: u32> Journal<VERSION> {
         move || Self { content: Content::default(), record: Arc::clone(&record) }
     }
 
-    /// Returns the program that keeps this journal in memory, or in a database.
-    pub(super) fn program(machine: MachineKind, record: &Record) -> Program {
-        match machine {
-            MachineKind::InMemory => Program::new(Self::factory(record)),
-            MachineKind::OnDisk => Program::new(DiskJournal::<VERSION>::factory(record)),
-        }
+    pub(super) fn program(record: &Record) -> Program {
+        Program::new(Self::factory(record))
     }
 
     pub(super) fn content(&self) -> &Content {
@@ -159,7 +146,7 @@ impl<const VERSION: u32> StateMachine for Journal<VERSION> {
                 self.content.ballast = [&self.content.ballast[..], &more].concat().into();
             }
             Command::DropBallast => self.content.ballast.clear(),
-            Command::RewriteBallast(_) | Command::ReturnError | Command::Nop => {}
+            Command::Nop => {}
             Command::RaiseVersion => assert_eq!(entry.version, 1),
         }
         let quirk = match *self.content.quirk.lock() {
@@ -203,25 +190,17 @@ impl<const VERSION: u32> State for Journal<VERSION> {
     }
 }
 
-/// Reads the copy of a running server of either version. Returns `None` if its database failed.
+/// Reads the copy of a running server of either version.
 pub(super) fn read<R>(
     cluster: &Cluster<Journal<1>>,
     pid: Pid,
     read: impl FnOnce(&Content) -> R,
-) -> Option<R> {
-    if cluster.machine_kind() == MachineKind::OnDisk {
-        let content = cluster.read_host::<OnDisk<DiskJournal<1>>, _>(pid, Content::from_database);
-        return match content? {
-            Ok(content) => Some(read(&content)),
-            Err(redb::Error::Io(_) | redb::Error::PreviousIo) => None,
-            Err(error) => panic!("server {pid}: {error}"),
-        };
-    }
+) -> R {
     let result = match cluster.servers[&pid].program {
         Some(_) => cluster.read_local_as(pid, |old: &Journal<0>| read(&old.content)),
         None => cluster.read_local(pid, |new| read(&new.content)),
     };
-    Some(result.unwrap())
+    result.unwrap()
 }
 
 /// What a reader of the feed gets.
@@ -230,22 +209,10 @@ pub(super) struct Page {
     pub last: EventId,
 }
 
-/// Reads the feed of a running server. Returns `None` if its database failed or contains no feed yet.
-pub(super) fn read_feed(cluster: &Cluster<Journal<1>>, pid: Pid, cursor: EventId) -> Option<Page> {
-    if cluster.machine_kind() == MachineKind::InMemory {
-        return read(cluster, pid, |Content { feed, .. }| Page {
-            events: feed.after(cursor, usize::MAX),
-            last: feed.last(),
-        });
-    }
-    let page = cluster.read_host::<OnDisk<DiskJournal<1>>, _>(pid, |tx| {
-        Ok(Page { events: FEED.after(tx, cursor, usize::MAX)?, last: FEED.last(tx)? })
-    });
-    match page? {
-        Ok(page) => Some(page),
-        Err(redb::Error::Io(_) | redb::Error::PreviousIo | redb::Error::TableDoesNotExist(_)) => {
-            None
-        }
-        Err(error) => panic!("server {pid}: {error}"),
-    }
+/// Reads the feed of a running server.
+pub(super) fn read_feed(cluster: &Cluster<Journal<1>>, pid: Pid, cursor: EventId) -> Page {
+    read(cluster, pid, |Content { feed, .. }| Page {
+        events: feed.after(cursor, usize::MAX),
+        last: feed.last(),
+    })
 }

@@ -82,7 +82,7 @@ use super::NameSeed;
 use super::journal::{Journal, Record};
 use crate::consensus::Config;
 use crate::engine::Settings;
-use crate::id::{Index, MachineKind};
+use crate::id::Index;
 use crate::machine::RequestLimits;
 use crate::membership::{Key, Servers, Suffrage, listed_voters};
 use crate::status::ConditionKind;
@@ -94,19 +94,14 @@ type Journals = Cluster<Journal<1>>;
 
 #[test]
 fn histories_are_linearizable() {
-    run_seeds(seed_count(10), |seed| run(seed, MachineKind::InMemory));
+    run_seeds(seed_count(10), run);
 }
 
-#[test]
-fn histories_on_disk_are_linearizable() {
-    run_seeds(seed_count(2), |seed| run(seed, MachineKind::OnDisk));
-}
-
-fn run(seed: u64, machine: MachineKind) {
+fn run(seed: u64) {
     let _name = NameSeed(seed);
     let random = &mut Rng::with_seed(!seed);
     let record = Record::default();
-    let limits = Limits::random(machine, random);
+    let limits = random_limits(random);
     let mut cluster = random_cluster(&random_file(random), limits, &record, random);
     bootstrap::disturb(&mut cluster, random);
     let checks = Checks::new(Model::new(limits));
@@ -131,15 +126,14 @@ fn run(seed: u64, machine: MachineKind) {
 }
 
 /// Some seeds end with a random scenario that needs clusters of its own.
-fn run_extra_scenario(seed: u64, limits: Limits, random: &mut Rng) {
-    let is_in_memory = limits.machine == MachineKind::InMemory;
+fn run_extra_scenario(seed: u64, limits: RequestLimits, random: &mut Rng) {
     match seed % 16 {
-        1 | 9 if is_in_memory => application::run(random),
+        1 | 9 => application::run(random),
         2 => restores::restore_next_to_a_cluster(limits, random),
-        3 if is_in_memory => mistakes::run(random),
-        4 => restores::move_to_the_other_kind(limits, random),
+        3 => mistakes::run(random),
+        4 => restores::restore_without_state(limits, random),
         5 => catch_up::run(limits, random),
-        6 if is_in_memory && seed % 128 == 6 => large::run(random),
+        6 if seed % 128 == 6 => large::run(random),
         7 if seed % 32 == 7 => speeds::run(limits, random),
         _ => {}
     }
@@ -153,8 +147,8 @@ fn exercise(
     steps: u32,
     random: &mut Rng,
 ) {
-    let mut clients = Clients::new(site.cluster.machine_kind(), random.fork());
-    let mut faults = Faults::new(site.cluster.machine_kind(), random.fork());
+    let mut clients = Clients::new(random.fork());
+    let mut faults = Faults::new(random.fork());
     let mut releases = Releases::new(site, random.fork());
     let mut storm = Storm::new(site, random.fork());
     if random.u8(..4) != 0 {
@@ -190,29 +184,16 @@ fn exercise(
         7 => overload::slow_down_commands(site, random),
         8 => overload::block_leader(site, random),
         9 => overload::wipe_during_snapshots(site, random),
-        10..14 => overload::rejoin_inside_batch(site, random),
         _ => await_recovery(site, clocks::check_pace),
     }
     check_reports(site);
 }
 
-/// The settings that a restore cannot change.
-#[derive(Clone, Copy)]
-struct Limits {
-    machine: MachineKind,
-    requests: RequestLimits,
-}
-
-impl Limits {
-    fn random(machine: MachineKind, random: &mut Rng) -> Self {
-        let max_ids = tiny_limit(0..7, random);
-        let max_response_bytes = tiny_limit(6..14, random);
-        Self { machine, requests: RequestLimits { max_ids, max_response_bytes } }
-    }
-
-    fn of(cluster: &Journals) -> Self {
-        Self { machine: cluster.machine_kind(), requests: cluster.settings.requests }
-    }
+/// Returns limits for the request ids. Unlike the other settings, a restore cannot change these.
+fn random_limits(random: &mut Rng) -> RequestLimits {
+    let max_ids = tiny_limit(0..7, random);
+    let max_response_bytes = tiny_limit(6..14, random);
+    RequestLimits { max_ids, max_response_bytes }
 }
 
 /// Returns a configuration file, mostly with three voters. Half of the files list keys.
@@ -238,10 +219,9 @@ fn tiny_limit(exponents: Range<u8>, random: &mut Rng) -> usize {
 }
 
 /// Returns settings whose limits are small, so that a few commands reach them.
-fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Settings {
+fn random_settings(requests: RequestLimits, random: &mut Rng) -> Settings {
     let usual = Settings::default();
     let mut settings = Settings {
-        head_start_bytes: 0,
         raft: Config {
             election_timeout: Duration::from_millis(random.choice([300, 500, 500, 800]).unwrap()),
             max_append_bytes: tiny_limit(6..15, random),
@@ -258,21 +238,12 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
         waiting_bytes: usual.waiting_bytes,
         confirmed_reads: tiny_limit(0..4, random),
         kept_checksums: tiny_limit(1..7, random),
-        transaction_commands: tiny_limit(0..11, random) as _,
-        trim_timeouts: 1_200,
         excerpt_entries: tiny_limit(1..8, random),
         response_bytes: tiny_limit(6..14, random),
         requests,
         reserve_bytes_per_member: tiny_limit(8..14, random),
-        database_reserve_bytes: 0,
     };
     settings.queued_chunks = settings.queued_chunks.max(settings.chunks_in_flight as usize);
-    if machine == MachineKind::OnDisk {
-        // Even an empty database takes over 100 kB.
-        settings.chunk_bytes *= 16;
-        settings.trim_timeouts = tiny_limit(1..8, random) as u32;
-        settings.database_reserve_bytes = tiny_limit(16..20, random) as u64;
-    }
     // A short queue keeps batches small and backlogs away, so most seeds need the usual one. As in production, the queue
     // always has space for the largest command.
     if random.u8(..4) == 0 {
@@ -283,17 +254,19 @@ fn random_settings(Limits { machine, requests }: Limits, random: &mut Rng) -> Se
 }
 
 /// Starts a cluster with random settings, on a random network.
-fn random_cluster(file: &Servers, limits: Limits, record: &Record, random: &mut Rng) -> Journals {
-    let machine = limits.machine;
+fn random_cluster(
+    file: &Servers,
+    limits: RequestLimits,
+    record: &Record,
+    random: &mut Rng,
+) -> Journals {
     let settings = random_settings(limits, random);
-    let min_rate = if machine == MachineKind::OnDisk { 40_000 } else { 10_000 };
-    let program = Journal::<1>::program(machine, record);
-    let mut cluster = Cluster::with_program(file, random.u64(..), settings, program);
+    let mut cluster = Cluster::with_file(file, random.u64(..), settings, Journal::factory(record));
     // A read error lets the state machine fail to load a snapshot.
     cluster.expects_machine_failures = true;
     cluster.network.delay = Duration::from_micros(100 << random.u8(..9));
     if random.u8(..4) == 0 {
-        cluster.network.rate = Some(min_rate << random.u8(..6));
+        cluster.network.rate = Some(10_000 << random.u8(..6));
     }
     cluster.network.window_bytes = 1 << random.u8(10..=20);
     for server in cluster.servers.values_mut() {

@@ -3,7 +3,6 @@
 mod admin;
 mod backups;
 mod commands;
-mod databases;
 mod directories;
 mod guarantees;
 mod keys;

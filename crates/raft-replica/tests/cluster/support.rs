@@ -6,8 +6,7 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, RecvTimeoutError};
 use harness::{BOUND, Site, poll};
 use raft_replica::{
-    Builder, ConditionKind, Config, Entry, Event, Machine, Pid, Replica, StartError, StateMachine,
-    Status,
+    Builder, ConditionKind, Config, Entry, Event, Pid, Replica, StartError, StateMachine, Status,
 };
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +40,7 @@ impl Cluster {
         self.site.data(pid)
     }
 
-    pub(crate) fn builder<M: Machine>(&self, pid: u32) -> Builder<M> {
+    pub(crate) fn builder<M: StateMachine>(&self, pid: u32) -> Builder<M> {
         Replica::builder(&self.config, Pid::new(pid), self.data(pid)).timeout(BOUND)
     }
 
@@ -77,7 +76,7 @@ pub(crate) fn wait_for_event(events: &Receiver<Event>, is_awaited: impl Fn(&Even
 /// Blocks until the server's status satisfies a predicate. This polls, since not every change causes an event.
 #[track_caller]
 pub(crate) fn wait_for_status(
-    server: &Replica<impl Machine>,
+    server: &Replica<impl StateMachine>,
     is_awaited: impl Fn(&Status) -> bool,
 ) {
     poll("a status", || server.status(), is_awaited);
@@ -86,7 +85,7 @@ pub(crate) fn wait_for_status(
 /// Blocks until the server reports a condition of this kind about exactly these servers.
 #[track_caller]
 pub(crate) fn wait_for_condition(
-    server: &Replica<impl Machine>,
+    server: &Replica<impl StateMachine>,
     kind: ConditionKind,
     servers: &[Pid],
 ) {
@@ -98,13 +97,13 @@ pub(crate) fn wait_for_condition(
 /// Blocks until the server is ready, so that its own disk stores each committed entry. A response shows that only for a
 /// quorum.
 #[track_caller]
-pub(crate) fn wait_until_ready(server: &Replica<impl Machine>) {
+pub(crate) fn wait_until_ready(server: &Replica<impl StateMachine>) {
     wait_for_status(server, |_| server.ready().is_ok());
 }
 
 /// Blocks until the events of a server end, and checks the reason in its status.
 #[track_caller]
-pub(crate) fn wait_for_stop(server: &Replica<impl Machine>, reason: &str) {
+pub(crate) fn wait_for_stop(server: &Replica<impl StateMachine>, reason: &str) {
     let deadline = Instant::now() + BOUND;
     let events = server.subscribe();
     let end = std::iter::repeat_with(|| events.recv_deadline(deadline)).find_map(Result::err);

@@ -14,7 +14,6 @@ struct Sources(BTreeMap<&'static str, String>);
 fn the_code_blocks_of_each_page_add_up_to_its_tested_program() {
     assert_adds_up(include_str!("../../../../docs/start/tutorial.md"), "tutorial");
     assert_adds_up(include_str!("../../../../docs/writing/feeds.md"), "recipes/shop");
-    assert_adds_up(include_str!("../../../../docs/writing/on-disk.md"), "recipes/invoices");
 }
 
 #[test]

@@ -11,7 +11,6 @@ mod clocks;
 mod commands;
 #[cfg(target_os = "linux")]
 mod connections;
-mod documents;
 mod extensions;
 #[cfg(target_os = "linux")]
 mod full_scale;
@@ -22,6 +21,7 @@ mod proxies;
 #[cfg(target_os = "linux")]
 mod recipes;
 mod reload;
+mod restarts;
 mod tally;
 mod watches;
 
@@ -29,9 +29,6 @@ mod watches;
 #[expect(dead_code, reason = "the tests do not call `main`")]
 #[path = "../../examples/bookings.rs"]
 mod bookings_example;
-#[expect(dead_code, reason = "the tests do not call `main`")]
-#[path = "../../examples/documents.rs"]
-mod documents_example;
 #[expect(dead_code, reason = "the tests do not call `main`")]
 #[path = "../../examples/jobs/main.rs"]
 mod jobs_example;

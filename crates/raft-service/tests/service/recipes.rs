@@ -4,25 +4,18 @@
 
 mod cluster;
 
-#[expect(dead_code, reason = "only the program declares the tables")]
-#[path = "../programs/recipes/invoices/state.rs"]
-mod invoices;
 #[path = "../programs/recipes/shop/state.rs"]
 mod shop;
 
 use std::path::Path;
-use std::time::Duration;
 
 use harness::http::{Request, post};
 use harness::{Process, Signal};
 use raft_replica::EventId;
-use raft_service::redb::backends::InMemoryBackend;
-use raft_service::redb::{self, Database};
-use raft_service::{DiskMachine, Entry, Service, StateMachine};
+use raft_service::{Entry, Service, StateMachine};
 use serde_json::{Value, json};
 
 use self::cluster::{Cluster, WEBHOOK_SECRET};
-use self::invoices::{Command, Invoice, Invoices, OUTBOX};
 
 #[test]
 #[ignore = "needs user namespaces"]
@@ -41,13 +34,6 @@ fn the_worker_of_the_tutorial_sends_each_message_under_one_key() {
     );
 }
 
-#[test]
-#[ignore = "needs user namespaces"]
-fn the_worker_on_disk_sends_each_reminder_under_one_key() {
-    let cluster = Cluster::start("invoices", "mail.txt");
-    deliver_through_faults(cluster, |name| json!({"Issue": {"customer": name, "due": 0}}));
-}
-
 /// `command` returns a command that causes one mail.
 /// The guarantees say that commands fail "with `NoSpace` before the disks are full".
 fn deliver_through_faults(mut cluster: Cluster, command: impl Fn(&str) -> Value) {
@@ -59,7 +45,7 @@ fn deliver_through_faults(mut cluster: Cluster, command: impl Fn(&str) -> Value)
     cluster.start_receiver();
     let before_rewind = cluster.await_mails(3);
 
-    // This drops all acknowledgements. On disk, the timer of the second invoice runs again too.
+    // This drops all acknowledgements.
     cluster.rewind_to("second");
     assert_eq!(cluster.await_mails(2), before_rewind[..2]);
 
@@ -157,55 +143,6 @@ fn ordered_items(cluster: &Cluster) -> Vec<String> {
 fn event(id: &str, item: &str) -> Request {
     let body = json!({"id": id, "item": item});
     post("/webhook", body.to_string()).header("webhook-secret", WEBHOOK_SECRET)
-}
-
-#[test]
-#[ignore = "needs user namespaces"]
-fn the_index_lists_the_unpaid_invoices_of_one_customer() {
-    let mut cluster = Cluster::start("invoices", "mail.txt");
-    let issue = |cluster: &Cluster, customer: &str| {
-        cluster.propose(&json!({"Issue": {"customer": customer, "due": u64::MAX}}))
-    };
-    let unpaid =
-        |cluster: &Cluster| cluster.query(&json!({"Unpaid": {"customer": "Ada", "from": ""}}));
-    let first = issue(&cluster, "Ada");
-    let second = issue(&cluster, "Ada");
-    issue(&cluster, "Adam");
-
-    let settle_first = json!({"Settle": {"number": first}});
-    cluster.kill_leader();
-    cluster.propose(&settle_first);
-    assert_eq!(unpaid(&cluster), json!([second]));
-
-    cluster.rewind_to("Adam");
-    assert_eq!(unpaid(&cluster), json!([first, second]));
-    cluster.fill_disks();
-    cluster.propose(&settle_first);
-    assert_eq!(unpaid(&cluster), json!([second]));
-}
-
-#[test]
-fn timers_that_are_due_together_fire_in_batches() -> Result<(), redb::Error> {
-    let database = Database::builder().create_with_backend(InMemoryBackend::new())?;
-    let tx = database.begin_write()?;
-    let mut entry = Entry::default();
-    let mut number = None;
-    for _ in 0..1_101 {
-        entry.index += 1;
-        let invoice = Invoice { customer: "Ada".to_owned(), due: 60_000 };
-        number = Invoices::apply(&tx, Command::Issue(invoice), &entry)?;
-    }
-    Invoices::apply(&tx, Command::Settle { number: number.unwrap() }, &entry)?;
-
-    let mut calls = Vec::new();
-    while let Some(deadline) = Invoices::deadline(&tx)? {
-        assert!(deadline >= entry.time + Duration::from_millis(100), "commands get no pause");
-        entry.time = deadline;
-        Invoices::on_deadline(&tx, &entry)?;
-        calls.push(OUTBOX.len(&tx)?);
-    }
-    assert_eq!(calls, [500, 1_000, 1_100]);
-    Ok(())
 }
 
 #[test]

@@ -116,7 +116,7 @@ fn a_restore_without_the_state_prepares_the_directory_for_one_kind_of_machine() 
     site.expect("-d 1 backup file", 0, "written and verified");
     fs::remove_dir_all(site.path("1")).unwrap();
     let restore = "restore file --config config.json --pid 1 --without-state";
-    site.expect(&format!("-d 1 {restore} in-memory"), 0, "Restored without the state");
+    site.expect(&format!("-d 1 {restore}"), 0, "Restored without the state");
     assert_eq!(site.start(1).propose(&1).unwrap(), 1);
 }
 

@@ -63,7 +63,7 @@ fn corrupt_input_fails_with_its_cause() {
 
     fs::create_dir(site.path("empty")).unwrap();
     site.expect("log empty", 1, "cannot use the data directory");
-    site.write("1/identity", "RAFT:DIR");
+    site.write("1/identity", "RAFT#DIR");
     site.expect("log 1", 1, "the data directory is corrupt");
     site.expect("log 1", 1, r#""command":7"#);
 }

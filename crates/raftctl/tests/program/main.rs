@@ -1,9 +1,6 @@
 //! Runs the program against servers in this process.
 
 mod backup;
-mod compact;
-#[cfg(feature = "redb")]
-mod export;
 mod init;
 mod log;
 mod member;

@@ -3,8 +3,6 @@
 //! All writers use the same counter, and move to the next one every 10 ms. This keeps the history
 //! of each counter short enough for an exhaustive check.
 
-pub mod on_disk;
-
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -61,11 +59,6 @@ impl Key {
     pub fn at(nanos: i64) -> Self {
         Self(nanos / KEY_NANOS)
     }
-
-    /// Returns this counter, and the two where a stale copy most likely lacks a write.
-    fn sample(self, last_written: Self) -> [Self; 3] {
-        [self, last_written, Self(last_written.0 + 1)]
-    }
 }
 
 impl Add {
@@ -87,7 +80,7 @@ impl Counters {
 
     /// Returns one counter, and the two where a stale copy most likely lacks a write.
     pub fn sample(&self, key: Key) -> BTreeMap<Key, u64> {
-        let keys = key.sample(self.last_written);
+        let keys = [key, self.last_written, Key(self.last_written.0 + 1)];
         keys.map(|key| (key, self.sums.get(&key).copied().unwrap_or(0))).into()
     }
 

@@ -18,15 +18,13 @@ use lab::worker;
 
 use crate::console::log;
 use crate::counters::Counters;
-use crate::counters::on_disk::DiskCounters;
 use crate::role::Role;
-use crate::service::Setup;
 
 /// Runs servers under load and random faults, and checks their guarantees. Needs root.
 #[derive(Parser)]
 struct Args {
     /// The workloads, which run one after the other
-    #[arg(value_enum, default_values = ["messages", "replica", "service", "disk", "control"])]
+    #[arg(value_enum, default_values = ["messages", "replica", "service", "control"])]
     workloads: Vec<Workload>,
     /// How long each workload runs
     #[arg(long, value_name = "N", default_value_t = 3.0)]
@@ -46,8 +44,6 @@ enum Workload {
     Replica,
     /// The calls of raft-service-client to raft-service are linearizable
     Service,
-    /// They are also linearizable with a machine on disk
-    Disk,
     /// Without request ids, they are not. This runs for a few seconds
     Control,
 }
@@ -57,7 +53,6 @@ fn main() -> Result<ExitCode> {
         Some(Role::Messages) => messages::server::run(&worker::request()?)?,
         Some(Role::Replica) => replica::server::run(worker::request()?)?,
         Some(Role::Service) => return Ok(raft_service::run(Counters::default)),
-        Some(Role::DiskService) => return Ok(raft_service::run(DiskCounters::machine)),
         None => soak(&Args::parse())?,
     }
     Ok(ExitCode::SUCCESS)
@@ -73,8 +68,7 @@ fn soak(args: &Args) -> Result<()> {
         match workload {
             Workload::Messages => messages::soak(end, random)?,
             Workload::Replica => replica::soak(end, random, &args.replica)?,
-            Workload::Service => service::soak(&Setup::IN_MEMORY, end, random)?,
-            Workload::Disk => service::soak(&Setup::ON_DISK, end, random)?,
+            Workload::Service => service::soak(end, random)?,
             Workload::Control => service::control(random)?,
         }
     }

@@ -8,5 +8,4 @@ pub enum Role {
     Messages,
     Replica,
     Service,
-    DiskService,
 }

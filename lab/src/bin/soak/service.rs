@@ -25,21 +25,8 @@ use proxy::{Ids, Proxies};
 /// The control ends after the first fault that ends later than this.
 const CONTROL_TIME: Duration = Duration::from_secs(5);
 
-/// The kind of the state machine, and the load that suits it.
-pub struct Setup {
-    role: Role,
-    max_padding_bytes: usize,
-}
-
-impl Setup {
-    pub const IN_MEMORY: Self = Self { role: Role::Service, max_padding_bytes: 2 << 10 };
-
-    /// Large commands make checkpoints frequent, and soon make a wiped server need a transfer.
-    pub const ON_DISK: Self = Self { role: Role::DiskService, max_padding_bytes: 32 << 10 };
-}
-
-pub fn soak(setup: &Setup, end: Instant, random: &mut Rng) -> Result<()> {
-    let history = record_history(setup, Ids::Keep, end, random)?;
+pub fn soak(end: Instant, random: &mut Rng) -> Result<()> {
+    let history = record_history(Ids::Keep, end, random)?;
     log(&format!("linearizable: {}", history.check()?));
     Ok(())
 }
@@ -47,7 +34,7 @@ pub fn soak(setup: &Setup, end: Instant, random: &mut Rng) -> Result<()> {
 /// Shows that the soak can fail: the same run, with proxies that remove the request ids.
 pub fn control(random: &mut Rng) -> Result<()> {
     let end = Instant::now() + CONTROL_TIME;
-    let history = record_history(&Setup::IN_MEMORY, Ids::Remove, end, random)?;
+    let history = record_history(Ids::Remove, end, random)?;
     match history.check() {
         Ok(summary) => bail!("the control has no ids, but it is linearizable: {summary}"),
         Err(violation) => log(&format!("without ids, the check fails as it must. {violation}")),
@@ -55,15 +42,15 @@ pub fn control(random: &mut Rng) -> Result<()> {
     Ok(())
 }
 
-fn record_history(setup: &Setup, ids: Ids, end: Instant, random: &mut Rng) -> Result<History> {
+fn record_history(ids: Ids, end: Instant, random: &mut Rng) -> Result<History> {
     let machines = network::machines(PIDS.len() + 1)?;
     let (client_machine, machines) = machines.split_last().context("there is no machine")?;
     let machines = machines.try_into()?;
     client_machine.namespace.enter(|| {
-        let mut cluster = service::on_machines(&setup.role, machines)?;
+        let mut cluster = service::on_machines(&Role::Service, machines)?;
         cluster.settle()?;
         let proxies = Proxies::start(PIDS.into_iter().map(|pid| cluster.address(pid)), ids)?;
-        let clients = Clients::start(&cluster.urls(), proxies.urls(), setup.max_padding_bytes)?;
+        let clients = Clients::start(&cluster.urls(), proxies.urls())?;
 
         while Instant::now() < end && clients.are_running() {
             run_round(&mut cluster, machines, random)?;

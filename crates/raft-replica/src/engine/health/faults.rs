@@ -12,7 +12,7 @@ pub(crate) use self::fault::{ConnectivityFault, PeerFault};
 use crate::engine::membership::Link;
 use crate::engine::packet::{Content, Packet, Versions};
 use crate::engine::settings::Settings;
-use crate::id::{ClusterId, MachineKind, MemberId};
+use crate::id::{ClusterId, MemberId};
 use crate::machine::{Sessions, TooOld};
 use crate::membership::Membership;
 
@@ -23,7 +23,6 @@ const MIN_REJECTION_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Faults {
-    machine: MachineKind,
     now: Duration,
     peers: BTreeMap<Pid, Peer>,
     /// Each reason for which a connection was recently rejected, with the time at which the transport last reported it.
@@ -51,9 +50,9 @@ pub(crate) enum TransportFault {
 }
 
 impl Faults {
-    pub(in crate::engine) fn new(settings: &Settings, machine: MachineKind) -> Self {
+    pub(in crate::engine) fn new(settings: &Settings) -> Self {
         let rejection_lifetime = settings.peer_timeout().max(MIN_REJECTION_LIFETIME);
-        Self { machine, rejection_lifetime, ..Self::default() }
+        Self { rejection_lifetime, ..Self::default() }
     }
 
     pub(in crate::engine) fn tick(&mut self, elapsed: Duration) {
@@ -116,7 +115,7 @@ impl Faults {
         let Some(peer) = self.peers.get_mut(&packet.from.pid) else { return };
         peer.last_contact = Some(self.now);
         peer.member = Some(packet.from.member);
-        peer.packet = fault_of_sender(packet, cluster, self.machine, membership, sessions);
+        peer.packet = fault_of_sender(packet, cluster, membership, sessions);
     }
 
     /// Returns, for each peer, how long ago this server last received a packet from that peer.
@@ -193,7 +192,6 @@ impl Peer {
 fn fault_of_sender(
     packet: &Packet,
     cluster: Option<ClusterId>,
-    machine: MachineKind,
     membership: &Membership,
     sessions: &Sessions,
 ) -> Option<PeerFault> {
@@ -201,9 +199,6 @@ fn fault_of_sender(
         return (cluster != packet.cluster).then_some(PeerFault::ForeignCluster);
     }
     if let Content::JoinRequest(request) = &packet.content {
-        if request.machine != machine {
-            return Some(PeerFault::OtherMachine { own: machine, peer: request.machine });
-        }
         if let Err(TooOld { cluster, program }) = sessions.check_version(request.version) {
             return Some(PeerFault::TooOld { cluster, program });
         }
@@ -223,7 +218,7 @@ mod tests {
 
     #[test]
     fn a_refusal_during_the_shutdown_of_a_peer_does_not_hide_its_goodbye() {
-        let mut faults = Faults::new(&Settings::default(), MachineKind::InMemory);
+        let mut faults = Faults::new(&Settings::default());
         for fault in [PeerFault::Left, PeerFault::Refused] {
             faults.handle_transport_fault(TransportFault::ConnectionFailed(TWO, fault));
         }
@@ -236,7 +231,7 @@ mod tests {
     #[test]
     fn a_failed_connection_counts_only_until_the_link_is_up() {
         let membership = voters(&[1, 2]);
-        let mut faults = Faults::new(&Settings::default(), MachineKind::InMemory);
+        let mut faults = Faults::new(&Settings::default());
         faults.handle_transport_fault(FAILED);
         assert_eq!(
             faults.current(&membership),
@@ -250,7 +245,7 @@ mod tests {
 
     #[test]
     fn a_removed_server_has_no_fault() {
-        let mut faults = Faults::new(&Settings::default(), MachineKind::InMemory);
+        let mut faults = Faults::new(&Settings::default());
         faults.handle_transport_fault(FAILED);
         assert_eq!(faults.current(&voters(&[1, 3])), []);
     }
@@ -259,7 +254,7 @@ mod tests {
     fn a_rejection_ends_unless_it_is_repeated() {
         let membership = voters(&[1, 2]);
         let rejection = ConnectivityFault::Peer(Pid::new(9), PeerFault::NotListed);
-        let mut faults = Faults::new(&Settings::default(), MachineKind::InMemory);
+        let mut faults = Faults::new(&Settings::default());
         faults.handle_transport_fault(TransportFault::Rejected(rejection));
         faults.tick(MIN_REJECTION_LIFETIME - INSTANT);
         assert_eq!(faults.current(&membership), [rejection]);

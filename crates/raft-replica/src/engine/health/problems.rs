@@ -35,8 +35,7 @@ const MAX_LAG: u32 = 10;
 const MAX_COMMAND: u32 = 30;
 
 /// How long it may take to read a piece of a file for a follower before this server reports a stalled disk, in election
-/// timeouts. The limit is generous because the first read from a database snapshot has to locate all of the database's
-/// pages.
+/// timeouts.
 const MAX_READ: u32 = 120;
 
 #[derive(Debug, Default)]
@@ -289,15 +288,7 @@ fn without_leader(
     faults: &[ConnectivityFault],
 ) -> Condition {
     let is_lost = |id: &MemberId| {
-        faults.iter().any(|fault| match fault {
-            // `OtherMachine` also means that the peer has lost its data. The peer now runs a different kind of state
-            // machine than the cluster does (in memory or on disk), so it cannot be using the data directory that it
-            // had as a member.
-            ConnectivityFault::Peer(pid, PeerFault::LostData | PeerFault::OtherMachine { .. }) => {
-                *pid == membership.members[id].pid
-            }
-            _ => false,
-        })
+        faults.contains(&ConnectivityFault::Peer(membership.members[id].pid, PeerFault::LostData))
     };
     let lost = membership.pids(membership.voters().filter(is_lost));
     if !lost.is_empty() && !membership.has_quorum(|id| !is_lost(&id)) {

@@ -10,7 +10,7 @@ use super::applicants::Applicants;
 use crate::engine::packet::{JoinRequest, JoinResponse, PeerIdentity};
 use crate::engine::settings::{Settings, Setup};
 use crate::engine::timer::Timer;
-use crate::id::{ClusterId, MachineKind, MemberId};
+use crate::id::{ClusterId, MemberId};
 use crate::membership::{Member, Suffrage, listed_voters};
 use crate::status::{Condition, ConditionKind, list};
 
@@ -19,7 +19,6 @@ pub(in crate::engine) struct Joining {
     settings: Settings,
     me: PeerIdentity,
     version: u32,
-    machine: MachineKind,
     /// The program version of each server that has agreed to bootstrap a cluster with this server.
     versions: BTreeMap<Pid, u32>,
     /// The pids in the configuration file: first the voters, then the permanent learners. The server with the first pid
@@ -50,7 +49,6 @@ enum State {
 enum Heard {
     SameList,
     OtherList,
-    OtherMachine(MachineKind),
     JoinOnly,
     Member(JoinResponse),
 }
@@ -64,7 +62,6 @@ impl Joining {
             settings: setup.settings.clone(),
             me,
             version: setup.version,
-            machine: setup.machine,
             versions: BTreeMap::new(),
             listed: voters.iter().chain(learners).copied().collect(),
             voters,
@@ -96,7 +93,6 @@ impl Joining {
     /// for bootstrapping the cluster, and the sender has agreed to bootstrap with the same server list.
     pub(super) fn handle_request(&mut self, from: Pid, request: &JoinRequest) -> bool {
         let heard = match &request.bootstrap {
-            _ if request.machine != self.machine => Heard::OtherMachine(request.machine),
             Some(listed) if *listed == self.listed => Heard::SameList,
             Some(_) => Heard::OtherList,
             None => Heard::JoinOnly,
@@ -153,10 +149,6 @@ impl Joining {
         self.listed.iter().map(member).collect()
     }
 
-    pub(super) fn machine(&self) -> MachineKind {
-        self.machine
-    }
-
     /// Returns the lowest program version among the bootstrapping servers, which becomes the version of the new
     /// cluster.
     pub(super) fn lowest_version(&self) -> u32 {
@@ -185,19 +177,12 @@ impl Joining {
     /// that cluster's members. Returns `None` if no response gives a reason.
     fn refusal(&self) -> Option<Condition> {
         for heard in self.heard.values() {
-            let message = match *heard {
-                Heard::Member(JoinResponse::OtherMachine(cluster)) => format!(
-                    "cannot join: the cluster has {cluster}, but this program has {}; start a program of the \
-                     cluster's kind with an empty data directory",
-                    self.machine
-                ),
-                Heard::Member(JoinResponse::TooOld(cluster)) => format!(
-                    "cannot join: the cluster has reached version {cluster}, but this program has version {}; start \
-                     a program of version {cluster} or later",
-                    self.version
-                ),
-                _ => continue,
-            };
+            let Heard::Member(JoinResponse::TooOld(cluster)) = heard else { continue };
+            let message = format!(
+                "cannot join: the cluster has reached version {cluster}, but this program has version {}; start \
+                 a program of version {cluster} or later",
+                self.version
+            );
             return Some(Condition::problem(ConditionKind::IncompatibleProgram, message));
         }
         let has_heard =
@@ -226,14 +211,6 @@ impl Joining {
             );
             return Condition::problem(ConditionKind::NoCluster, message).about(silent);
         }
-        for (&pid, heard) in &self.heard {
-            let Heard::OtherMachine(other) = heard else { continue };
-            let message = format!(
-                "server {pid} has {other}, but this program has {}; a new cluster needs the same kind on all servers",
-                self.machine
-            );
-            return Condition::problem(ConditionKind::IncompatibleProgram, message).about([pid]);
-        }
         if self.state == State::JoinOnly
             || self.heard.values().any(|heard| *heard == Heard::JoinOnly)
         {
@@ -258,7 +235,7 @@ impl Joining {
 
     pub(super) fn request(&self, challenge: Option<u64>) -> JoinRequest {
         let bootstrap = (self.state == State::MayBootstrap).then(|| self.listed.clone());
-        JoinRequest { challenge, bootstrap, version: self.version, machine: self.machine }
+        JoinRequest { challenge, bootstrap, version: self.version }
     }
 
     fn hear(&mut self, from: Pid, heard: Heard) {
@@ -337,12 +314,7 @@ mod tests {
         assert_eq!(joining.poll_request().unwrap().bootstrap, Some(pids(ALL)));
         joining.handle_cluster(Some(ClusterId(0)));
         joining.handle_leader();
-        let request = JoinRequest {
-            challenge: None,
-            bootstrap: None,
-            version: 0,
-            machine: MachineKind::InMemory,
-        };
+        let request = JoinRequest { challenge: None, bootstrap: None, version: 0 };
         for expected in [None, Some(request), None] {
             joining.tick(election_timeouts(1) / 2);
             assert_eq!(joining.poll_request(), expected);

@@ -23,8 +23,6 @@ pub(in crate::engine) struct Compaction {
     committed_bytes: usize,
     /// The value of `committed_bytes` when the last attempt to take a snapshot began.
     attempted_bytes: usize,
-    /// How many bytes earlier than usual the next snapshot is due. This staggers the snapshots of the servers.
-    head_start_bytes: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,13 +35,8 @@ enum State {
 impl Compaction {
     pub(in crate::engine) fn new(latest: Option<SnapshotId>, settings: Settings) -> Self {
         let state = State::Idle(Timer::default());
-        // The head start makes the first snapshot due early, by a different amount on each server, so that the servers
-        // do not all take their snapshots at once. The later snapshots keep that offset by themselves. A server that
-        // restarts with a snapshot has usually used its head start already, so it gets no second one.
-        let head_start_bytes = if latest.is_none() { settings.head_start_bytes } else { 0 };
         Self {
             settings,
-            head_start_bytes,
             state,
             latest,
             is_requested: false,
@@ -83,18 +76,13 @@ impl Compaction {
         }
     }
 
-    /// Returns whether `snapshot` is stored in the same file as the latest snapshot.
-    pub(super) fn uses_file_of(&self, snapshot: SnapshotId) -> bool {
-        self.latest.is_some_and(|latest| latest.shares_file_with(snapshot))
-    }
-
     /// Returns the size of the committed entries that the next snapshot would replace.
     pub(in crate::engine) fn committed_bytes(&self) -> usize {
         self.committed_bytes
     }
 
     pub(in crate::engine) fn is_due(&self) -> bool {
-        self.committed_bytes > self.interval_bytes() - self.head_start_bytes
+        self.committed_bytes > self.interval_bytes()
     }
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
@@ -124,7 +112,6 @@ impl Compaction {
     pub(super) fn handle_written(&mut self, snapshot: SnapshotId, later_bytes: usize) {
         self.state = State::Idle(Timer::default());
         self.committed_bytes = later_bytes;
-        self.head_start_bytes = 0;
         self.handle_stored(snapshot);
     }
 
@@ -145,7 +132,6 @@ impl Compaction {
 
     pub(super) fn handle_installed(&mut self) {
         self.committed_bytes = 0;
-        self.head_start_bytes = self.settings.head_start_bytes;
     }
 
     /// Returns the size limit of the log in memory. The limit leaves space for the entries that are kept after a
@@ -162,7 +148,7 @@ impl Compaction {
 
     /// Returns about how many bytes the next snapshot writes.
     pub(in crate::engine) fn snapshot_bytes(&self) -> usize {
-        let bytes = self.latest.map_or(0, SnapshotId::successor_bytes);
+        let bytes = self.latest.map_or(0, |latest| latest.size);
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 }
@@ -185,7 +171,7 @@ mod tests {
     use crate::id::{LogId, Term};
 
     fn snapshot(index: u64, size: u64) -> SnapshotId {
-        SnapshotId::of_file(LogId { term: Term(1), index: Index(index) }, size)
+        SnapshotId { last: LogId { term: Term(1), index: Index(index) }, size }
     }
 
     fn after(latest: SnapshotId) -> Compaction {

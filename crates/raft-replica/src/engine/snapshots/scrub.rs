@@ -79,8 +79,7 @@ impl Scrub {
             return None;
         }
         self.is_reading = true;
-        let is_suspect = self.integrity == Integrity::Suspect;
-        Some(SnapshotJob::Verify { snapshot, offset: self.offset, is_suspect })
+        Some(SnapshotJob::Verify { snapshot, offset: self.offset })
     }
 
     /// Handles the result of verifying the piece of `snapshot` at `offset`. The result is ignored if it is outdated,
@@ -94,8 +93,7 @@ impl Scrub {
     ) {
         debug_assert!(self.is_reading, "no verification is in flight");
         self.is_reading = false;
-        let is_replaced = latest.is_none_or(|latest| !latest.shares_file_with(snapshot));
-        if is_replaced || offset != self.offset {
+        if latest != Some(snapshot) || offset != self.offset {
             return;
         }
         self.pause = Timer::after(self.interval);

@@ -255,7 +255,8 @@ mod tests {
     use crate::id::{Index, LogId, Term};
 
     const FOLLOWER: MemberId = MemberId(2);
-    const SNAPSHOT: SnapshotId = SnapshotId::of_file(LogId { term: Term(1), index: Index(9) }, 65);
+    const SNAPSHOT: SnapshotId =
+        SnapshotId { last: LogId { term: Term(1), index: Index(9) }, size: 65 };
     const FIRST: Chunk = Chunk { snapshot: SNAPSHOT, attempt: 0, offset: 0 };
 
     fn sender() -> SnapshotSender {

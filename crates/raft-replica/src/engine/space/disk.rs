@@ -2,17 +2,6 @@
 
 use crate::storage::{DiskSpace, DiskUsage};
 
-/// Makes larger databases trim less often. (A trim gives a database's unused space back to the file system.) While free
-/// space is ample, the interval between two trims is at least one election timeout for every
-/// `TRIMMED_BYTES_PER_TIMEOUT` bytes of the database.
-const TRIMMED_BYTES_PER_TIMEOUT: u64 = 8 << 20;
-
-/// When the disk is low on space (`Level::Low`), the interval between two trims is divided by this factor.
-const LOW_TRIM_FACTOR: u32 = 120;
-
-/// How many election timeouts pass between two trims while the server has only its reserved space left.
-const ALMOST_FULL_TRIM_INTERVAL: u32 = 2;
-
 #[derive(Debug, Default)]
 pub(super) struct Disk {
     /// The last measurement of the disk. Its free space is reduced by the size of each entry that has been written to
@@ -25,7 +14,6 @@ pub(super) struct Disk {
     /// The level is `AlmostFull` when the free space falls to this many bytes.
     reserved_bytes: u64,
     level: Level,
-    lacks_space_for_transfer: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,8 +37,6 @@ pub(super) struct Needs {
     /// The size of the entries after the latest snapshot. These entries may have added as many bytes to the state, so
     /// the next snapshot may be larger by this amount.
     pub entries: u64,
-    /// The reserve for the growth of a database.
-    pub growth: u64,
     /// Whether a snapshot is being written or has just been written. During that time, the disk may hold two snapshots,
     /// or log segments that are about to be deleted.
     pub is_compacting: bool,
@@ -65,30 +51,8 @@ impl Disk {
         self.usage.space.map(|space| space.free_bytes)
     }
 
-    /// Returns whether the disk lacks space for a second copy of the database, or soon will. The server needs that
-    /// space to receive the leader's database if it falls far behind.
-    pub(super) fn lacks_space_for_transfer(&self) -> bool {
-        self.lacks_space_for_transfer
-    }
-
     pub(super) fn reserved_bytes(&self) -> u64 {
         self.reserved_bytes
-    }
-
-    /// Returns how many election timeouts pass between two trims, or `None` if the server has no database. `usual` is
-    /// the interval for a small database on a disk with ample free space. The result is longer for a large database,
-    /// and shorter when space is low.
-    pub(super) fn trim_interval_timeouts(&self, usual: u32) -> Option<u32> {
-        if self.usage.database_bytes == 0 {
-            return None;
-        }
-        let by_size = self.usage.database_bytes / TRIMMED_BYTES_PER_TIMEOUT;
-        let ample = u32::try_from(by_size).unwrap_or(u32::MAX).max(usual);
-        Some(match self.level {
-            Level::Ample => ample,
-            Level::Low => (ample / LOW_TRIM_FACTOR).max(ALMOST_FULL_TRIM_INTERVAL),
-            Level::AlmostFull => ALMOST_FULL_TRIM_INTERVAL,
-        })
     }
 
     pub(super) fn handle_measured(&mut self, usage: DiskUsage) {
@@ -111,21 +75,20 @@ impl Disk {
         // Count the compacted log segments that are kept for lagging followers as free space, because the server
         // deletes them before it needs their space.
         let free_bytes = free_bytes.saturating_add(self.usage.history_bytes);
-        // Limit each reserve to a quarter of the disk, so that a small disk does not count as almost full while it is
+        // Limit the reserve to a quarter of the disk, so that a small disk does not count as almost full while it is
         // still empty.
         let reserve = needs.reserve.min(total_bytes / 4);
-        let growth = needs.growth.min(total_bytes / 4);
-        let needs = Needs { reserve, growth, ..needs };
+        let needs = Needs { reserve, ..needs };
         self.reserved_bytes = needs.reserved_bytes();
         if !needs.is_compacting {
             self.capacity_bytes = free_bytes.saturating_add(needs.snapshot + needs.entries);
         }
         // While a snapshot is being written, the free space drops, but it recovers when the old snapshot is deleted. So
         // base the level on `lasting_bytes`, the space that will be free afterwards. The exception is when the actual
-        // free space has already fallen to the reserves for the log and the database: the disk is then almost full in
+        // free space has already fallen to the reserve for the log: the disk is then almost full in
         // any case.
         let lasting_bytes = self.capacity_bytes.saturating_sub(needs.snapshot + needs.entries);
-        let reached = if free_bytes <= needs.reserve + needs.growth {
+        let reached = if free_bytes <= needs.reserve {
             Level::AlmostFull
         } else {
             needs.level_at(lasting_bytes.max(free_bytes))
@@ -135,24 +98,12 @@ impl Disk {
         let margin = needs.reserve / 4;
         let kept = self.level.min(needs.level_at(free_bytes.saturating_sub(margin)));
         self.level = reached.max(kept);
-        self.check_space_for_transfer(free_bytes, needs.reserve);
-    }
-
-    fn check_space_for_transfer(&mut self, free_bytes: u64, reserve: u64) {
-        let database_bytes = self.usage.database_bytes;
-        // Add a quarter, because the leader's database may have grown by the time of a transfer.
-        let copy_bytes = database_bytes + database_bytes / 4;
-        // Once the warning is on, require extra free space to clear it. Otherwise the warning would flap as the log
-        // grows and is compacted.
-        let margin = if self.lacks_space_for_transfer { reserve } else { 0 };
-        let has_space = free_bytes >= copy_bytes + reserve + margin;
-        self.lacks_space_for_transfer = database_bytes > 0 && !has_space;
     }
 }
 
 impl Needs {
     fn reserved_bytes(self) -> u64 {
-        self.reserve + self.snapshot + self.growth
+        self.reserve + self.snapshot
     }
 
     fn level_at(self, free_bytes: u64) -> Level {
@@ -173,8 +124,7 @@ mod tests {
     use super::Level::{AlmostFull, Ample, Low};
     use super::*;
 
-    const IDLE: Needs =
-        Needs { reserve: 40, snapshot: 100, entries: 5, growth: 0, is_compacting: false };
+    const IDLE: Needs = Needs { reserve: 40, snapshot: 100, entries: 5, is_compacting: false };
     const COMPACTING: Needs = Needs { is_compacting: true, ..IDLE };
 
     fn measure(disk: &mut Disk, free_bytes: u64, needs: Needs) -> Level {
@@ -208,23 +158,6 @@ mod tests {
     }
 
     #[test]
-    fn a_database_has_a_reserve_of_at_most_a_quarter_of_the_disk() {
-        let level = |free_bytes, growth| {
-            measure(&mut Disk::default(), free_bytes, Needs { snapshot: 0, growth, ..IDLE })
-        };
-        assert_eq!([level(240, 200), level(290, 900)], [AlmostFull; 2]);
-        assert_eq!([level(241, 200), level(291, 900)], [Low; 2]);
-    }
-
-    #[test]
-    fn a_snapshot_that_is_under_way_does_not_hide_the_growth_of_a_database() {
-        let mut disk = Disk::default();
-        let needs = Needs { snapshot: 0, growth: 200, ..IDLE };
-        measure(&mut disk, 500, needs);
-        assert_eq!(measure(&mut disk, 240, Needs { is_compacting: true, ..needs }), AlmostFull);
-    }
-
-    #[test]
     fn old_segments_count_as_free_space() {
         let mut disk = Disk::default();
         disk.usage.history_bytes = 35;
@@ -232,17 +165,6 @@ mod tests {
             [176, 106, 105].map(|free| measure(&mut disk, free, IDLE)),
             [Ample, Low, AlmostFull]
         );
-    }
-
-    #[test]
-    fn the_warning_about_a_second_copy_comes_early_and_ends_with_a_margin() {
-        let mut disk = Disk::default();
-        disk.usage.database_bytes = 400;
-        let warnings = [540, 539, 579, 580].map(|free| {
-            measure(&mut disk, free, IDLE);
-            disk.lacks_space_for_transfer()
-        });
-        assert_eq!(warnings, [false, true, true, false]);
     }
 
     #[test]

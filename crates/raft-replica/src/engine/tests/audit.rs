@@ -39,8 +39,6 @@ pub(crate) struct Audit {
     /// The last entry in the jobs of the state machine, and the sessions after it.
     dispatched: Index,
     sessions: Sessions,
-    /// The beginning of the next entry, if the last checkpoint was taken inside its batch.
-    unfinished: Option<LogEntry>,
     /// How many batches of this process received their outcomes.
     answered: u64,
     replies: BTreeSet<CallId>,
@@ -52,10 +50,9 @@ pub(crate) struct Audit {
 /// The jobs that the engine has begun, and whose reports it has not received.
 #[derive(Default)]
 pub(in crate::engine) struct JobsInFlight {
-    /// The jobs that prepare, capture or write a snapshot.
+    /// The jobs that capture or write a snapshot.
     pub snapshots: usize,
     pub verifications: usize,
-    pub trims: usize,
     pub chunk_writes: usize,
     pub chunk_reads: usize,
     pub entry_reads: usize,
@@ -202,7 +199,6 @@ impl Audit {
                     assert!(snapshot.id.last.index <= self.stored, "{snapshot:?} is not durable");
                     self.dispatched = snapshot.id.last.index;
                     self.sessions = snapshot.header.sessions.clone();
-                    self.unfinished = snapshot.header.unfinished_entry().cloned();
                 }
                 ApplyJob::Capture => {}
             }
@@ -216,10 +212,6 @@ impl Audit {
         }
         // Sessions make duplicates harmless, so no client would notice if a leader filled its log with them.
         assert!(takes_effect, "a leader admitted {entry:?}, which changes nothing");
-        if let Some(applied) = self.unfinished.take() {
-            let continues = entry.id.term == applied.id.term && entry.id.index >= applied.id.index;
-            assert!(continues, "the checkpoint ends inside {applied:?}, but {entry:?} follows");
-        }
     }
 
     /// Compares the engine with the jobs and reports so far.
@@ -267,13 +259,11 @@ impl JobsInFlight {
             match job {
                 SnapshotJob::Write(_) => self.snapshots += 1,
                 SnapshotJob::Verify { .. } => self.verifications += 1,
-                SnapshotJob::Trim => self.trims += 1,
                 SnapshotJob::WriteChunk { .. } => self.chunk_writes += 1,
             }
         }
         for job in &output.file_reads {
             match job {
-                ReadJob::PrepareSnapshot => self.snapshots += 1,
                 ReadJob::Entries { .. } => self.entry_reads += 1,
                 ReadJob::Chunk { chunk, .. } => {
                     self.chunk_reads += 1;
@@ -288,11 +278,8 @@ impl JobsInFlight {
 
     fn handle_report(&mut self, report: &SnapshotReport) {
         let count = match report {
-            SnapshotReport::Prepared(_)
-            | SnapshotReport::Captured(_)
-            | SnapshotReport::Written(_) => &mut self.snapshots,
+            SnapshotReport::Captured(_) | SnapshotReport::Written(_) => &mut self.snapshots,
             SnapshotReport::Verified { .. } => &mut self.verifications,
-            SnapshotReport::Trimmed(_) => &mut self.trims,
             SnapshotReport::ChunkWritten { .. } => &mut self.chunk_writes,
             SnapshotReport::ChunkRead { .. } => &mut self.chunk_reads,
             SnapshotReport::EntriesRead { .. } => &mut self.entry_reads,

@@ -18,11 +18,6 @@ pub(crate) type StateChecksums = BTreeMap<String, u64>;
 /// The name under which the checksum of the whole state is reported, if the state has no named fields.
 pub(crate) const WHOLE_STATE: &str = "state";
 
-/// Returns the name under which the checksum of a field or a database table is reported, such as `state.jobs`.
-pub(crate) fn part_name(part: &str) -> String {
-    format!("{WHOLE_STATE}.{part}")
-}
-
 /// Returns a checksum for each field of a struct, or a single one for any other value.
 pub(crate) fn checksums(state: &impl Serialize) -> Result<StateChecksums, Error> {
     // First try to serialize the state as a struct. An error normally means that the state is not a struct, so it is
@@ -112,7 +107,7 @@ impl SerializeStruct for Fields {
         name: Name,
         value: &T,
     ) -> Result<(), Error> {
-        self.0.insert(part_name(name), Fingerprint::of(&value)?.into());
+        self.0.insert(format!("{WHOLE_STATE}.{name}"), Fingerprint::of(&value)?.into());
         Ok(())
     }
 

@@ -20,8 +20,8 @@ use crate::status::{ClusterStatus, Plan, Status};
 /// error.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// How long the client waits for the next data of a backup. The limit is generous because the server has to find all
-/// pages of a database before it sends the first one.
+/// How long the client waits for the next data of a backup. The limit is generous because
+/// the server may have to search its old log segments before it can continue a base.
 const DATA_TIMEOUT: Duration = Duration::from_secs(3_600);
 const BUFFER_BYTES: usize = 256 << 10;
 

@@ -77,7 +77,7 @@ impl<F: Files> Wal<F> {
             // `settle_end` may have overwritten a torn batch with zeros that are now in the page cache, but will never
             // reach the disk. Evict the cached pages, so that the next start reads the torn batch from the disk and
             // erases it again.
-            file.drop_cache(0..size);
+            file.drop_cache(size);
             return Err(error);
         }
         let segment = Arc::new(Segment { number, file, size });
@@ -201,7 +201,7 @@ impl<F: Files> Wal<F> {
         result?;
         let step = end - end % CACHE_STEP;
         if step > self.end {
-            file.drop_cache(0..step);
+            file.drop_cache(step);
         }
         Ok(())
     }

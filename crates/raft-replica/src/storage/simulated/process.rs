@@ -2,14 +2,13 @@
 //! stops working when that process ends.
 
 use std::io::{self, ErrorKind};
-use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::MutexGuard;
 use rustix::io::Errno;
 
-use super::{DiskFault, PAGE, SharedContent, SimulatedDisk, State, write};
+use super::{DiskFault, SharedContent, SimulatedDisk, State, write};
 use crate::storage::error::with_path;
 use crate::storage::files::{DiskSpace, File, Files, SECTOR};
 
@@ -153,12 +152,6 @@ impl File for SimulatedFile {
         Ok(self.content.lock().cached.len() as u64)
     }
 
-    #[cfg(feature = "redb")]
-    fn allocated_size(&self) -> io::Result<u64> {
-        let _alive = self.files.state()?;
-        Ok(self.content.lock().used_space() as u64)
-    }
-
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let state = with_path(self.name.as_ref(), self.files.read())?;
         let content = self.content.lock();
@@ -176,17 +169,12 @@ impl File for SimulatedFile {
         let state = self.files.change()?;
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         let growth = (offset + bytes.len()).saturating_sub(self.content.lock().cached.len());
-        let filled = self.content.lock().holes_within(offset, bytes.len());
-        let growth = growth + filled.len() * PAGE;
         // On a copy-on-write file system, even an overwrite needs free space. A real system may report a full disk
         // either during the write or only during the later sync. To cover both cases, check the space for an overwrite
         // here in every third operation, and otherwise leave that check to `sync`.
         let reserves_space = state.is_copy_on_write && state.changes % 3 == 0;
         state.check_space(if reserves_space { bytes.len() } else { growth })?;
         let mut content = self.content.lock();
-        for page in filled {
-            content.holes.remove(&page);
-        }
         // A sector that is overwritten completely becomes readable again, because the disk stores it in a new place, as
         // btrfs does.
         let replaced = offset.div_ceil(SECTOR)..(offset + bytes.len()) / SECTOR;
@@ -196,59 +184,13 @@ impl File for SimulatedFile {
         Ok(())
     }
 
-    #[cfg(feature = "redb")]
-    fn discard(&self, offset: u64, length: u64) -> io::Result<()> {
-        let state = self.files.change()?;
-        if state.cannot_punch_holes {
-            return with_path(self.name.as_ref(), Err(Errno::NOTSUP));
-        }
-        let offset = usize::try_from(offset).map_err(io::Error::other)?;
-        let zeros = vec![0; usize::try_from(length).map_err(io::Error::other)?];
-        let content = &mut *self.content.lock();
-        content.holes.extend(offset / PAGE..(offset + zeros.len()) / PAGE);
-        write(&mut content.cached, offset, &zeros);
-        content.unsynced.push((offset, zeros));
-        Ok(())
-    }
-
-    #[cfg(feature = "redb")]
-    fn grow(&self, size: u64) -> io::Result<()> {
-        let _alive = self.files.change()?;
-        let size = usize::try_from(size).map_err(io::Error::other)?;
-        let content = &mut *self.content.lock();
-        content.holes.extend(content.cached.len().div_ceil(PAGE)..size / PAGE);
-        write(&mut content.cached, size, &[]);
-        content.unsynced.push((size, Vec::new()));
-        Ok(())
-    }
-
-    #[cfg(feature = "redb")]
-    fn truncate(&self, size: u64) -> io::Result<()> {
-        let size = usize::try_from(size).map_err(io::Error::other)?;
-        // Apply the new size to the disk at once, before the pending writes are synced. A real file system may also
-        // persist them in this order.
-        drop(self.files.change()?);
-        let mut content = self.content.lock();
-        content.cached.truncate(size);
-        content.synced.truncate(size);
-        content.holes.retain(|page| (page + 1) * PAGE <= size);
-        content.unsynced.retain(|(offset, _)| *offset < size);
-        for (offset, bytes) in &mut content.unsynced {
-            bytes.truncate(size - *offset);
-        }
-        drop(content);
-        self.sync()
-    }
-
     fn allocate(&self, size: u64) -> io::Result<()> {
         self.write_at(&vec![0; usize::try_from(size).map_err(io::Error::other)?], 0)
     }
 
-    fn drop_cache(&self, bytes: Range<u64>) {
+    fn drop_cache(&self, length: u64) {
         if let Ok(_alive) = self.files.state() {
-            let start = usize::try_from(bytes.start).unwrap_or(usize::MAX);
-            let end = usize::try_from(bytes.end).unwrap_or(usize::MAX);
-            self.content.lock().drop_cache_within(start..end);
+            self.content.lock().drop_cache_before(usize::try_from(length).unwrap_or(usize::MAX));
         }
     }
 

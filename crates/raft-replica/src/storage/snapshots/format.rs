@@ -151,7 +151,7 @@ impl<F: Files> SnapshotReader<F> {
     pub(crate) fn verify_part(mut self, offset: u64) -> io::Result<Option<u64>> {
         // Evict the file from the page cache, so that the reads go to the disk. An intact cached copy would hide
         // corruption on the disk.
-        self.file.drop_cache(0..self.size);
+        self.file.drop_cache(self.size);
         if let Some(before) = offset.checked_sub(CHECKSUM as u64) {
             let mut checksum = [0; CHECKSUM];
             self.file.read_at(&mut checksum, before)?;

@@ -163,7 +163,7 @@ fn the_oldest_segments_go_beyond_the_limit() {
 #[test]
 fn old_segments_take_half_of_the_space_above_the_reserve() {
     let (disk, mut server) = compacted();
-    let history_bytes = |server: &Server| server.maintenance.measure().unwrap().history_bytes;
+    let history_bytes = |server: &Server| server.maintenance.measure().history_bytes;
     assert!(history_bytes(&server) > 3 * 1024);
     let other_bytes = disk.used_space() - history_bytes(&server) as usize;
     disk.limit_space(Some(other_bytes + 11 * 1024));

@@ -218,7 +218,7 @@ fn the_directory_of_another_server_or_cluster_is_rejected() {
 fn other_formats_and_a_foreign_identity_are_rejected_unchanged() {
     let version = record::to_vec(&2_u32, 0);
     let older = [&b"RAFT-DIR"[..], &version].concat();
-    let newer = [&b"RAFT:DIR"[..], &version].concat();
+    let newer = [&b"RAFT#DIR"[..], &version].concat();
     for (content, text) in [(older, "format 0"), (newer, "format 2"), (b"a key".into(), "move it")]
     {
         let disk = SimulatedDisk::new(1024);

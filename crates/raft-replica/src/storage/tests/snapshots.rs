@@ -45,7 +45,7 @@ fn a_new_snapshot_replaces_older_ones_but_not_for_their_readers() {
     let (disk, server) = Server::new(1024);
     let snapshots = server.snapshots;
     let old = create_snapshot(&snapshots, at(1, 50)).unwrap();
-    let mut reader = snapshots.open(old).unwrap().bytes;
+    let mut reader = snapshots.open(old).unwrap();
     create_snapshot(&snapshots, at(2, 60)).unwrap();
     assert_eq!(read_snapshot(&snapshots, old.last).unwrap_err().kind(), ErrorKind::NotFound);
     assert_eq!(reader.read_to_end(&mut Vec::new()).unwrap(), 50);
@@ -98,7 +98,7 @@ fn a_mixed_or_misnamed_snapshot_is_rejected_and_begins_again() {
         [(at(1, 5), &mixed[..]), (at(1, 5), &first[..BLOCK + 8]), (at(2, 5), &first)]
     {
         let (disk, server) = Server::new(1024);
-        let id = SnapshotId::of_file(last, file.len() as u64);
+        let id = SnapshotId { last, size: file.len() as u64 };
         let mut incoming = server.snapshots.open_incoming(id).unwrap();
         incoming.write_chunk(0, &Bytes::copy_from_slice(file)).unwrap();
         assert_eq!(incoming.finish().unwrap_err().kind(), ErrorKind::InvalidData);
@@ -121,7 +121,7 @@ fn an_ignored_write_error_fails_the_snapshot() {
 #[test]
 fn an_ignored_read_error_fails_later_reads() {
     let (disk, server) = Server::with_data();
-    let mut reader = server.snapshots.open(SnapshotId::of_file(at(1, 2), 0)).unwrap().bytes;
+    let mut reader = server.snapshots.open(SnapshotId { last: at(1, 2), size: 0 }).unwrap();
     disk.inject_read_error(disk.reads());
     for _ in 0..2 {
         assert_ne!(reader.read(&mut [0]).unwrap_err().kind(), ErrorKind::InvalidData);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raft_cluster::Pid;
 
 use super::Cluster;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::membership::Key;
 use crate::testing::network::vary;
 use crate::testing::process::{Exit, Input, Worker};
@@ -25,7 +25,7 @@ pub(super) enum Act {
     NoticeLink(Pid),
 }
 
-impl<M: Machine> Cluster<M> {
+impl<M: StateMachine> Cluster<M> {
     pub(super) fn act(&mut self, pid: Pid, act: Act) {
         let now = self.now();
         let Some(server) = self.servers.get_mut(&pid) else { return };

@@ -11,12 +11,12 @@ use crate::backup::{
 use crate::engine::Call;
 use crate::engine::output::{JobResult, SnapshotReport};
 use crate::id::{ClusterId, MemberId};
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::membership::Servers;
 use crate::secret::Secret;
 use crate::storage::{Owner, SimulatedFiles};
 
-impl<M: Machine> Cluster<M> {
+impl<M: StateMachine> Cluster<M> {
     /// Returns a backup of a server. If the server is not running, the backup is made from its data directory.
     pub(crate) fn backup(&mut self, pid: Pid) -> Result<Vec<u8>, BackupError> {
         let source = match self.process(pid) {
@@ -94,13 +94,8 @@ impl<M: Machine> Cluster<M> {
         let new_member = MemberId(self.random.u64(..));
         let server = &self.servers[&pid];
         let backup = Reader::new(backup)?;
-        let first = Owner {
-            pid,
-            cluster_name: None,
-            machine: options.machine(&backup),
-            new_member,
-            listed_servers: server.file.len(),
-        };
+        let first =
+            Owner { pid, cluster_name: None, new_member, listed_servers: server.file.len() };
         let target = server.file.clone();
         let wall_clock = server.wall_clock(self.now());
         let RestoreOptions { time, extent } = options;

@@ -9,11 +9,11 @@ use super::Cluster;
 use super::acts::Act;
 use crate::engine::Link;
 use crate::engine::packet::Packet;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::membership::Servers;
 use crate::testing::process::Input;
 
-impl<M: Machine> Cluster<M> {
+impl<M: StateMachine> Cluster<M> {
     /// Breaks the connection from one server to another. The other direction still works.
     pub fn cut(&mut self, from: Pid, to: Pid) {
         self.network.cut(from, to);

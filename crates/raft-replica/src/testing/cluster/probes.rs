@@ -13,7 +13,7 @@ use crate::engine::output::JobResult;
 use crate::engine::{Call, CallError, InquiryId, InquiryResult, Question};
 use crate::event::Event;
 use crate::id::Index;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::membership::Key;
 use crate::status::Status;
 use crate::status::{Condition, ConditionKind, Severity};
@@ -21,7 +21,7 @@ use crate::storage::SimulatedDisk;
 use crate::testing::process::Exit;
 use crate::testing::server::file;
 
-impl<M: Machine> Cluster<M> {
+impl<M: StateMachine> Cluster<M> {
     /// Asks a server to change the membership to `members`. Each member is listed with its default url and no keys.
     pub(crate) fn reconfigure(
         &mut self,

@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 use super::Cluster;
 use crate::engine::{Call, Refusal};
 use crate::entry::OpenBatch;
-use crate::machine::{Host, Machine, Outcome, SpaceUse, StateMachine, encode_command, encode_once};
+use crate::machine::{Outcome, SharedMachine, SpaceUse, StateMachine, encode_command, encode_once};
 use crate::replica::{ProposeError, into_result};
 use crate::request_id::RequestId;
 use crate::runtime::{Claim, Rejection};
@@ -38,7 +38,7 @@ pub(crate) struct CallTicket {
     pub ticket: Ticket,
 }
 
-impl<M: Machine> Cluster<M> {
+impl<M: StateMachine> Cluster<M> {
     /// Proposes a command at a server, without waiting. If the server's queue is full, the command enters it as soon as
     /// there is space.
     ///
@@ -65,7 +65,7 @@ impl<M: Machine> Cluster<M> {
 
     /// Works like `propose_once`, but encodes the command as the program version `V` does (see
     /// [`deploy`](Self::deploy)). If `owner` is given, the request id is scoped to that owner.
-    pub(crate) fn propose_once_as<V: Machine>(
+    pub(crate) fn propose_once_as<V: StateMachine>(
         &mut self,
         server: Pid,
         owner: Option<&str>,
@@ -156,7 +156,7 @@ impl<M: Machine> Cluster<M> {
     /// # Panics
     ///
     /// Panics if the server runs [another version](Self::deploy).
-    pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M::View) -> R) -> Option<R> {
+    pub fn read<R>(&mut self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
         let begun = self.begin_read(server)?;
         self.run_until(TIMEOUT, |cluster| {
             cluster.is_read_ready(begun) || cluster.refusal(begun.ticket).is_some()
@@ -169,8 +169,8 @@ impl<M: Machine> Cluster<M> {
     /// # Panics
     ///
     /// Panics if the server runs [another version](Self::deploy).
-    pub fn read_local<R>(&self, server: Pid, read: impl FnOnce(&M::View) -> R) -> Option<R> {
-        self.read_host::<M, R>(server, read)
+    pub fn read_local<R>(&self, server: Pid, read: impl FnOnce(&M) -> R) -> Option<R> {
+        self.read_local_as::<M, R>(server, read)
     }
 
     /// Reads the local copy of a server that runs [another version](Self::deploy) of the state machine. Returns `None`
@@ -184,15 +184,7 @@ impl<M: Machine> Cluster<M> {
         server: Pid,
         read: impl FnOnce(&V) -> R,
     ) -> Option<R> {
-        self.read_host::<V, R>(server, read)
-    }
-
-    pub(crate) fn read_host<V: Machine, R>(
-        &self,
-        server: Pid,
-        read: impl FnOnce(&V::View) -> R,
-    ) -> Option<R> {
-        let Some(machine) = self.process(server)?.machine.downcast_ref::<V::Host>() else {
+        let Some(machine) = self.process(server)?.machine.downcast_ref::<SharedMachine<V>>() else {
             panic!("server {server} runs another version; use `read_local_as` with its type")
         };
         // A read fails only after the state machine has failed, which also ends the process.

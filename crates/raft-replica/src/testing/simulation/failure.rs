@@ -108,20 +108,6 @@ pub(crate) enum Check {
     Encoding,
     #[error("the invariant \"{0}\" does not hold")]
     Invariant(&'static str),
-    #[cfg(feature = "redb")]
-    #[error(
-        "two copies differ after grouping the same entries into different transactions, or after a restart; look for a \
-         clock, a random number, the order of a `HashMap`, or state outside the database"
-    )]
-    Batching,
-    #[cfg(feature = "redb")]
-    #[error("the state machine has returned an error of its database, which stops a server")]
-    Database,
-    #[cfg(feature = "redb")]
-    #[error(
-        "one version cannot open the database of the other; if you change the types of a table, give it a new name"
-    )]
-    Tables,
     #[error("the state machine has panicked")]
     Panic,
 }

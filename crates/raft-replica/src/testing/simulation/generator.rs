@@ -9,7 +9,7 @@ use fastrand::Rng;
 use super::failure::Finding;
 use super::log::{Request, Step, start};
 use super::proposer::Proposer;
-use crate::machine::Machine;
+use crate::machine::StateMachine;
 use crate::secret::Secret;
 
 /// Each log uses one of these limits for the time between two entries, in milliseconds.
@@ -50,7 +50,7 @@ impl Generator {
 
     /// Generates the entry that follows `log`. `deadline` is the state machine's next deadline after it has applied
     /// `log`.
-    pub(crate) fn next<M: Machine<Command: Debug>>(
+    pub(crate) fn next<M: StateMachine<Command: Debug>>(
         &mut self,
         log: &[Step],
         deadline: Option<SystemTime>,

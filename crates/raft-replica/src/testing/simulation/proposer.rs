@@ -10,9 +10,9 @@ use super::difference::{difference, is_alike};
 use super::failure::{Check, Finding};
 use super::log::Request;
 use super::upgrade;
-use crate::machine::{Host, Machine, TextExcerpt, codec, encode_command};
+use crate::machine::{StateMachine, TextExcerpt, codec, encode_command};
 
-pub(crate) struct Proposer<M: Machine> {
+pub(crate) struct Proposer<M: StateMachine> {
     /// The user's validation function. It rejects the commands that the user's program would never propose.
     pub check: Box<CheckCommand<M::Command>>,
     pub may_repeat: fn(&M::Command) -> bool,
@@ -24,7 +24,7 @@ pub(crate) struct Proposer<M: Machine> {
 
 type CheckCommand<C> = dyn Fn(&C) -> Result<(), String>;
 
-impl<M: Machine<Command: Debug>> Proposer<M> {
+impl<M: StateMachine<Command: Debug>> Proposer<M> {
     pub(crate) fn new() -> Self {
         Self {
             check: Box::new(|_| Ok(())),
@@ -34,16 +34,16 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
         }
     }
 
-    pub(crate) fn upgrade_from<Old: Machine>(&mut self) {
+    pub(crate) fn upgrade_from<Old: StateMachine>(&mut self) {
         self.check_upgrade = upgrade::check_command::<M, Old>;
-        self.old_version = Some(Old::Host::VERSION);
+        self.old_version = Some(Old::VERSION);
     }
 
     /// Fails if the new program has a higher version than the old one, but no log has raised the cluster to the new
     /// version. `reached` is the highest version in any log. Without this check, the simulation would pass without ever
     /// running the code that waits for a higher `Entry::version`.
     pub(crate) fn check_version_rose(&self, reached: u32) -> Result<(), Finding> {
-        let new = M::Host::VERSION;
+        let new = M::VERSION;
         match self.old_version {
             Some(old) if old < new && reached < new => {
                 Err(Check::VersionStays.failed(format_args!(
@@ -86,7 +86,7 @@ impl<M: Machine<Command: Debug>> Proposer<M> {
 
     fn check_versions(&self, request: &Request) -> Result<(), Finding> {
         let Request { command, text, .. } = request;
-        if command.version > M::Host::VERSION {
+        if command.version > M::VERSION {
             let details = format!("{text} requires version {}", command.version);
             return Err(Check::RequiredVersion.failed(details));
         }

@@ -3,7 +3,7 @@
 use super::effect::{Comparable, Effect, apply, load_snapshot};
 use super::failure::{Check, Finding};
 use super::log::{self, Request, Step};
-use crate::machine::{CodecError, Digest, Host, Machine, TextExcerpt, codec};
+use crate::machine::{CodecError, Digest, StateMachine, TextExcerpt, codec};
 
 /// Checks that a command means the same to the old and the new version. A command that requires the new version is
 /// exempt, because no old server will ever apply it.
@@ -11,8 +11,10 @@ use crate::machine::{CodecError, Digest, Host, Machine, TextExcerpt, codec};
 /// It is not enough that the old version can decode the command, because serde silently drops unknown fields under
 /// `tag`, `untagged` and `flatten`. So the command is decoded and encoded again, first by the old version and then by
 /// the new one, as might happen when a request is retried. Its digest must stay the same throughout.
-pub(super) fn check_command<New: Machine, Old: Machine>(request: &Request) -> Result<(), Finding> {
-    if request.command.version > Old::Host::VERSION {
+pub(super) fn check_command<New: StateMachine, Old: StateMachine>(
+    request: &Request,
+) -> Result<(), Finding> {
+    if request.command.version > Old::VERSION {
         return Ok(());
     }
     let failed =
@@ -41,12 +43,12 @@ pub(super) fn check_command<New: Machine, Old: Machine>(request: &Request) -> Re
     Ok(())
 }
 
-fn compare<M: Machine>(one: &[u8], other: &[u8]) -> Result<(), CodecError> {
+fn compare<M: StateMachine>(one: &[u8], other: &[u8]) -> Result<(), CodecError> {
     let one: M::Command = codec::decode_command(one)?;
     codec::compare(&one, &codec::decode_command(other)?)
 }
 
-fn encode_again<M: Machine>(bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
+fn encode_again<M: StateMachine>(bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
     let command: M::Command = codec::decode_command(bytes)?;
     let mut encoded = Vec::new();
     codec::append(&command, &mut encoded)?;

@@ -4,20 +4,20 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use raft_cluster::Config;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 use crate::backup::{self, BackupError, Source};
-use crate::data_directory;
 use crate::entry::{HardState, LogEntry, Payload};
-use crate::id::{Index, LogId, MachineKind, Term};
+use crate::id::{Index, LogId, Term};
 use crate::machine::{
-    Applier, Captured, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine,
-    StoredSnapshot, encode_command, encode_once,
+    Applier, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine, StoredSnapshot,
+    encode_command, encode_once,
 };
 use crate::request_id::RequestId;
-use crate::storage::{Opened, Owner, SimulatedDisk, SimulatedFiles};
+use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles, record};
 use crate::testing::Cluster;
 use crate::testing::server::file;
 use crate::timestamp::Timestamp;
@@ -116,18 +116,15 @@ pub(super) fn entries() -> Vec<LogEntry> {
 }
 
 fn applier(machine: Arc<SharedMachine<Calls>>) -> Applier {
-    Applier::new(machine, SESSION, 1_000, RequestLimits::default())
+    Applier::new(machine, Calls::VERSION, SESSION, 1_000, RequestLimits::default())
+}
+
+fn owner(new_member: MemberId) -> Owner {
+    Owner { pid: PID, cluster_name: Some("name".into()), new_member, listed_servers: 2 }
 }
 
 fn open(disk: &SimulatedDisk, new_member: MemberId) -> Opened<SimulatedFiles> {
-    let owner = Owner {
-        pid: PID,
-        machine: MachineKind::InMemory,
-        cluster_name: Some("name".into()),
-        new_member,
-        listed_servers: 2,
-    };
-    data_directory::open(disk.start_process(), &owner).unwrap()
+    storage::open(disk.start_process(), &owner(new_member)).unwrap()
 }
 
 /// Returns a directory with a retired member and its successor.
@@ -143,8 +140,7 @@ fn write_directory() -> SimulatedDisk {
     let mut applier = applier(SharedMachine::new(Calls::default()).into());
     applier.apply(compacted).unwrap();
     let mut writer = snapshots.create(compacted[COMPACTED - 1].id).unwrap();
-    let Ok(Captured::State(snapshot)) = applier.capture() else { panic!("there is no snapshot") };
-    snapshot.unwrap().write_to(&mut writer).unwrap();
+    applier.capture().unwrap().write_to(&mut writer).unwrap();
     wal.compact(writer.finish().unwrap().last);
     for batch in rest.chunks(3) {
         wal.write(CLUSTER, STATE, batch).unwrap();
@@ -216,4 +212,47 @@ fn a_large_snapshot_keeps_its_encoding() {
     let id = writer.finish().unwrap();
     let hash = xxh3_64(&snapshots.open_outgoing(id).unwrap().read_chunk(0, id.size).unwrap());
     assert_frozen("large-snapshot.xxh3", format!("{hash:016x}\n"));
+}
+
+/// Replaces the version that follows the magic of an identity or a backup.
+fn raise_version(file: &mut [u8]) {
+    const MAGIC_BYTES: usize = 8;
+    let version = record::to_vec(&2_u32, 0);
+    file[MAGIC_BYTES..][..version.len()].copy_from_slice(&version);
+}
+
+#[track_caller]
+fn assert_names_the_version<T>(result: Result<T, impl ToString>) {
+    let error = result.err().expect("the format is refused").to_string();
+    assert!(error.contains("has format 2"), "{error}");
+}
+
+#[test]
+fn a_directory_of_another_format_is_refused_unchanged() {
+    let disk = write_directory();
+    let snapshot = disk.names().into_iter().find(|name| name.ends_with(".snapshot")).unwrap();
+    disk.corrupt(&snapshot, |bytes| bytes.reverse());
+    let new_member = MemberId(0xa4);
+
+    // Under its own version, the server takes this snapshot for corrupt, and rejoins.
+    assert_eq!(open(&disk.copy(), new_member).recovered.member, new_member);
+
+    disk.corrupt("identity", |bytes| raise_version(bytes));
+    let changes = disk.changes();
+    assert_names_the_version(storage::open(disk.start_process(), &owner(new_member)));
+    assert_names_the_version(storage::inspect(disk.start_process()));
+    assert_eq!(disk.changes(), changes);
+}
+
+#[test]
+fn a_backup_of_another_format_is_refused_before_anything_is_written() {
+    let mut bytes = Vec::new();
+    Source::stopped(write_directory().start_process()).unwrap().write(&mut bytes).unwrap();
+    raise_version(&mut bytes);
+    assert_names_the_version(backup::verify(&bytes[..]));
+
+    let parent = tempfile::tempdir().unwrap();
+    let directory = parent.path().join("data");
+    assert_names_the_version(backup::restore(&bytes[..], &directory, &Config::local(1), PID));
+    assert!(!directory.exists());
 }

@@ -7,7 +7,7 @@ use super::*;
 use crate::consensus::{Attempt, Body, Message, Nonce, ReadId, ReadNumber, Round, VoteKind};
 use crate::encoding::Slice;
 use crate::engine::packet::*;
-use crate::id::{Index, LogId, MachineKind, SnapshotId, Term};
+use crate::id::{Index, LogId, SnapshotId, Term};
 use crate::machine::{Checksum, Deadline};
 use crate::position::LogPosition;
 use crate::status::{Condition, ConditionKind, Role, ServerReport, Severity};
@@ -54,14 +54,8 @@ fn packets_keep_their_encoding() {
 /// Returns each variant of the content of a packet.
 pub(in crate::tests) fn contents() -> Vec<Content> {
     use JoinResponse::*;
-    let chunk =
-        Chunk { snapshot: SnapshotId { last: ID, size: 1, nonce: Some(4) }, attempt: 2, offset: 3 };
-    let join = JoinRequest {
-        challenge: Some(2),
-        bootstrap: Some(vec![PID]),
-        version: 3,
-        machine: MachineKind::OnDisk,
-    };
+    let chunk = Chunk { snapshot: SnapshotId { last: ID, size: 1 }, attempt: 2, offset: 3 };
+    let join = JoinRequest { challenge: Some(2), bootstrap: Some(vec![PID]), version: 3 };
     let mut all = vec![
         Content::Retransmit(Retransmit { session: SESSION, attempt: 1, last: 2 }),
         Content::InstallSnapshot(chunk, Slice("data".into())),
@@ -77,15 +71,9 @@ pub(in crate::tests) fn contents() -> Vec<Content> {
     {
         all.push(Content::InstallSnapshotResponse(chunk, result));
     }
-    for response in all_variants([
-        Challenge(1),
-        Pending,
-        NotListed,
-        TooOld(2),
-        OtherMachine(MachineKind::OnDisk),
-        NoLeader,
-        ForeignCluster,
-    ]) {
+    for response in
+        all_variants([Challenge(1), Pending, NotListed, TooOld(2), NoLeader, ForeignCluster])
+    {
         all.push(Content::JoinResponse(response));
     }
     for eviction in all_variants([Eviction::Removed, Eviction::LostEntries]) {

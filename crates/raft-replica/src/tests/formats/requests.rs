@@ -8,8 +8,7 @@ use super::*;
 use crate::entry::{LogEntry, Payload};
 use crate::id::{LogId, Term};
 use crate::machine::{
-    Applier, Captured, Entry, RequestLimits, SharedMachine, SnapshotHeader, StateMachine,
-    encode_once,
+    Applier, Entry, RequestLimits, SharedMachine, SnapshotHeader, StateMachine, encode_once,
 };
 use crate::request_id::RequestId;
 use crate::timestamp::Timestamp;
@@ -77,12 +76,12 @@ fn entries() -> Vec<LogEntry> {
 fn request_ids_and_terms_keep_their_encoding() {
     // The table evicts before it inserts, so the last of the four ids makes the first id the floor.
     let limits = RequestLimits { max_ids: 2, ..RequestLimits::default() };
-    let mut applier = Applier::new(Arc::new(SharedMachine::new(Echo)), SESSION, 1_000, limits);
+    let mut applier =
+        Applier::new(Arc::new(SharedMachine::new(Echo)), Echo::VERSION, SESSION, 1_000, limits);
     applier.apply(&entries()).unwrap();
 
-    let Ok(Captured::State(snapshot)) = applier.capture() else { panic!("there is no snapshot") };
     let mut content = Vec::new();
-    snapshot.unwrap().write_to(&mut content).unwrap();
+    applier.capture().unwrap().write_to(&mut content).unwrap();
     let header = format!("{:?}", SnapshotHeader::read(&mut &content[..]).unwrap());
     for part in ["floor: Some", "Encoded(", "Invalid(", "not_upgraded: Some"] {
         assert!(header.contains(part), "the sample lacks {part}: {header}");

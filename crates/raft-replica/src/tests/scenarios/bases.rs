@@ -41,7 +41,7 @@ fn a_running_and_a_stopped_server_undo_a_command_that_their_snapshots_include() 
     let base = cluster.backup(ONE).unwrap();
     write_slowly(&mut cluster, ONE, 50..300);
     cluster.elect(TWO);
-    write_slowly(&mut cluster, TWO, 300..600);
+    write_slowly(&mut cluster, TWO, 300..460);
     let mistake = index_of(&mut cluster, ONE, 70);
     let alone = cluster.backup(THREE).unwrap();
     assert!(backup::commands(&alone[..]).unwrap().first_index() > mistake);
@@ -51,7 +51,7 @@ fn a_running_and_a_stopped_server_undo_a_command_that_their_snapshots_include() 
     let stopped = cluster.backup_with_base(THREE, &base).unwrap();
     for backup in [running, stopped] {
         assert_restores(&backup, RestoreOptions::new().before(mistake), 0..70);
-        assert_restores(&backup, RestoreOptions::new(), 0..600);
+        assert_restores(&backup, RestoreOptions::new(), 0..460);
     }
 }
 

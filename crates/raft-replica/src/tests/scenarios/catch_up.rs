@@ -3,7 +3,7 @@
 use super::*;
 use crate::entry::MAX_TERMS;
 
-/// Returns servers that take a snapshot after about 25 commands, and keep about 700 of them on their disks.
+/// Returns servers that take a snapshot after about 25 commands, and keep about 500 of them on their disks.
 pub(super) fn with_history(servers: u32) -> Scenario {
     let settings = Settings { history_bytes: 100_000, ..small_log() };
     Scenario::with(servers, settings, Recorder::default)

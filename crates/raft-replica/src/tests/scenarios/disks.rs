@@ -105,3 +105,23 @@ fn members_change_although_all_disks_are_slow() {
     }
     cluster.change(ONE, &[ONE, THREE]);
 }
+
+#[test]
+fn an_outage_of_all_disks_costs_no_member() {
+    let mut cluster = Scenario::with_small_log(3);
+    cluster.write(ONE, 0..100);
+    cluster.run(millis(100));
+    let members = ALL.map(|pid| cluster.id(pid));
+    for pid in ALL {
+        cluster.disk(pid).fail_all_reads();
+    }
+    cluster.run(seconds(6));
+    for pid in ALL {
+        cluster.assert_status(pid, "corrupt");
+        cluster.kill(pid);
+        assert!(cluster.try_start(pid).is_err());
+    }
+    cluster.restart(&ALL);
+    assert_eq!(ALL.map(|pid| cluster.id(pid)), members);
+    cluster.assert_reads(THREE, 0..100);
+}

@@ -1,7 +1,6 @@
-//! Readers of a feed, in memory and on disk.
+//! Readers of a feed.
 
 use super::*;
-use crate::id::MachineKind;
 use crate::machine::{CursorGone, EventId};
 use crate::tests::journal::{Command, Journal, Labelled, Record, read_feed};
 
@@ -13,7 +12,7 @@ fn append(cluster: &mut Cluster<Journal<1>>, commands: [u64; 2]) -> EventId {
         assert!(cluster.wait(ticket).is_some(), "{cluster:#?}");
     }
     cluster.run(seconds(1));
-    read_feed(cluster, ONE, EventId::START).unwrap().last
+    read_feed(cluster, ONE, EventId::START).last
 }
 
 fn events(
@@ -21,34 +20,31 @@ fn events(
     server: Pid,
     cursor: EventId,
 ) -> Result<Vec<u64>, CursorGone> {
-    let events = read_feed(cluster, server, cursor).unwrap().events?;
+    let events = read_feed(cluster, server, cursor).events?;
     Ok(events.into_iter().map(|(_, command)| command).collect())
 }
 
 #[test]
 fn after_a_restore_only_the_cursors_within_the_backup_continue() {
-    for machine in [MachineKind::InMemory, MachineKind::OnDisk] {
-        let record = Record::default();
-        let program = Journal::<1>::program(machine, &record);
-        let mut cluster = Cluster::with_program(&file(ALL), 1, Settings::default(), program);
-        let in_backup = append(&mut cluster, [1, 2]);
-        let backup = cluster.backup(ONE).unwrap();
-        let undone = append(&mut cluster, [3, 4]);
+    let record = Record::default();
+    let mut cluster = Cluster::new(3, 1, Journal::<1>::factory(&record));
+    let in_backup = append(&mut cluster, [1, 2]);
+    let backup = cluster.backup(ONE).unwrap();
+    let undone = append(&mut cluster, [3, 4]);
 
-        record.lock().clear();
-        cluster.rebuild(&file(ALL), ONE, &backup);
-        for server in ALL {
-            cluster.start(server);
-        }
-        // A counter would give these events the numbers of the undone ones.
-        let last = append(&mut cluster, [5, 6]);
-        cluster.run(seconds(5));
+    record.lock().clear();
+    cluster.rebuild(&file(ALL), ONE, &backup);
+    for server in ALL {
+        cluster.start(server);
+    }
+    // A counter would give these events the numbers of the undone ones.
+    let last = append(&mut cluster, [5, 6]);
+    cluster.run(seconds(5));
 
-        assert!(last > undone);
-        for server in ALL {
-            assert_eq!(events(&cluster, server, in_backup), Ok(vec![5, 6]), "{machine:?}");
-            assert_eq!(events(&cluster, server, undone), Err(CursorGone), "{machine:?}");
-            assert_eq!(events(&cluster, server, last), Ok(vec![]), "{machine:?}");
-        }
+    assert!(last > undone);
+    for server in ALL {
+        assert_eq!(events(&cluster, server, in_backup), Ok(vec![5, 6]));
+        assert_eq!(events(&cluster, server, undone), Err(CursorGone));
+        assert_eq!(events(&cluster, server, last), Ok(vec![]));
     }
 }

@@ -6,7 +6,6 @@ use super::*;
 use crate::backup::CommandOutcome::{Applied, Refused, Retry};
 use crate::backup::{self, BackupError, LoggedCommand, RestoreOptions, RestoreTime, verify};
 use crate::engine::tests::keyed;
-use crate::id::MachineKind;
 use crate::machine::{Entry, NoResponse};
 use crate::request_id::RequestId;
 use crate::testing::server::EPOCH;
@@ -145,6 +144,20 @@ fn retries_and_refused_commands_are_marked_and_do_not_count_as_dropped() {
 }
 
 #[test]
+fn a_retry_is_recognized_although_its_first_attempt_is_in_the_snapshot() {
+    let mut cluster = Scenario::new(1);
+    let (id, _) = write_once(&mut cluster, 0);
+    take_snapshot(&mut cluster);
+    assert_eq!(attempt(&mut cluster, id, 0), Ok(()));
+    cluster.write(ONE, [1]);
+
+    let listed = commands(&cluster.backup(ONE).unwrap());
+    let outcomes: Vec<_> = listed.iter().map(|command| command.outcome).collect();
+    assert_eq!(outcomes, [Retry, Applied]);
+    assert_eq!(replace(&mut cluster, before(listed[0].index)), 1);
+}
+
+#[test]
 fn a_dropped_id_from_the_future_does_not_make_new_ids_expire() {
     let mut cluster = Scenario::new(1);
     let (dropped, index) = write_once(&mut cluster, 0);
@@ -264,7 +277,7 @@ fn a_cluster_without_the_state_repeats_neither_an_index_nor_a_request() {
         if has_snapshot {
             take_snapshot(&mut cluster);
         }
-        replace(&mut cluster, RestoreOptions::new().without_state(MachineKind::InMemory));
+        replace(&mut cluster, RestoreOptions::new().without_state());
         assert_eq!(attempt(&mut cluster, old_id, 7), Err(NoResponse::Expired));
         let (_, new_index) = write_once(&mut cluster, 0);
         assert!(new_index > old_index);

@@ -89,8 +89,7 @@ impl State for Queue {
 type Request = (RequestId, Command);
 
 pub(super) fn run(random: &mut Rng) {
-    let limits = Limits { machine: MachineKind::InMemory, requests: RequestLimits::default() };
-    let settings = random_settings(limits, random);
+    let settings = random_settings(RequestLimits::default(), random);
     let mut cluster = Cluster::with_settings(3, random.u64(..), settings.clone(), Queue::default);
     let mut requests = Vec::new();
     for _ in 0..20 {

@@ -4,9 +4,6 @@
 
 use std::collections::BTreeMap;
 
-use redb::ReadableDatabase;
-use redb::backends::FileBackend;
-
 use super::bases::Bases;
 use super::durability::recover;
 use super::faults::wrong_clock;
@@ -21,7 +18,6 @@ use crate::id::{LogId, Term};
 use crate::machine::{CommandOutcome, Entry, RequestLimits, is_from_the_future};
 use crate::membership::Membership;
 use crate::storage::DiskFault;
-use crate::tests::journal::Content;
 use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 
 pub(super) struct Backup {
@@ -86,19 +82,12 @@ impl Archive {
     fn check_and_keep(&mut self, site: &Site, attempt: Attempt, bytes: Vec<u8>) {
         let Attempt { pid, is_running, seen, has_base } = attempt;
         let info = verify(&bytes[..]).unwrap();
-        let end = LogId { term: Term(info.term), index: Index::from(info.index) };
+        let last = LogId { term: Term(info.term), index: Index::from(info.index) };
         let checks = site.checks.borrow();
-        // A backup ends inside a batch only if the server's checkpoint does, and its log lacks that batch.
-        let may_be_shortened = has_base || info.index == info.snapshot;
-        let last = if may_be_shortened { checks.safety.whole_entry(end) } else { end };
         let is_committed = checks.safety.is_committed(last);
         assert!(is_committed || !is_running, "a backup has uncommitted entries");
         // A corrupt directory may end before the first entry of its cluster.
-        let Some(mut model) = checks.model_at(last) else { return };
-        if end != last {
-            let first_missing = end.index.next().0 + model.membership.origin.offset;
-            model = model.before(first_missing);
-        }
+        let Some(model) = checks.model_at(last) else { return };
         if is_running {
             assert!(model.journal.len() >= seen, "a backup lacks answered commands");
         } else {
@@ -109,10 +98,7 @@ impl Archive {
         let snapshot = Index::from(info.snapshot);
         let limits = site.cluster.settings.requests;
         let listed = list_commands(&bytes, limits);
-        check_list(&listed, &model, snapshot);
-        if site.cluster.machine_kind() == MachineKind::OnDisk && snapshot > Index::ZERO {
-            check_export(&bytes, limits, &model, &listed);
-        }
+        assert_eq!(listed, model.commands_after(snapshot), "a backup lists other commands");
         let calls = if is_committed { site.record.lock().clone() } else { BTreeMap::new() };
         self.bases.add(bytes.clone());
         self.backups.push(Backup { bytes, listed, model, calls, has_base });
@@ -128,12 +114,12 @@ impl Archive {
         let with_base =
             self.backups.iter().rfind(|backup| backup.has_base).filter(|_| random.bool());
         let backup = with_base.or_else(|| random.choice(&self.backups)).unwrap();
-        let extent = backup.choose_extent(old.cluster.machine_kind(), random);
+        let extent = backup.choose_extent(random);
         let record = Record::default();
         record.lock().clone_from(&backup.calls);
         record.lock().retain(|number, _| *number <= extent.kept.call_count());
         let file = random_file(random);
-        let mut cluster = random_cluster(&file, Limits::of(&old.cluster), &record, random);
+        let mut cluster = random_cluster(&file, old.cluster.settings.requests, &record, random);
         let epoch = old.epoch + Duration::from_secs(old.cluster.now().as_secs() + 1);
         for server in cluster.servers.values_mut() {
             server.clock_offset = epoch;
@@ -145,7 +131,7 @@ impl Archive {
 
         backup.check_mistakes(&mut cluster, first, random);
         if random.u8(..16) == 0 {
-            directories::restore_and_back_up(&backup.bytes, cluster.machine_kind());
+            directories::restore_and_back_up(&backup.bytes);
         }
         let time = backup.restore(&mut cluster, first, &extent, random);
         if random.u8(..4) == 0 {
@@ -182,13 +168,13 @@ struct Extent {
 }
 
 impl Backup {
-    fn choose_extent(&self, machine: MachineKind, random: &mut Rng) -> Extent {
+    fn choose_extent(&self, random: &mut Rng) -> Extent {
         let whole = RestoreOptions::new();
         // The floor of the request ids depends on this command alone.
         let greatest_id = self.greatest_request().filter(|_| random.bool());
         let cut = greatest_id.or_else(|| random.choice(&self.listed).map(|&(token, ..)| token));
         let (options, end) = match (random.u8(..8), cut) {
-            (0, _) => (whole.without_state(machine), 0),
+            (0, _) => (whole.without_state(), 0),
             (1..4, Some(token)) => (whole.before(token), token),
             (4..7, Some(token)) if self.has_base => (whole.before(token), token),
             _ => (whole, u64::MAX),
@@ -237,7 +223,7 @@ impl Backup {
         }
 
         let info = verify(&self.bytes[..]).unwrap();
-        if cluster.machine_kind() == MachineKind::InMemory && info.index > info.snapshot {
+        if info.index > info.snapshot {
             let forged = forge(&self.bytes, random);
             if verify(&forged[..]).is_err() {
                 refuse(cluster, &forged);
@@ -340,30 +326,10 @@ fn list_commands(backup: &[u8], limits: RequestLimits) -> Vec<ListedCommand> {
     commands.map(|command| (command.index, command.time, command.outcome)).collect()
 }
 
-fn check_list(listed: &[ListedCommand], model: &Model, snapshot: Index) {
-    let expected = model.commands_after(snapshot);
-    let without_outcome = |&(index, time, _): &ListedCommand| (index, time);
-    let is_complete = listed.iter().map(without_outcome).eq(expected.iter().map(without_outcome));
-    assert!(is_complete, "a backup lists other commands");
-    let predictable = model.predictable_commands_after(snapshot);
-    assert_eq!(listed[..predictable], expected[..predictable], "a backup lists other outcomes");
-}
-
 /// Counts the applied commands from an `Entry::index` on.
 fn count_applied(listed: &[ListedCommand], from: u64) -> usize {
     let later = listed.iter().filter(|(index, ..)| *index >= from);
     later.filter(|(.., outcome)| *outcome == CommandOutcome::Applied).count()
-}
-
-/// An exported database contains the journal up to its checkpoint, and counts the commands after that.
-fn check_export(backup: &[u8], limits: RequestLimits, model: &Model, listed: &[ListedCommand]) {
-    let file = tempfile::tempfile().unwrap();
-    let info = backup::export::export(backup, &file, limits).unwrap();
-    assert_eq!(info.missing_commands, count_applied(listed, info.index + 1) as u64);
-    let database = redb::Builder::new().create_with_backend(FileBackend::new(file)).unwrap();
-    let ids = Content::from_database(&database.begin_read().unwrap()).unwrap().ids;
-    let is_complete = ids.len() + listed.len() >= model.journal.len();
-    assert!(model.journal.starts_with(&ids) && is_complete, "an export has another state");
 }
 
 fn check_info(info: &BackupInfo, model: &Model) {

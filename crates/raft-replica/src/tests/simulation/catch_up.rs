@@ -7,7 +7,7 @@ use super::restores::{await_voters, three_or_more_servers};
 use super::*;
 
 /// The follower must catch up and see every command, whether it gets the history or a snapshot.
-pub(super) fn run(limits: Limits, random: &mut Rng) {
+pub(super) fn run(limits: RequestLimits, random: &mut Rng) {
     let mut cluster = three_or_more_servers(random, &Record::default(), limits);
     let pids = cluster.pids();
     await_voters(&mut cluster, &pids);

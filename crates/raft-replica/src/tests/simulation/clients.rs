@@ -10,16 +10,12 @@ use super::site::Site;
 use super::{feeds, inquiries};
 use crate::consensus::Raft;
 use crate::engine::Question;
-use crate::id::MachineKind;
 use crate::tests::journal::Command;
 
 /// The maximum size of a command, excluding its id.
 pub(super) const MAX_PADDING: usize = 512;
 
-/// How many rows of a database the clients rewrite. Together, they exceed the smaller reserves.
-pub(super) const ROWS: u8 = 8;
-
-/// More commands than a transaction takes.
+/// How many commands a client submits at once, if it has a backlog.
 const BACKLOG: usize = 1_100;
 
 pub(super) struct Clients {
@@ -37,19 +33,16 @@ enum Habit {
     Alarms,
     /// The state grows and shrinks.
     Ballast,
-    /// Small commands change many pages of a database, so that the servers take checkpoints inside a batch.
-    Rewrites,
     /// A load balancer or a monitor asks about the health.
     Inquiries,
 }
 
 impl Clients {
-    pub(super) fn new(machine: MachineKind, mut random: Rng) -> Self {
+    pub(super) fn new(mut random: Rng) -> Self {
         let chances = [
             (Habit::RequestIds, 0.75),
             (Habit::Alarms, 0.33),
             (Habit::Ballast, 0.25),
-            (Habit::Rewrites, if machine == MachineKind::OnDisk { 0.5 } else { 0.0 }),
             (Habit::Inquiries, 0.25),
         ];
         let chosen = chances.into_iter().filter(|(_, chance)| random.f64() < *chance);
@@ -92,13 +85,12 @@ impl Clients {
                     let delay = Duration::from_nanos(random.u64(..1 << 30) >> random.u8(..32));
                     site.submit(server, Command::SetAlarm(delay));
                 }
-                Habit::Ballast | Habit::Rewrites if random.u8(..4) == 0 => {
+                Habit::Ballast if random.u8(..4) == 0 => {
                     site.submit(server, Command::DropBallast);
                 }
                 Habit::Ballast => {
                     site.submit(server, Command::AddBallast(vec![0; MAX_PADDING].into()));
                 }
-                Habit::Rewrites => rewrite_rows(site, server, random.u8(1..=ROWS)),
                 Habit::Inquiries => {
                     let question = if random.bool() { Question::Ready } else { Question::Status };
                     inquiries::begin(site, server, question);
@@ -125,14 +117,6 @@ impl Clients {
                 site.append(pid, 0);
             }
         }
-    }
-}
-
-/// Submits a batch that changes many pages of a database, with commands of the journal in between.
-pub(super) fn rewrite_rows(site: &mut Site, server: Pid, rows: u8) {
-    for row in 0..rows {
-        site.submit(server, Command::RewriteBallast(row));
-        site.append(server, 0);
     }
 }
 

@@ -1,8 +1,8 @@
 //! Corrupts a file, and knows which corruption a server must notice.
 
 use super::*;
-use crate::data_directory;
 use crate::id::MemberId;
+use crate::storage;
 use crate::storage::{OpenError, Owner, SimulatedDisk};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,25 +42,19 @@ pub(super) fn corrupt_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Corrupti
 }
 
 /// Makes a sector of a copy unreadable. A start must not use the rest of that file, and an inspection must work.
-pub(super) fn check_read_error(
-    disk: &SimulatedDisk,
-    pid: Pid,
-    machine: MachineKind,
-    random: &mut Rng,
-) {
-    let owner =
-        Owner { pid, machine, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
-    let expected = data_directory::open(disk.copy().start_process(), &owner).unwrap().recovered;
-    let can_inspect = data_directory::inspect(disk.copy().start_process()).is_ok();
+pub(super) fn check_read_error(disk: &SimulatedDisk, pid: Pid, random: &mut Rng) {
+    let owner = Owner { pid, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
+    let expected = storage::open(disk.copy().start_process(), &owner).unwrap().recovered;
+    let can_inspect = storage::inspect(disk.copy().start_process()).is_ok();
 
     let disk = disk.copy();
     let Place { name, offset } = choose_place(&disk, random);
     disk.make_unreadable(&name, offset);
-    match data_directory::inspect(disk.start_process()) {
+    match storage::inspect(disk.start_process()) {
         Ok(_) | Err(OpenError::SeveralClusters(_)) => {}
         Err(error) => assert!(!can_inspect, "{error}"),
     }
-    match data_directory::open(disk.start_process(), &owner) {
+    match storage::open(disk.start_process(), &owner) {
         Ok(opened) if opened.recovered.corruption.is_some() => {
             assert_eq!(opened.recovered.member, owner.new_member);
         }
@@ -70,25 +64,14 @@ pub(super) fn check_read_error(
     }
 }
 
-/// Starts another server, or the other kind of machine, on a copy of a member's directory. It must change nothing.
-pub(super) fn check_wrong_owner(
-    disk: &SimulatedDisk,
-    pid: Pid,
-    machine: MachineKind,
-    random: &mut Rng,
-) {
-    let mut owner =
-        Owner { pid, machine, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
-    match machine {
-        _ if random.bool() => owner.pid = Pid::new(pid.as_u32() + 1),
-        MachineKind::InMemory => owner.machine = MachineKind::OnDisk,
-        MachineKind::OnDisk => owner.machine = MachineKind::InMemory,
-    }
+/// Starts another server on a copy of a member's directory. It must change nothing.
+pub(super) fn check_wrong_owner(disk: &SimulatedDisk, pid: Pid) {
+    let pid = Pid::new(pid.as_u32() + 1);
+    let owner = Owner { pid, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
     let disk = disk.copy();
     let changes = disk.changes();
-    let error = data_directory::open(disk.start_process(), &owner).err();
-    let is_refused =
-        matches!(error, Some(OpenError::OtherServer { .. } | OpenError::OtherMachine { .. }));
+    let error = storage::open(disk.start_process(), &owner).err();
+    let is_refused = matches!(error, Some(OpenError::OtherServer { .. }));
     assert!(is_refused && disk.changes() == changes, "a start on foreign data gives {error:?}");
 }
 

@@ -8,8 +8,8 @@ use crate::backup::{self, BackupError, RestoreOptions, RestoreTime, verify};
 
 const PID: Pid = Pid::new(1);
 
-/// Restores a backup. The directory must then give backups with the same entries, also after a compaction.
-pub(super) fn restore_and_back_up(original: &[u8], machine: MachineKind) {
+/// Restores a backup. The directory must then give backups with the same entries.
+pub(super) fn restore_and_back_up(original: &[u8]) {
     let parent = tempfile::tempdir().unwrap();
     let directory = parent.path().join("data");
     let options = RestoreOptions::new().time(RestoreTime::Keep);
@@ -34,10 +34,7 @@ pub(super) fn restore_and_back_up(original: &[u8], machine: MachineKind) {
     backup::from_directory_with_base(&directory, &first[..], &mut continued).unwrap();
     assert_eq!(entries(&continued), entries(&first));
 
-    if machine == MachineKind::OnDisk && info.snapshot.0 > 0 {
-        backup::compact_directory(&directory).unwrap();
-    }
     let mut last = Vec::new();
     backup::from_stale_directory(&directory, &mut last).unwrap();
-    assert_eq!(entries(&last), entries(&first), "a compaction changes the entries");
+    assert_eq!(entries(&last), entries(&first));
 }

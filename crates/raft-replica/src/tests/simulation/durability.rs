@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::consensus::{Body, Message, Raft, VoteKind};
-use crate::data_directory::inspect;
 use crate::encoding::encode;
 use crate::engine::packet::{Content, Packet};
 use crate::entry::{HardState, LogEntry};
 use crate::id::{Index, LogId, MemberId, Term};
-use crate::storage::{Recovered, SimulatedDisk};
+use crate::storage::{Recovered, SimulatedDisk, inspect};
 
 /// The synced data of each process, by pid and start number.
 #[derive(Default)]
@@ -139,10 +138,6 @@ pub(super) fn recover(copy: &SimulatedDisk, member: MemberId) -> Option<Recovere
     for name in others {
         copy.remove(&name);
     }
-    let mut recovered = inspect(copy.start_process()).ok()?.recovered;
-    // A database may lose free blocks at its end.
-    if let Some(checkpoint) = recovered.snapshot.as_mut().filter(|id| id.is_checkpoint()) {
-        checkpoint.size = 0;
-    }
+    let recovered = inspect(copy.start_process()).ok()?.recovered;
     (recovered.member == member && recovered.corruption.is_none()).then_some(recovered)
 }

@@ -1,9 +1,8 @@
 //! Random faults, at the moments when they hurt. Any of them can overlap with the others and with the operator's work.
 
-use std::any::Any;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::snapshots::{rot_database, rot_snapshot};
+use super::snapshots::rot_snapshot;
 use super::*;
 use crate::storage;
 use crate::testing::server::{APPLY_DELAY, DISK_DELAY};
@@ -62,9 +61,7 @@ enum Fault {
     SlowCommands,
     /// A query blocks the state machine, for a while or until the cure.
     BlockedQuery,
-    /// A query keeps a read transaction of the database open, so that no page is reused.
-    LongQuery,
-    /// The snapshot or the database of a running server becomes corrupt.
+    /// The snapshot of a running server becomes corrupt.
     Rot,
     /// The state machine fails to load a snapshot, as if its memory were too small.
     SmallMachine,
@@ -98,7 +95,7 @@ const DISRUPTIONS: [Fault; 21] = [
 ];
 
 /// Most seeds also enable some of these faults. They last longer, so that the others hit a server that is already ill.
-const AILMENTS: [Fault; 14] = [
+const AILMENTS: [Fault; 13] = [
     Fault::FullDisk,
     Fault::SmallDisk,
     Fault::CrowdedDisk,
@@ -108,23 +105,11 @@ const AILMENTS: [Fault; 14] = [
     Fault::SlowSnapshots,
     Fault::SlowCommands,
     Fault::BlockedQuery,
-    Fault::LongQuery,
     Fault::Rot,
     Fault::FailingSnapshots,
     Fault::SmallMachine,
     Fault::Divergence,
 ];
-
-impl Fault {
-    fn applies_to(self, machine: MachineKind) -> bool {
-        match self {
-            // A checkpoint runs no code of the application, so only the disk can make it fail.
-            Self::FailingSnapshots | Self::SmallMachine => machine == MachineKind::InMemory,
-            Self::LongQuery => machine == MachineKind::OnDisk,
-            _ => true,
-        }
-    }
-}
 
 /// Causes faults. Each seed uses only some kinds, since many defects need the same fault several times (swarm testing).
 #[derive(Debug)]
@@ -135,21 +120,20 @@ pub(super) struct Faults {
     share: f64,
     /// The ailments and the hangs that are not cured yet.
     lasting: BTreeSet<(Pid, Fault)>,
-    long_queries: BTreeMap<Pid, Box<dyn Any>>,
 }
 
 impl Faults {
-    pub(super) fn new(machine: MachineKind, mut random: Rng) -> Self {
+    pub(super) fn new(mut random: Rng) -> Self {
         let mut kinds = Vec::new();
         let is_narrow = random.u8(..4) == 0;
         for _ in 0..if is_narrow { random.u8(1..3) } else { random.u8(2..9) } {
             kinds.extend(random.choice(DISRUPTIONS));
         }
         for _ in 0..if is_narrow { random.u8(..2) } else { random.u8(..5) } {
-            kinds.extend(random.choice(AILMENTS).filter(|fault| fault.applies_to(machine)));
+            kinds.extend(random.choice(AILMENTS));
         }
         let share = 0.03 + 0.37 * random.f64();
-        Self { kinds, share, lasting: BTreeSet::new(), long_queries: BTreeMap::new(), random }
+        Self { kinds, share, lasting: BTreeSet::new(), random }
     }
 
     /// Returns whether a server suffers from a lasting fault. A diverging server works well until it is marked.
@@ -278,7 +262,6 @@ impl Faults {
             | Fault::SlowSnapshots
             | Fault::SlowCommands
             | Fault::BlockedQuery
-            | Fault::LongQuery
             | Fault::SmallMachine => {
                 for pid in victims {
                     self.afflict(site, pid, fault);
@@ -315,7 +298,6 @@ impl Faults {
                 | Fault::SlowSnapshots
                 | Fault::SlowCommands
                 | Fault::BlockedQuery
-                | Fault::LongQuery
                 | Fault::SmallMachine
                 | Fault::Divergence
         );
@@ -356,11 +338,6 @@ impl Faults {
                 let time = Duration::from_millis(1 << random.u8(8..20));
                 cluster.server(pid).blocked_until = cluster.now() + time;
             }
-            Fault::LongQuery => {
-                if let Some(query) = journal::begin_query(cluster, pid) {
-                    self.long_queries.insert(pid, query);
-                }
-            }
             _ => renew(site, pid, fault),
         }
     }
@@ -377,10 +354,7 @@ impl Faults {
         if site.cluster.process(pid).is_none() || self.hangs(pid) {
             return;
         }
-        match site.cluster.machine_kind() {
-            MachineKind::InMemory => rot_snapshot(site, pid, &mut self.random),
-            MachineKind::OnDisk => rot_database(site, pid, &mut self.random),
-        }
+        rot_snapshot(site, pid, &mut self.random);
     }
 
     /// Sometimes waits until a handover begins, so that the next faults and commands hit it.
@@ -490,10 +464,6 @@ impl Faults {
             site.cluster.shutdown(pid);
         }
         self.lasting.retain(|(victim, _)| *victim != pid);
-        // Only the next checkpoint ends the warning about an old read transaction.
-        if self.long_queries.remove(&pid).is_some() {
-            site.cluster.request_snapshot(pid);
-        }
         let cluster = &mut site.cluster;
         if self.random.bool() {
             cluster.server(pid).clock_offset = site.epoch;
@@ -529,8 +499,7 @@ fn renew(site: &Site, pid: Pid, fault: Fault) {
             let disk = cluster.disk(pid);
             let used = disk.used_space();
             let settings = &cluster.settings;
-            let reserve =
-                4 * settings.reserve_bytes_per_member + settings.database_reserve_bytes as usize;
+            let reserve = 4 * settings.reserve_bytes_per_member;
             disk.limit_space(Some(used + reserve.min(used / 3)));
         }
         Fault::FailedWriteback => cluster.disk(pid).evict(),
@@ -539,7 +508,6 @@ fn renew(site: &Site, pid: Pid, fault: Fault) {
             set_quirk(Quirk::Responds(pid));
             if let Some(process) = cluster.process(pid) {
                 let session = process.parts.engine.session();
-                journal::diverge_on_disk(session, pid);
                 site.checks.borrow_mut().divergence.handle_fault(pid, session);
             }
         }
@@ -561,9 +529,9 @@ fn fail_disk(disk: &storage::SimulatedDisk, random: &mut Rng) {
     }
 }
 
-/// Changes the machine in memory of a server, if it runs. The change ends with the process.
+/// Changes the state machine of a server, if it runs. The change ends with the process.
 pub(super) fn change_machine(cluster: &Journals, pid: Pid, change: impl FnOnce(&Content)) {
-    if cluster.machine_kind() == MachineKind::InMemory && cluster.process(pid).is_some() {
+    if cluster.process(pid).is_some() {
         journal::read(cluster, pid, change);
     }
 }

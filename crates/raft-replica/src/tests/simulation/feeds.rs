@@ -18,10 +18,8 @@ pub(super) fn read(site: &Site, random: &mut Rng) {
     let Checks { history, feed_reader, .. } = &mut *site.checks.borrow_mut();
     let cluster = &site.cluster;
     let Some(server) = random.choice(cluster.running().collect::<Vec<_>>()) else { return };
-    let Some(page) = journal::read_feed(cluster, server, feed_reader.cursor) else { return };
-    let Some(mut ids) = journal::read(cluster, server, |content| content.ids.clone()) else {
-        return;
-    };
+    let page = journal::read_feed(cluster, server, feed_reader.cursor);
+    let mut ids = journal::read(cluster, server, |content| content.ids.clone());
     ids.retain(|id| history.is_repeatable(*id as usize));
     feed_reader.check(&page, &ids);
     *feed_reader = FeedReader { cursor: page.last, seen: ids, may_be_undone: false };

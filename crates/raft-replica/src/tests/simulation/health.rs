@@ -9,7 +9,6 @@ use raft_cluster::Pid;
 use super::inquiries;
 use super::site::Site;
 use crate::engine::Question;
-use crate::id::MachineKind;
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind, Role, Severity, Status};
 
@@ -54,7 +53,7 @@ fn check_member(site: &Site, pid: Pid, leader: Pid, membership: &Membership) -> 
         true => Role::Follower,
         false => Role::Learner,
     };
-    if let Some(condition) = status.conditions.iter().find(|it| !outlasts_faults(it, site, pid)) {
+    if let Some(condition) = status.conditions.iter().find(|it| !outlasts_faults(it)) {
         return Err(format!("it still reports {}", condition.kind));
     }
     require(status.role == role && status.leader == Some(leader), "the role is wrong")?;
@@ -139,16 +138,11 @@ pub(super) fn is_blocked(status: &Status) -> bool {
     })
 }
 
-fn outlasts_faults(condition: &Condition, site: &Site, pid: Pid) -> bool {
+fn outlasts_faults(condition: &Condition) -> bool {
     match condition.kind {
         _ if condition.severity == Severity::Problem => false,
         // Incidents stay for minutes.
         ConditionKind::Corruption | ConditionKind::TransferFailed => true,
-        // A failure to prepare a checkpoint or to trim a database is such an incident, but it needs a faulty disk.
-        ConditionKind::SnapshotFailed => {
-            let had_disk_fault = site.checks.borrow().outcomes.may_lack_space.contains(&pid);
-            site.cluster.machine_kind() == MachineKind::OnDisk && had_disk_fault
-        }
         // A lead of the time can last for years, and only a restart corrects the configuration.
         ConditionKind::TimeAhead | ConditionKind::ConfigMismatch => true,
         _ => false,

@@ -110,9 +110,9 @@ impl History {
         self.with_deletions.insert((ticket.server, ticket.start));
     }
 
-    /// Checks the journal of a server. Returns `false` if its database just failed.
-    pub(super) fn observe(&mut self, cluster: &Journals, server: Pid) -> bool {
-        journal::read(cluster, server, |content| self.compare(&content.ids, cluster)).is_some()
+    /// Checks the journal of a server.
+    pub(super) fn observe(&mut self, cluster: &Journals, server: Pid) {
+        journal::read(cluster, server, |content| self.compare(&content.ids, cluster));
     }
 
     pub(super) fn read(&mut self, cluster: &mut Journals, server: Pid) -> ReadTicket {
@@ -125,10 +125,8 @@ impl History {
         while let Some(&id) = self.open_commands.get(&pid).and_then(VecDeque::front) {
             let ticket = self.commands[id].ticket();
             if cluster.outcome(ticket).is_some() {
-                let is_observed = self.observe(cluster, pid);
-                if is_observed {
-                    self.check_outcome(cluster, id, ticket);
-                }
+                self.observe(cluster, pid);
+                self.check_outcome(cluster, id, ticket);
             } else if cluster.refusal(ticket).is_some() {
                 self.check_refusal(id);
             } else if cluster.can_answer(ticket) {
@@ -140,10 +138,8 @@ impl History {
             if cluster.is_read_ready(read) {
                 let length =
                     journal::read(cluster, pid, |content| self.compare(&content.ids, cluster));
-                if let Some(length) = length {
-                    assert!(length >= seen_before, "a read at server {pid} is stale");
-                    self.seen = self.seen.max(length);
-                }
+                assert!(length >= seen_before, "a read at server {pid} is stale");
+                self.seen = self.seen.max(length);
             } else if cluster.can_answer(read.ticket) && cluster.refusal(read.ticket).is_none() {
                 break;
             }

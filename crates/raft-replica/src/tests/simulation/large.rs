@@ -61,15 +61,13 @@ fn new_cluster(servers: u32, random: &mut Rng) -> Journals {
         chunk_bytes: random.u64(50_000..1 << 20),
         ..Settings::default()
     };
-    let program = Journal::<1>::program(MachineKind::InMemory, &Record::default());
-    let file = file((1..=servers).map(Pid::new));
-    Cluster::with_program(&file, random.u64(..), settings, program)
+    Cluster::with_settings(servers, random.u64(..), settings, Journal::factory(&Record::default()))
 }
 
 fn check_ballast(cluster: &mut Journals, pid: Pid, expected: &[u8]) {
     assert!(cluster.read(pid, |_| ()).is_some(), "server {pid} does not answer: {cluster:#?}");
     let is_same = journal::read(cluster, pid, |content| content.ballast == expected);
-    assert_eq!(is_same, Some(true), "server {pid} has another state");
+    assert!(is_same, "server {pid} has another state");
 }
 
 /// The scrub must accept a sound snapshot, and must find a flipped bit in any block of it.

@@ -75,9 +75,6 @@ fn append_entries(site: &mut Site, server: Pid, random: &mut Rng) {
         if site.cluster.process(server).is_none() {
             return;
         }
-        if site.cluster.machine_kind() == MachineKind::OnDisk && random.u8(..8) == 0 {
-            clients::rewrite_rows(site, server, clients::ROWS);
-        }
         site.append(server, 0);
         site.cluster.run(2 * site.cluster.servers[&server].turn_delay);
     }

@@ -240,21 +240,6 @@ impl Members {
         }
     }
 
-    /// Returns the targets that the operator requested, and that the cluster may still adopt.
-    pub(super) fn requested_targets(
-        &self,
-        cluster: &Journals,
-        committed: &[Arc<Membership>],
-    ) -> Vec<&Servers> {
-        let is_open = |change: &&Change| {
-            let may_continue =
-                matches!(cluster.result(change.call), None | Some(Err(CallError::TimedOut)));
-            let mut later = committed.iter().skip(change.begun);
-            may_continue && !later.any(|membership| membership.target == change.servers)
-        };
-        self.changes.iter().filter(is_open).map(|change| &change.servers).collect()
-    }
-
     /// Checks that each target comes from a call that was not refused.
     pub(super) fn check_targets(&self, cluster: &Journals, committed: &[Arc<Membership>]) {
         let is_accepted = |change: &&Change| {

@@ -100,9 +100,11 @@ struct Scenario<'a> {
 }
 
 pub(super) fn run(random: &mut Rng) {
-    let limits = Limits { machine: MachineKind::InMemory, requests: RequestLimits::default() };
     // The log must not fill up while the snapshots fail.
-    let settings = Settings { snapshot_after_bytes: 1 << 20, ..random_settings(limits, random) };
+    let settings = Settings {
+        snapshot_after_bytes: 1 << 20,
+        ..random_settings(RequestLimits::default(), random)
+    };
     let mut cluster = Cluster::with_settings(3, random.u64(..), settings, Store::default);
     cluster.expects_machine_failures = true;
     let mut scenario = Scenario { cluster, answered: Vec::new(), random };

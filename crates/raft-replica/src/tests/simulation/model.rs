@@ -12,28 +12,25 @@ use std::time::SystemTime;
 use raft_cluster::Pid;
 
 use self::request_ids::RequestIds;
-use super::Limits;
 use crate::entry::{self, LogEntry, OpenSession, Payload};
-use crate::id::{Index, LogId, MachineKind, MemberId, SessionId};
-use crate::machine::CommandOutcome;
+use crate::id::{Index, LogId, MemberId, SessionId};
 use crate::machine::codec::decode_command;
 use crate::machine::item::Item;
+use crate::machine::{CommandOutcome, RequestLimits};
 use crate::membership::{Key, Membership};
 use crate::request_id::RequestId;
 use crate::secret::{Callback, RandomFields};
-use crate::tests::journal::{Command, DELETION_INTERVAL, Record};
+use crate::tests::journal::{Command, Record};
 use crate::timestamp::Timestamp;
 
 /// The replicated state after an entry.
 #[derive(Clone)]
 pub(super) struct Model {
-    limits: Limits,
+    limits: RequestLimits,
     /// All entries so far, including those of earlier clusters.
     log: Vec<LogEntry>,
     /// All commands so far, with their indexes in the log.
     commands: Vec<(Index, ListedCommand)>,
-    /// The commands that deleted the table of request ids.
-    deletions: Vec<Index>,
     pub index: Index,
     pub time: Timestamp,
     pub membership: Arc<Membership>,
@@ -107,12 +104,11 @@ pub(super) enum Retention {
 }
 
 impl Model {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(super) fn new(limits: RequestLimits) -> Self {
         Self {
             limits,
             log: Vec::new(),
             commands: Vec::new(),
-            deletions: Vec::new(),
             index: Index::ZERO,
             time: Timestamp(0),
             membership: Arc::default(),
@@ -120,7 +116,7 @@ impl Model {
             version: 0,
             version_index: Index::ZERO,
             sessions: BTreeMap::new(),
-            request_ids: RequestIds::new(limits.requests),
+            request_ids: RequestIds::new(limits),
             journal: Vec::new(),
             alarm: None,
             calls: Vec::new(),
@@ -153,14 +149,6 @@ impl Model {
     pub(super) fn commands_after(&self, index: Index) -> Vec<ListedCommand> {
         let later = self.commands.iter().filter(|(other, _)| *other > index);
         later.map(|(_, command)| *command).collect()
-    }
-
-    /// Returns for how many of these commands a tool can know the outcome. It cannot see that `apply` deletes the table.
-    pub(super) fn predictable_commands_after(&self, index: Index) -> usize {
-        let deletion = self.deletions.iter().find(|deletion| **deletion > index);
-        let is_predictable =
-            |other: &Index| *other > index && deletion.is_none_or(|it| other <= it);
-        self.commands.iter().filter(|(other, _)| is_predictable(other)).count()
     }
 
     /// Returns each entry with its first `Entry::index`.
@@ -359,10 +347,6 @@ impl Model {
             return Outcome::NotUpgraded(self.older_than(command.required_version()));
         }
         self.record_call(Callback::Apply);
-        if self.limits.machine == MachineKind::OnDisk && self.token() % DELETION_INTERVAL == 0 {
-            self.request_ids.forget_all();
-            self.deletions.push(self.index);
-        }
         if let Command::SetAlarm(delay) = command {
             self.alarm = Some(self.time.to_system_time() + *delay);
         }

@@ -10,7 +10,6 @@ use super::corruption::{check_read_error, check_wrong_owner, corrupt_a_file};
 use super::durability::recover;
 use super::snapshots::rot_transfer;
 use super::*;
-use crate::data_directory;
 use crate::engine::ReconfigureUntil;
 use crate::engine::packet::{ClockReading, Content, Eviction, Fitness, Packet, PeerIdentity};
 use crate::id::{Index, MemberId};
@@ -45,14 +44,13 @@ enum Action {
     BackUp,
     BackUpWithBase,
     KeepDoubtfulBases,
-    Compact,
     Depose,
     /// Deposes the leader while it removes a server.
     DeposeDuringRemoval,
 }
 
 /// Each seed chooses some of these groups.
-const GROUPS: [&[Action]; 19] = {
+const GROUPS: [&[Action]; 18] = {
     use Action::*;
     [
         &[Add, Add, Remove, Replace],
@@ -71,7 +69,6 @@ const GROUPS: [&[Action]; 19] = {
         &[BackUp],
         &[BackUp, BackUpWithBase, BackUpWithBase],
         &[KeepDoubtfulBases, KeepDoubtfulBases, BackUpWithBase],
-        &[Compact, Compact, BackUp],
         &[Depose],
         &[Add, DeposeDuringRemoval],
     ]
@@ -118,14 +115,6 @@ impl Operator {
         let old_file = previous.or_else(|| self.random.choice(&self.old_files)).unwrap();
         let old_file = site.with_first_keys(old_file.clone());
         match action {
-            // A corrupt voter looks healthy until it finds the corruption. In a smaller cluster, it may be half of the voters.
-            Action::Remove
-            | Action::DeposeDuringRemoval
-            | Action::ShrinkToOne
-            | Action::ReconfigureWithOldFile
-            | Action::PromoteOrDemote
-            | Action::PromoteOrDemoteFromOldList
-                if site.has_latent_corruption() => {}
             Action::Add => self.add(site, target, None),
             Action::Remove => self.reconfigure(site, select(target, |other| other != pid)),
             Action::Replace => self.replace(site, pid, target),
@@ -171,7 +160,6 @@ impl Operator {
                 self.archive.back_up_with_base(site, pid, &mut self.random);
             }
             Action::KeepDoubtfulBases => self.archive.bases.add_doubtful(site),
-            Action::Compact => self.compact(&mut site.cluster, pid),
             Action::Depose => self.depose(site),
             Action::DeposeDuringRemoval => {
                 let removed = site.cluster.leader().filter(|_| self.random.bool()).unwrap_or(pid);
@@ -341,8 +329,8 @@ impl Operator {
         site.cluster.cut_power(pid);
         let disk = site.cluster.disk(pid).copy();
         let Some(before) = recover(&disk.copy(), member) else { return };
-        check_read_error(&disk, pid, site.cluster.machine_kind(), &mut self.random);
-        check_wrong_owner(&disk, pid, site.cluster.machine_kind(), &mut self.random);
+        check_read_error(&disk, pid, &mut self.random);
+        check_wrong_owner(&disk, pid);
         let corruption = corrupt_a_file(&disk, &mut self.random);
         match recover(&disk.copy(), member) {
             None => site.checks.borrow_mut().members.handle_loss(pid),
@@ -361,22 +349,6 @@ impl Operator {
         // The operator backs up the corrupt directory, to rescue its intact entries.
         if self.random.u8(..4) == 0 {
             self.archive.back_up(site, pid);
-        }
-    }
-
-    /// Compacts the database of a server, sometimes with a fault. The later checks show whether its data survived.
-    fn compact(&mut self, cluster: &mut Journals, pid: Pid) {
-        use crate::storage::DiskFault::{Crash, Error, Full};
-        cluster.crash(pid);
-        let disk = cluster.disk(pid).clone();
-        if let Some(fault) = [Crash, Error, Full].get(self.random.usize(..6)) {
-            disk.inject(disk.changes() + self.random.u64(..100), *fault);
-        }
-        let result = data_directory::compact(&disk.start_process());
-        trace(cluster, format_args!("operator: has compacted {pid}: {result:?}"));
-        disk.cancel_faults();
-        if self.random.bool() {
-            cluster.cut_power(pid);
         }
     }
 

@@ -121,9 +121,8 @@ fn check_outcome(
     let actual = cluster.outcome(ticket).unwrap();
     let is_correct = match (actual, &outcome) {
         (Ok(_), Outcome::Applied { command, response }) => {
-            if history.observe(cluster, ticket.server) {
-                history.check_outcome(cluster, *command as usize, ticket);
-            }
+            history.observe(cluster, ticket.server);
+            history.check_outcome(cluster, *command as usize, ticket);
             *response != Retention::Dropped
         }
         (Err(NoResponse::AlreadyApplied), Outcome::Applied { response, .. }) => {

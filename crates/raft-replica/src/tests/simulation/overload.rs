@@ -74,7 +74,7 @@ pub(super) fn block_leader(site: &mut Site, random: &mut Rng) {
 pub(super) fn wipe_during_snapshots(site: &mut Site, random: &mut Rng) {
     let members = members(site);
     let wiped = *random.choice(&members).unwrap();
-    if !site.can_lose(wiped) || site.has_latent_corruption() {
+    if !site.can_lose(wiped) {
         return;
     }
     let delay = site.cluster.settings.election_timeouts(random.u32(2..20));
@@ -100,39 +100,6 @@ pub(super) fn wipe_during_snapshots(site: &mut Site, random: &mut Rng) {
         let has_state = site.cluster.process(wiped).unwrap().applied > Index::ZERO;
         has_state && site.membership().unwrap().has_listed_role(id)
     });
-    end_overload(site);
-}
-
-/// Lets a wiped server rejoin with a checkpoint from inside a batch. `history` fails if it repeats a command.
-///
-/// A server sends such a checkpoint only between a restart and its next checkpoint, so a query prolongs that time.
-pub(super) fn rejoin_inside_batch(site: &mut Site, random: &mut Rng) {
-    let Some(leader) = site.cluster.leader() else { return };
-    let members = members(site);
-    let wiped = *random.choice(&members).unwrap();
-    let is_on_disk = site.cluster.machine_kind() == MachineKind::OnDisk;
-    if !is_on_disk || wiped == leader || !site.can_lose(wiped) || site.has_latent_corruption() {
-        return;
-    }
-    trace(&site.cluster, format_args!("overload: {wiped} rejoins inside a batch"));
-    let file = site.with_real_urls(site.membership().unwrap().target.clone());
-    site.wipe(wiped);
-    let before = site.cluster.raft(leader).unwrap().log().last().index;
-    clients::rewrite_rows(site, leader, clients::ROWS);
-    let has_applied = |cluster: &Journals| {
-        cluster.process(leader).is_none_or(|process| process.applied > before + 1)
-    };
-    site.cluster.run_until(site.cluster.settings.election_timeouts(4), has_applied);
-
-    for &pid in members.iter().filter(|pid| **pid != wiped) {
-        site.cluster.kill(pid);
-        site.cluster.server(pid).blocked_until = Duration::MAX;
-        site.cluster.supervise(pid);
-    }
-    site.restart_with(wiped, &file);
-    let has_state =
-        |cluster: &Journals| cluster.process(wiped).is_none_or(|it| it.applied > Index::ZERO);
-    site.cluster.run_until(site.cluster.settings.election_timeouts(30), has_state);
     end_overload(site);
 }
 

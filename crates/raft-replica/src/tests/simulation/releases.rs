@@ -17,8 +17,7 @@ impl Releases {
         let is_active = random.u8(..4) == 0;
         for pid in cluster.pids().into_iter().filter(|_| is_active && random.u8(..4) != 0) {
             cluster.kill(pid);
-            cluster.server(pid).program =
-                Some(Journal::<0>::program(cluster.machine_kind(), record));
+            cluster.server(pid).program = Some(Journal::<0>::program(record));
             cluster.start(pid);
         }
         Self { random, is_active }
@@ -29,7 +28,7 @@ impl Releases {
         let Some(pid) = self.random.choice(cluster.pids()).filter(|_| self.is_active) else {
             return;
         };
-        let old_program = Journal::<0>::program(cluster.machine_kind(), &site.record);
+        let old_program = Journal::<0>::program(&site.record);
         // A machine that the operator just set up may get an outdated program.
         if cluster.raft(pid).is_some_and(|raft| raft.durable() == Index(0))
             && self.random.u8(..4) == 0

@@ -1,4 +1,4 @@
-//! Restores that go wrong: next to a working cluster, or with programs of both kinds.
+//! Restores next to a working cluster, and restores without the state.
 //!
 //! These scenarios create clusters of their own, since the other checks assume that only one cluster runs.
 
@@ -12,7 +12,7 @@ use crate::machine::Entry;
 use crate::tests::journal::Command;
 
 /// A stray server must answer no stale read, and must admit no server while it reaches the real cluster.
-pub(super) fn restore_next_to_a_cluster(limits: Limits, random: &mut Rng) {
+pub(super) fn restore_next_to_a_cluster(limits: RequestLimits, random: &mut Rng) {
     let record = Record::default();
     let mut cluster = three_or_more_servers(random, &record, limits);
     let history = Rc::<RefCell<History>>::default();
@@ -86,15 +86,10 @@ fn disturb(cluster: &mut Journals, stray: Pid, victim: Pid, random: &mut Rng) {
     cluster.start(victim);
 }
 
-/// The new cluster must continue above the old one's index, and must admit no server that still runs the old program.
-pub(super) fn move_to_the_other_kind(limits: Limits, random: &mut Rng) {
-    let new_kind = limits.machine;
-    let old_kind = match new_kind {
-        MachineKind::InMemory => MachineKind::OnDisk,
-        MachineKind::OnDisk => MachineKind::InMemory,
-    };
+/// The new cluster must continue above the index and the time of the old one.
+pub(super) fn restore_without_state(limits: RequestLimits, random: &mut Rng) {
     let record = Record::default();
-    let mut old = three_or_more_servers(random, &record, Limits { machine: old_kind, ..limits });
+    let mut old = three_or_more_servers(random, &record, limits);
     let old_entry = append(&mut old, Pid::new(1), &record);
     let backup = back_up(&mut old, Pid::new(1));
     record.lock().clear();
@@ -103,25 +98,12 @@ pub(super) fn move_to_the_other_kind(limits: Limits, random: &mut Rng) {
     let mut pids = cluster.pids();
     random.shuffle(&mut pids);
     let first = pids[0];
-    let forgotten = &pids[random.usize(1..pids.len())..];
     for &pid in &pids {
         cluster.wipe(pid);
     }
-    for &pid in forgotten {
-        cluster.server(pid).program = Some(Journal::<1>::program(old_kind, &record));
-    }
-    let options = RestoreOptions::new().without_state(new_kind).time(RestoreTime::Keep);
+    let options = RestoreOptions::new().without_state().time(RestoreTime::Keep);
     cluster.prepare_restore(first, &backup, options).unwrap().commit().unwrap();
     for &pid in &pids {
-        cluster.start(pid);
-    }
-    cluster.run(cluster.settings.election_timeouts(random.u32(..16)));
-
-    for &pid in forgotten {
-        let member = cluster.raft(first).unwrap().log().membership().member_at(pid);
-        assert_eq!(member, None, "server {pid} has joined with the other kind");
-        cluster.wipe(pid);
-        cluster.server(pid).program = None;
         cluster.start(pid);
     }
     await_voters(&mut cluster, &pids);
@@ -129,7 +111,11 @@ pub(super) fn move_to_the_other_kind(limits: Limits, random: &mut Rng) {
     assert!(new_entry.index > old_entry.index && new_entry.time >= old_entry.time);
 }
 
-pub(super) fn three_or_more_servers(random: &mut Rng, record: &Record, limits: Limits) -> Journals {
+pub(super) fn three_or_more_servers(
+    random: &mut Rng,
+    record: &Record,
+    limits: RequestLimits,
+) -> Journals {
     let mut files = std::iter::repeat_with(|| random_file(random));
     let file = files.find(|file| file.len() >= 3 && listed_voters(file).count() == file.len());
     random_cluster(&file.unwrap(), limits, record, random)

@@ -84,12 +84,6 @@ impl Safety {
         self.committed.get(id.index.0 as usize - 1).is_some_and(|committed| committed.id == id)
     }
 
-    /// Returns the committed batch that contains a command. Otherwise returns the id as it is.
-    pub(super) fn whole_entry(&self, id: LogId) -> LogId {
-        let committed = self.committed.get(id.index.0 as usize - 1).map(|committed| committed.id);
-        committed.filter(|whole| whole.term == id.term).unwrap_or(id)
-    }
-
     /// Returns the entry after an index, if it is committed.
     pub(super) fn committed_after(&self, index: Index) -> Option<&LogEntry> {
         let next = self.committed.get(index.0 as usize)?;

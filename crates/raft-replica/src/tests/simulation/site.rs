@@ -98,11 +98,6 @@ impl Checks {
         Some(model)
     }
 
-    /// A start reads only a few pages of a database, so a member can run for a while after the operator corrupted it.
-    pub(super) fn may_have_latent_corruption(&self, cluster: &Journals, member: MemberId) -> bool {
-        cluster.machine_kind() == MachineKind::OnDisk && self.members.is_lost(member)
-    }
-
     fn run(&mut self, cluster: &Journals, pid: Pid, packets: &mut Vec<(Pid, Packet)>) {
         let raft = cluster.raft(pid).unwrap();
         self.members.exclude_broken_promises(raft, packets);
@@ -114,7 +109,7 @@ impl Checks {
         self.safety.check(cluster, pid, raft);
         self.advance_model();
         self.protocol.check(cluster, pid, packets);
-        if self.rotten != Some(pid) && !self.may_have_latent_corruption(cluster, raft.id()) {
+        if self.rotten != Some(pid) {
             self.durability.check(cluster, pid, raft, packets);
         }
         if cluster.servers[&pid].program.is_some() {
@@ -244,37 +239,9 @@ impl Site {
             let pid_of = |id: &MemberId| membership.members[id].pid;
             let is_lost = |id: &MemberId| checks.members.is_lost(*id) || pid_of(id) == pid;
             let stays = |id: &MemberId| !is_lost(id) && membership.has_listed_role(*id);
-            // An applicant takes the corruption of its database into the cluster.
-            let is_corrupt = |other: &Pid| {
-                let Some(id) = checks.members.at(*other) else { return false };
-                let is_on_disk = self.cluster.machine_kind() == MachineKind::OnDisk;
-                is_on_disk && (*other == pid || checks.members.is_lost(id))
-            };
             let lost = membership.members.keys().copied().filter(is_lost).count();
-            let corrupt_applicants = membership.joining().filter(is_corrupt).count();
-            membership.voters().filter(stays).count() > lost + corrupt_applicants
+            membership.voters().filter(stays).count() > lost
         })
-    }
-
-    /// Returns whether the changes that are in no log yet would leave a majority without this server.
-    ///
-    /// The leader does not shrink a cluster onto a wiped server, but it cannot see latent corruption.
-    pub(super) fn can_lose_after_requested_changes(&self, pid: Pid) -> bool {
-        let Checks { members, safety, .. } = &*self.checks.borrow();
-        let is_lost =
-            |other: &Pid| *other == pid || members.at(*other).is_some_and(|id| members.is_lost(id));
-        let targets = members.requested_targets(&self.cluster, safety.memberships());
-        targets.into_iter().all(|target| {
-            let (lost, sound): (Vec<Pid>, Vec<Pid>) = listed_voters(target).partition(is_lost);
-            lost.is_empty() || sound.len() > lost.len()
-        })
-    }
-
-    /// Returns whether a member runs that may give up its directory at any later time.
-    pub(super) fn has_latent_corruption(&self) -> bool {
-        let checks = self.checks.borrow();
-        let mut members = self.cluster.pids().into_iter().filter_map(|pid| checks.members.at(pid));
-        members.any(|member| checks.may_have_latent_corruption(&self.cluster, member))
     }
 
     pub(super) fn wipe(&mut self, pid: Pid) {

@@ -8,29 +8,20 @@ use crate::tests::journal::{Command, Flaw};
 /// How many commands of ballast fit into the reserve of one member.
 const COMMANDS_PER_RESERVE: usize = 4;
 
-/// A command and a checkpoint write several pages each, however small the cache is. A reserve of fewer than 32 pages may not
-/// hold them, whereas that in production holds 65,536. The guide to disks states this limit for a single command.
-const MIN_DATABASE_RESERVE: u64 = 128 << 10;
-
 /// Checks that the cluster refuses commands in time, that a deletion passes, and that normal work resumes.
 pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     let membership = site.membership().unwrap();
     let settings = site.cluster.settings.clone();
     // In production, the reserve covers the commands in flight.
     let in_flight = (2 * settings.raft.max_inflight_bytes).max(2_048);
-    if settings.reserve_bytes_per_member < in_flight || site.has_latent_corruption() {
-        return;
-    }
-    let is_on_disk = site.cluster.machine_kind() == MachineKind::OnDisk;
-    if is_on_disk && settings.database_reserve_bytes < MIN_DATABASE_RESERVE {
+    if settings.reserve_bytes_per_member < in_flight {
         return;
     }
     let members: Vec<Pid> = membership.target.keys().copied().collect();
     let used = members.iter().map(|pid| site.cluster.disk(*pid).used_space()).max().unwrap();
-    let reserve = settings.reserve_bytes(&membership) + settings.database_reserve_bytes as usize;
+    let reserve = settings.reserve_bytes(&membership);
     let size = 3 * used + reserve * random.usize(4..8);
-    let fails_snapshots =
-        site.cluster.machine_kind() == MachineKind::InMemory && random.u8(..3) == 0;
+    let fails_snapshots = random.u8(..3) == 0;
     trace(
         &site.cluster,
         format_args!(
@@ -77,8 +68,7 @@ pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
 
 /// Returns the size of the commands that fill the disks.
 pub(super) fn ballast_bytes(settings: &Settings) -> usize {
-    let reserve = settings.reserve_bytes_per_member + settings.database_reserve_bytes as usize / 16;
-    reserve / COMMANDS_PER_RESERVE
+    settings.reserve_bytes_per_member / COMMANDS_PER_RESERVE
 }
 
 /// Leaves a finite amount of free space on the disks that the operator enlarged, so that they fill up again.
@@ -90,25 +80,16 @@ fn limit_enlarged_disks(cluster: &Journals, members: &[Pid], free_bytes: usize) 
     }
 }
 
-/// Helps the followers that a deletion cannot reach. They used up the reserve of their logs while a quorum had space,
-/// fell behind and lack the space for a second database, or keep stopping because their database cannot grow.
+/// Helps the followers that a deletion cannot reach, because they used up the reserve of their logs
+/// while a quorum had space.
 pub(super) fn relieve_exhausted_followers(cluster: &mut Journals) {
     for pid in cluster.pids() {
-        let Some(status) = cluster.status(pid) else { continue };
-        let drops_entries = cluster.problem_kind(pid) == Some(ConditionKind::LogFull);
-        let drops_database = status.has(ConditionKind::NoSpaceForTransfer)
-            && status.has(ConditionKind::TransferFailed);
-        if drops_entries || drops_database || stops_behind_a_quorum(cluster, pid) {
+        if cluster.process(pid).is_some()
+            && cluster.problem_kind(pid) == Some(ConditionKind::LogFull)
+        {
             relieve(cluster, pid);
         }
     }
-}
-
-/// Returns whether a server has stopped for lack of space, and a quorum has since committed entries without it.
-fn stops_behind_a_quorum(cluster: &Journals, pid: Pid) -> bool {
-    let Some(Exit::MachineFailed(cause)) = cluster.servers[&pid].exits.last() else { return false };
-    let (Some(leader), Some(raft)) = (cluster.leader(), cluster.raft(pid)) else { return false };
-    cause.contains("no storage space") && cluster.committed(leader) > raft.log().last().index
 }
 
 fn relieve(cluster: &mut Journals, pid: Pid) {

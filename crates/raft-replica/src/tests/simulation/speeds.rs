@@ -13,7 +13,7 @@ const IMPORT: u32 = 120;
 /// split vote, the lag that flow control allows, and the commands that the clients have in flight.
 const FAILOVER: u32 = 20;
 
-pub(super) fn run(limits: Limits, random: &mut Rng) {
+pub(super) fn run(limits: RequestLimits, random: &mut Rng) {
     let mut site = new_site(limits, random);
     let pids = site.cluster.pids();
     await_voters(&mut site.cluster, &pids);
@@ -45,7 +45,7 @@ pub(super) fn run(limits: Limits, random: &mut Rng) {
 }
 
 /// Returns three to five voters with ample logs, on a quick network.
-fn new_site(limits: Limits, random: &mut Rng) -> Site {
+fn new_site(limits: RequestLimits, random: &mut Rng) -> Site {
     let record = Record::default();
     let tiny = random_settings(limits, random);
     let usual = Settings::default();
@@ -55,8 +55,8 @@ fn new_site(limits: Limits, random: &mut Rng) -> Site {
         ..tiny
     };
     let file = file((1..=random.u32(3..=5)).map(Pid::new));
-    let program = Journal::<1>::program(limits.machine, &record);
-    let mut cluster = Cluster::with_program(&file, random.u64(..), settings, program);
+    let mut cluster =
+        Cluster::with_file(&file, random.u64(..), settings, Journal::factory(&record));
     cluster.network.delay = Duration::from_micros(100 << random.u8(..6));
     Site::new(cluster, Checks::new(Model::new(limits)), record, EPOCH, Pid::new(1))
 }

@@ -18,13 +18,11 @@ macro_rules! program {
     };
 }
 
-program!(invoices, "invoices/main.rs");
 program!(shop, "shop/main.rs");
 program!(tutorial, "../tutorial/main.rs");
 
 fn main() -> ExitCode {
     match env::var("RECIPE").as_deref() {
-        Ok("invoices") => invoices::run(),
         Ok("shop") => shop::run(),
         Ok("tutorial") => tutorial::run(),
         other => panic!("RECIPE names no program: {other:?}"),

@@ -26,8 +26,8 @@ pub struct Cluster {
     servers: harness::Cluster,
     /// The file to which the workers append their mails.
     inbox: &'static str,
-    /// A backup from before the first command. A database on such a small disk takes a checkpoint every few seconds, so a
-    /// later backup contains all commands only if it continues this one.
+    /// A backup from before the first command. A server may have taken a snapshot since, so a later
+    /// backup contains all commands only if it continues this one.
     base: Vec<u8>,
 }
 

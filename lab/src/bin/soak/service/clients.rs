@@ -34,6 +34,9 @@ const WRITER_PAUSES: [Duration; 5] =
 /// Each read includes a random counter of at most this age.
 const READ_AGE_NANOS: i64 = 1_000_000_000;
 
+/// The padding of each command has a random size below this.
+const MAX_PADDING_BYTES: usize = 2 << 10;
+
 pub struct Clients {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<Result<()>>>,
@@ -41,7 +44,6 @@ pub struct Clients {
 
 #[derive(Default)]
 struct Shared {
-    max_padding_bytes: usize,
     history: Mutex<History>,
     is_stopping: AtomicBool,
     not_applied: AtomicU64,
@@ -50,12 +52,8 @@ struct Shared {
 }
 
 impl Clients {
-    pub fn start(
-        server_urls: &[String],
-        proxy_urls: &[String],
-        max_padding_bytes: usize,
-    ) -> Result<Self> {
-        let shared = Arc::new(Shared { max_padding_bytes, ..Shared::default() });
+    pub fn start(server_urls: &[String], proxy_urls: &[String]) -> Result<Self> {
+        let shared = Arc::new(Shared::default());
         let mut clients = Self { shared, threads: Vec::new() };
         let mut writer = 0;
         for urls in [server_urls, proxy_urls] {
@@ -135,7 +133,7 @@ impl Shared {
     fn write_one(&self, client: &Client, writer: u32, number: u32) -> Result<()> {
         let begun = now()?;
         let add = Add { key: Key::at(begun), writer, number };
-        let padding = vec![b' '; fastrand::usize(..self.max_padding_bytes)];
+        let padding = vec![b' '; fastrand::usize(..MAX_PADDING_BYTES)];
         let command = (add, Bytes::from(padding));
         self.history.lock().record(Record::Invoked { add, begun });
 

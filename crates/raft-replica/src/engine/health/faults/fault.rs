@@ -2,7 +2,6 @@
 
 use raft_cluster::Pid;
 
-use crate::id::MachineKind;
 use crate::status::{Condition, ConditionKind};
 
 /// An observation that explains why a server cannot talk to another one.
@@ -72,8 +71,6 @@ pub(crate) enum PeerFault {
         /// The [`VERSION`](crate::StateMachine::VERSION) of the peer's program.
         program: u32,
     },
-    /// The peer asks to join, but its program runs the other kind of state machine (in memory or on disk).
-    OtherMachine { own: MachineKind, peer: MachineKind },
 }
 
 impl ConnectivityFault {
@@ -128,12 +125,6 @@ impl PeerFault {
             Self::TooOld { cluster, program } => {
                 let predicate = format!(
                     "cannot join, since its program has version {program}: start version {cluster} or later there"
-                );
-                return (Kind::IncompatibleProgram, predicate);
-            }
-            Self::OtherMachine { own, peer } => {
-                let predicate = format!(
-                    "has {peer}, but this server has {own}: all servers of a cluster need the same kind"
                 );
                 return (Kind::IncompatibleProgram, predicate);
             }

@@ -3,7 +3,6 @@
 //! The second release of a job queue follows each row, and passes `upgrade_from`. With any single mistake, it fails.
 
 mod commands;
-mod tables;
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! With a generator of ordinary commands, the simulations find poison commands and report the shortest one.
+//! With a generator of ordinary commands, the simulation finds poison commands and reports the shortest one.
 
 use std::cell::Cell;
 
@@ -70,12 +70,13 @@ impl StateMachine for Jobs {
     }
 }
 
-fn in_memory() -> Simulation<Jobs> {
+fn simulation() -> Simulation<Jobs> {
     Simulation::new(|| Jobs { shards: 1 }, |_, random| ordinary_command(random))
 }
 
 /// Checks the commands of each report, without their times. Small numbers are as short as zero, so they stay random.
-fn assert_finds_each_bug(run: impl Fn() -> Result<(), Failure>) {
+#[test]
+fn finds_each_poison_command() {
     let expected: [(Bug, &[&str]); 6] = [
         (Bug::OverflowsTime, &[r#"Enqueue { name: "", delay_s: "#]),
         (Bug::DividesByZero, &[", parts: 0 }"]),
@@ -86,7 +87,7 @@ fn assert_finds_each_bug(run: impl Fn() -> Result<(), Failure>) {
     ];
     for (bug, commands) in expected {
         BUG.set(Some(bug));
-        let Err(failure) = run() else { panic!("{bug:?} is not found") };
+        let Err(failure) = simulation().run() else { panic!("{bug:?} is not found") };
         assert_eq!(failure.check, Check::Panic.to_string());
         assert!(failure.details.contains("extreme variants"), "{failure}");
         assert_eq!(failure.entries.len(), commands.len(), "{failure}");
@@ -97,61 +98,20 @@ fn assert_finds_each_bug(run: impl Fn() -> Result<(), Failure>) {
 }
 
 #[test]
-fn finds_each_poison_command_in_memory() {
-    assert_finds_each_bug(|| in_memory().run());
-}
-
-#[test]
 fn variants_that_check_refuses_are_not_applied() {
     BUG.set(Some(Bug::DividesByZero));
     let check = |command: &Command| match command {
         Command::Split { parts: 0, .. } => Err("there must be a part".to_owned()),
         _ => Ok(()),
     };
-    in_memory().check(check).seeds(0..20).run().unwrap();
+    simulation().check(check).seeds(0..20).run().unwrap();
 }
 
 #[test]
 fn invariants_need_not_hold_for_variants() {
-    in_memory()
+    simulation()
         .invariant("there are few shards", |jobs| jobs.shards < 9)
         .seeds(0..20)
         .run()
         .unwrap();
-}
-
-mod on_disk {
-    use redb::{ReadableTable, TableDefinition, WriteTransaction};
-
-    use super::*;
-    use crate::disk::{DiskMachine, OnDisk};
-    use crate::testing::DiskSimulation;
-
-    const SHARDS: TableDefinition<(), u16> = TableDefinition::new("shards");
-
-    struct StoredJobs;
-
-    impl DiskMachine for StoredJobs {
-        type Command = Command;
-        type Response = String;
-
-        fn apply(
-            tx: &WriteTransaction,
-            command: Command,
-            entry: &Entry,
-        ) -> Result<String, redb::Error> {
-            let mut table = tx.open_table(SHARDS)?;
-            let mut jobs = Jobs { shards: table.get(())?.map_or(1, |shards| shards.value()) };
-            let response = jobs.apply(command, entry);
-            table.insert((), jobs.shards)?;
-            Ok(response)
-        }
-    }
-
-    #[test]
-    fn finds_each_poison_command() {
-        let machine = OnDisk::<StoredJobs>::new().table(SHARDS);
-        let simulation = DiskSimulation::new(machine, |_, random| ordinary_command(random));
-        assert_finds_each_bug(|| simulation.run());
-    }
 }

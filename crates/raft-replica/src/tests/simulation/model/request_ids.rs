@@ -100,12 +100,6 @@ impl RequestIds {
         self.known.insert(id, first);
     }
 
-    /// Follows a machine on disk that deletes the table.
-    pub(super) fn forget_all(&mut self) {
-        self.floor = self.floor.max(self.known.keys().next_back().copied());
-        self.known.clear();
-    }
-
     /// Follows a restore that drops commands.
     pub(super) fn raise_floor(&mut self, floor: Option<RequestId>) {
         self.floor = self.floor.max(floor);

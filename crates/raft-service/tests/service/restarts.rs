@@ -1,4 +1,4 @@
-//! A service whose state is on disk: the example `documents`.
+//! A service keeps its state when its processes end.
 
 use harness::http::{await_watchers, command, post, query, watch};
 use harness::{Server, Site, example};
@@ -22,7 +22,6 @@ fn documents_and_request_ids_survive_a_crash_of_all_servers() {
     assert_eq!(command(&put("a", "second")).send(url).ok(), json!({"existed": true}));
     command(&put("b", "deleted")).send(url).ok();
     command(&json!({"Delete": {"key": "b"}})).send(url).ok();
-    assert_eq!(command(&put("", "no key")).send(url).problem(), "400 refused no");
 
     drop(servers);
     for server in &start(&site, [1, 2, 3]) {
@@ -30,25 +29,6 @@ fn documents_and_request_ids_survive_a_crash_of_all_servers() {
         assert_eq!(query(&get_a).send(&server.url).ok(), json!("second"));
         assert_eq!(query(&json!("Count")).send(&server.url).ok(), json!(1));
     }
-}
-
-#[test]
-fn a_range_comes_in_pages() {
-    let site = Site::with_clients(1);
-    let [server] = start(&site, [1]);
-    let url = &server.url;
-    let large = "x".repeat(300_000);
-    for (key, value) in [("a", "1"), ("b", &large), ("c", "3"), ("d", "4")] {
-        command(&put(key, value)).send(url).ok();
-    }
-    let page = |range: Value| query(&json!({"Range": range})).send(url).ok();
-
-    let first = page(json!({"from": "", "to": "d"}));
-    assert_eq!(first, json!({"documents": {"a": "1", "b": large}, "next": "c"}));
-    let second = page(json!({"from": "c", "to": "d"}));
-    assert_eq!(second, json!({"documents": {"c": "3"}, "next": null}));
-    assert_eq!(page(json!({"from": "c"}))["documents"], json!({"c": "3", "d": "4"}));
-    assert_eq!(page(json!({"from": "d", "to": "a"}))["documents"], json!({}));
 }
 
 fn start<const N: usize>(site: &Site, pids: [u32; N]) -> [Server; N] {
