@@ -10,6 +10,10 @@
 //!
 //! A worker may also die after it has done a job and before its result arrives. Such a job runs
 //! twice, so jobs must be idempotent.
+//!
+//! To let the example end, a worker exits as soon as the broker is gone, and the broker when the
+//! client has left. In production, both would keep running, and so outlast an outage or a late
+//! start. The client would ask again after an error.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;

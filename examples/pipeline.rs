@@ -7,7 +7,8 @@
 //! ```
 //!
 //! The servers are threads here, and would be processes in production. They may start in any order.
-//! A worker that crashes loses the jobs in its inbox: the example `broker` survives that.
+//! A worker that crashes loses the jobs in its inbox: the example `broker` survives that. A server
+//! that is cut off while the source leaves cannot tell that from an outage, and keeps waiting.
 
 use std::error::Error;
 use std::thread;

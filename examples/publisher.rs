@@ -54,14 +54,15 @@ fn subscribe_one_after_the_other(config: &Config) {
     }
 }
 
-/// Publishes a vote every millisecond, and answers questions, until the last subscriber has left.
+/// Publishes a vote every millisecond, and answers questions, until all subscribers have left.
 ///
 /// One thread does both, so each snapshot contains exactly the votes up to its version.
 fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
     let asker = server.asker();
     let ticks = tick(Duration::from_millis(1));
     let mut tally = Tally::default();
-    loop {
+    let mut subscribers = Vec::from(SUBSCRIBERS);
+    while !subscribers.is_empty() {
         select! {
             recv(ticks) -> _ => {
                 let vote = if tally.version % 3 == 0 { "tea" } else { "coffee" };
@@ -78,12 +79,13 @@ fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
             }
             // The other events are mostly votes that return, which the snapshots make up for.
             recv(server.events()) -> event => {
-                if matches!(event?, Event::Left { peer, .. } if SUBSCRIBERS.ends_with(&[peer])) {
-                    return Ok(());
+                if let Event::Left { peer, .. } = event? {
+                    subscribers.retain(|subscriber| *subscriber != peer);
                 }
             }
         }
     }
+    Ok(())
 }
 
 /// Follows the publisher for a hundred votes.
