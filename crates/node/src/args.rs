@@ -20,7 +20,7 @@ use raft_config_edit::Keygen;
 /// SIGHUP makes a server read its configuration and its secret key again. The server reports the
 /// changes. If either file is invalid, it reports the error and changes nothing.
 #[derive(Debug, Parser)]
-#[command(name = "node", version = VERSION.as_str())]
+#[command(name = "node", version = VERSION.as_str(), max_term_width = 100)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(
     after_help = "Exit status: 0 if all messages were acknowledged, 1 if some were not or a \

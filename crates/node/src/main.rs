@@ -14,9 +14,11 @@ mod signals;
 mod supervisor;
 mod threads;
 
+use std::io::ErrorKind;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
+use raft_cluster::ConfigError;
 use raft_config_edit::{NextStep, OutputError};
 use raft_process::STDERR;
 
@@ -27,6 +29,9 @@ fn main() -> ExitCode {
     let exit = match Args::from_command_line() {
         Ok(args) => run(&args).unwrap_or_else(|error| {
             warn(format_args!("{error:#}"));
+            if lacks_configuration(&error) {
+                warn("name a configuration with --config FILE, or try --demo, which needs none");
+            }
             if error.is::<OutputError>() { Exit::Incomplete } else { Exit::CannotStart }
         }),
         Err(error) if error.use_stderr() => {
@@ -49,6 +54,13 @@ fn run(args: &Args) -> Result<Exit> {
         Mode::All => supervisor::run(args),
         Mode::Demo => demo::run(),
         Mode::Keygen(keygen) => raft_config_edit::run(keygen, key_advice).map(|()| Exit::Success),
+    }
+}
+
+fn lacks_configuration(error: &anyhow::Error) -> bool {
+    match error.downcast_ref() {
+        Some(ConfigError::Read { source, .. }) => source.kind() == ErrorKind::NotFound,
+        _ => false,
     }
 }
 

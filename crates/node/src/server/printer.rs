@@ -80,13 +80,14 @@ impl Printer {
 
     /// Prints the last line, and reports an error of stdout.
     pub fn stopped(mut self, report: &ShutdownReport) -> Exit {
-        let counts = [
-            ("sent", json!(report.stats.messages_sent)),
-            ("received", json!(report.stats.messages_received)),
-            ("undelivered", json!(report.undelivered())),
-        ];
-        let text = counts.each_ref().map(|(name, count)| format!("{count} {name}")).join(", ");
-        self.print(format!("server {} has stopped: {text}", self.pid), "stopped", &counts);
+        let received = report.stats.messages_received;
+        let undelivered = report.undelivered();
+        let pid = self.pid;
+        self.print(
+            format!("server {pid} has stopped: {received} received, {undelivered} undelivered"),
+            "stopped",
+            &[("received", json!(received)), ("undelivered", json!(undelivered))],
+        );
         self.stdout.finish()
     }
 

@@ -23,7 +23,7 @@ fn five_servers_receive_the_broadcasts_of_the_others() {
         senders.sort_unstable();
         let others = FIVE.iter().filter(|&&other| other != pid);
         assert_eq!(senders, others.map(|other| format!("peer {other}")).collect::<Vec<_>>());
-        let last = format!("server {pid} has stopped: 4 sent, 4 received, 0 undelivered");
+        let last = format!("server {pid} has stopped: 4 received, 0 undelivered");
         assert_eq!(lines.last(), Some(&&*last));
     }
 }
@@ -48,8 +48,7 @@ fn each_line_of_json_names_its_server() {
             ));
             assert!(up.is_some() && up < message, "server {pid}, peer {peer}: {lines:#?}");
         }
-        let last =
-            format!(r#"{{"event":"stopped","pid":{pid},"sent":4,"received":4,"undelivered":0}}"#);
+        let last = format!(r#"{{"event":"stopped","pid":{pid},"received":4,"undelivered":0}}"#);
         assert_eq!(lines[0], format!(r#"{{"event":"listening","pid":{pid},"url":"{url}"}}"#));
         assert_eq!(lines.last(), Some(&last));
     }

@@ -42,6 +42,14 @@ fn a_wrong_configuration_is_named_with_its_cause() {
 }
 
 #[test]
+fn a_missing_configuration_leads_to_the_options_that_help() {
+    let site = Site::empty();
+    for mode in ["--pid 1", "--all"] {
+        site.refuses(mode, "--config FILE, or try --demo");
+    }
+}
+
+#[test]
 fn a_port_in_use_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
