@@ -72,6 +72,15 @@ pub use place::ConfigPlace;
 ///
 /// A server with the url `ipc:///path` also creates and locks the file `/path.lock`. No other
 /// server can use that path.
+///
+/// # Host names
+///
+/// The url of a server can contain a host name. The server does not look up its own name, but
+/// [listens](Self::listen) on all addresses of its machine.
+///
+/// Each attempt to connect to a peer runs on a thread of its own, so a slow DNS server delays neither other peers nor
+/// the shutdown. The server first tries the address where it last reached the peer. In case the peer moved, it then
+/// looks up the name and tries all its addresses in turn, IPv4 first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     pids: Vec<Pid>,

@@ -73,6 +73,12 @@ pub(crate) fn list(pids: &[Pid]) -> String {
 /// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations are unordered, and the
 /// number that `Display` shows is opaque.
 ///
+/// A [`reply`](crate::Envelope::reply) goes only to the process that asked, and
+/// [`for_incarnation`](crate::Envelope::for_incarnation) does the same for any envelope. If the peer
+/// has restarted in the meantime, such an envelope returns. The events about a process name its
+/// incarnation too, and [`Event`](crate::Event#events-and-envelopes) shows how to combine the two
+/// channels safely.
+///
 /// ```
 /// use std::collections::HashMap;
 /// use raft_cluster::{Envelope, Incarnation, Pid};

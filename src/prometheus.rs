@@ -23,10 +23,8 @@
 //!
 //! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label `peer`, its pid, and
 //! disappear when the peer is removed from the configuration. The series of a time (`last_heard`, `rtt`) is absent
-//! until that time is known. [`messaging/monitoring.md`] in the book lists the metrics, along with alert
+//! until that time is known. `messaging/monitoring.md` in the book lists the metrics, along with alert
 //! rules.
-//!
-#![doc = concat!("[`messaging/monitoring.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/messaging/monitoring.md")]
 
 // The Prometheus project maintains this crate itself. Its collectors read numbers that are counted
 // elsewhere, and it needs no global registry.

@@ -87,7 +87,7 @@ pub struct PeerStats {
     /// The age of the oldest message that is queued or in flight, since it was taken from its
     /// outbox. `None` if there is no such message.
     pub oldest_unacknowledged: Option<Duration>,
-    /// The bytes that are queued or in flight in the fullest [stream](crate#backpressure) to the
+    /// The bytes that are queued or in flight in the fullest [stream](crate::Server#streams) to the
     /// peer. Each batch of small messages and each large message counts 128 bytes more.
     pub window_bytes: u64,
     /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the stream block. This is

@@ -40,31 +40,22 @@
 //!
 //! # Where to go next
 //!
-//! The book is in the folder `docs/` of the repository. [`concepts/guarantees.md`] there says what you can rely on.
+//! The book is in the folder `docs/` of the repository. `concepts/guarantees.md` there says what you can rely on.
 //!
 //! | to | use | page of the book |
 //! |---|---|---|
-//! | model your state | [`StateMachine`], [`Entry`] | [`writing/state-machine.md`] |
-//! | run a server, wait for changes, and retry safely | [`Replica`], [`Builder`], [`RequestId`] | [`writing/embedding.md`] |
-//! | let leases expire | [`StateMachine::deadline`] | [`writing/time.md`] |
-//! | follow every change | [`Feed`] | [`writing/feeds.md`] |
-//! | find mistakes in a state machine | the module and feature `testing` | [`writing/testing.md`] |
-//! | upgrade a running cluster | [`StateMachine::VERSION`] | [`writing/changing.md`] |
-//! | monitor it | [`Status`], and the features `prometheus` and `tracing` | [`operating/monitoring.md`] |
+//! | model your state | [`StateMachine`], [`Entry`] | `writing/state-machine.md` |
+//! | run a server, wait for changes, and retry safely | [`Replica`], [`Builder`], [`RequestId`] | `writing/embedding.md` |
+//! | let leases expire | [`StateMachine::deadline`] | `writing/time.md` |
+//! | follow every change | [`Feed`] | `writing/feeds.md` |
+//! | find mistakes in a state machine | the module and feature `testing` | `writing/testing.md` |
+//! | upgrade a running cluster | [`StateMachine::VERSION`] | `writing/changing.md` |
+//! | monitor it | [`Status`], and the features `prometheus` and `tracing` | `operating/monitoring.md` |
 //!
 //! Servers that talk to each other without keys (unauthenticated and unencrypted) need the default feature `zmq`, which
 //! compiles libzmq. Servers with keys use TLS instead, and need only the feature `tls`.
 //!
 //! The library is tested on Linux, is untested on macOS, and does not build on Windows.
-//!
-#![doc = concat!("[`concepts/guarantees.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/concepts/guarantees.md")]
-#![doc = concat!("[`writing/state-machine.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/state-machine.md")]
-#![doc = concat!("[`writing/embedding.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/embedding.md")]
-#![doc = concat!("[`writing/time.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/time.md")]
-#![doc = concat!("[`writing/feeds.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/feeds.md")]
-#![doc = concat!("[`writing/testing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/testing.md")]
-#![doc = concat!("[`writing/changing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/changing.md")]
-#![doc = concat!("[`operating/monitoring.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/operating/monitoring.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(
     // A panic in a thread of the library would end the server. Return an error instead.
@@ -132,6 +123,11 @@ pub use status::{
     Capability, CheckError, ClusterStatus, Condition, ConditionKind, MemberStatus, PeerStatus,
     Plan, ReconfigureError, Role, ServerReport, ServerStatus, Severity, Status, Step,
 };
+
+/// Tests the examples on the front page of the repository, one of which uses this crate.
+#[cfg(doctest)]
+#[doc = include_str!("../../../README.md")]
+struct FrontPage;
 
 /// Tests the example in the chapter on embedding a replica.
 #[cfg(doctest)]

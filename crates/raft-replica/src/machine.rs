@@ -129,9 +129,7 @@ pub trait StateMachine: State + Send + Sync + 'static {
     /// `Some`. An old server ignores an unknown field that is `None`. As a safeguard, the server stops if the field has
     /// any other value. That safeguard does not work for types with `tag`, `untagged` or `flatten`, because serde
     /// silently drops their unknown fields. For those types, only `Simulation::upgrade_from` finds a mistake.
-    /// [`writing/changing.md`] in the book covers each kind of change.
-    ///
-    #[doc = concat!("[`writing/changing.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/changing.md")]
+    /// `writing/changing.md` in the book covers each kind of change.
     fn required_version(_command: &Self::Command) -> u32 {
         0
     }

@@ -13,10 +13,8 @@
 //! ```
 //!
 //! The names of the metrics begin with `raft_replica_`. Those of the connections with the other servers begin with
-//! `raft_cluster_`: see [`raft_cluster::prometheus`]. [`operating/monitoring.md`] in the book lists the
+//! `raft_cluster_`: see [`raft_cluster::prometheus`]. `operating/monitoring.md` in the book lists the
 //! metrics, and provides alert rules.
-//!
-#![doc = concat!("[`operating/monitoring.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/operating/monitoring.md")]
 
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;

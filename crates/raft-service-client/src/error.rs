@@ -37,9 +37,7 @@ pub enum Error {
     Decode(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-/// An error response of the service (RFC 9457). [`calling/http.md`] in the book lists them.
-///
-#[doc = concat!("[`calling/http.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/calling/http.md")]
+/// An error response of the service (RFC 9457). `calling/http.md` in the book lists them.
 #[derive(Clone, PartialEq, Eq, Deserialize, thiserror::Error)]
 #[error("{detail} (status {status}, code {code})")]
 #[non_exhaustive]

@@ -30,7 +30,7 @@
 //! ```
 //!
 //! A [`Builder`] takes a token, root certificates and a timeout. If a command fails, its [`ProposeError`] says whether it may
-//! have been applied. [`calling/rust.md`] in the book shows how to continue from there.
+//! have been applied. `calling/rust.md` in the book shows how to continue from there.
 //!
 //! # Limits
 //!
@@ -43,8 +43,6 @@
 //! - A response may be up to 256 MiB long, and may nest 128 levels deep.
 //! - With `https`, the local clock must be within the validity of the server's certificate. The key exchange is not
 //!   post-quantum.
-//!
-#![doc = concat!("[`calling/rust.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/calling/rust.md")]
 #![cfg_attr(not(test), warn(
     // A library returns errors, and the terminal belongs to the application.
     clippy::unwrap_used,

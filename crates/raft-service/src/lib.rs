@@ -35,8 +35,8 @@
 //!
 //! `cargo run -- --local 3` starts three servers, and prints `curl` commands that call them.
 //!
-//! The book is in the folder `docs/` of the repository. Begin with [`start/tutorial.md`] there, and continue with
-//! [`writing/service.md`]. The authors of clients need only [`calling/http.md`].
+//! The book is in the folder `docs/` of the repository. Begin with `start/tutorial.md` there, and continue with
+//! `writing/service.md`. The authors of clients need only `calling/http.md`.
 //!
 //! # The parts
 //!
@@ -49,10 +49,6 @@
 //!
 //! Servers without keys need the default feature `zmq`, which compiles libzmq. If your servers use keys, set
 //! `default-features = false`, and the build needs no C++ compiler. `--local` generates its own keys.
-//!
-#![doc = concat!("[`start/tutorial.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/start/tutorial.md")]
-#![doc = concat!("[`writing/service.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/writing/service.md")]
-#![doc = concat!("[`calling/http.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/calling/http.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(
     // A client must not be able to cause a panic. Return an error instead.
@@ -108,10 +104,10 @@ pub use server::Server;
 pub use service::Service;
 pub use worker::Worker;
 
-/// Tests the examples on the front page of the repository, which use all three layers.
+/// Tests the example of the README.
 #[cfg(doctest)]
-#[doc = include_str!("../../../README.md")]
-struct FrontPage;
+#[doc = include_str!("../README.md")]
+struct Readme;
 
 /// Tests the examples in the book's chapters on writing a service.
 #[cfg(doctest)]

@@ -10,9 +10,7 @@ macro_rules! condition_kinds {
         /// What a [`Condition`](crate::Condition) is about. Situations with the same remedy share a kind.
         ///
         /// `Display` writes a name such as `disk_low`. That name is the label `kind` in the metrics, and the runbook
-        /// gives the remedy for it: see [`operating/conditions.md`] in the book.
-        ///
-        #[doc = concat!("[`operating/conditions.md`]: ", env!("CARGO_PKG_REPOSITORY"), "/blob/main/docs/operating/conditions.md")]
+        /// gives the remedy for it: see `operating/conditions.md` in the book.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         #[serde(from = "String", into = "String")]
         #[non_exhaustive]
