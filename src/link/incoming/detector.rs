@@ -150,7 +150,7 @@ impl FailureDetector {
     /// Marks the peer as having left. Call this once every envelope that the peer sent before its goodbye has entered
     /// the inbox, so that the `Left` event follows the peer's last message.
     pub(super) fn handle_goodbye(&mut self) {
-        if self.presence != Presence::Left {
+        if !self.presence.has_left() {
             self.presence = Presence::Left;
             self.report(ProcessChange::Left);
         }

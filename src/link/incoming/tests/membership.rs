@@ -50,6 +50,19 @@ fn peer_that_resumes_before_its_goodbye_is_read_leaves_and_comes_up() {
     assert_eq!(events(&mut incoming), [LEFT, UP]);
 }
 
+/// The peer removed this server twice, and a full inbox delays the second goodbye.
+#[test]
+fn goodbye_that_is_read_after_the_peer_has_left_and_fallen_silent_causes_no_event() {
+    let mut incoming = connected();
+    incoming.receive(goodbye(1), 1);
+    incoming.receive(Frame { header: header(2), payload: Payload::GOODBYE }, 2);
+    incoming.pop_next(at(3));
+    incoming.handle_timeout(at(60_000));
+    incoming.pop_next(at(60_001));
+    assert_eq!(events(&mut incoming), [UP, LEFT]);
+    assert_eq!(incoming.presence(), Presence::Gone);
+}
+
 /// The old connection delivers the frame late. The sending half would drop everything in its queues.
 #[test]
 fn final_frame_of_a_removal_is_ignored_once_the_peer_has_resumed() {
