@@ -126,7 +126,18 @@ impl Clock {
         self.last = last;
     }
 
+    /// Records a member's clock reading, unless a later one is still fresh.
+    ///
+    /// Packets overtake each other. On a slow link, one with commands arrives seconds after the
+    /// heartbeats that followed it. Both its times are then behind, whereas setting a wall clock
+    /// back leaves the count alone. If both really went back, the later reading soon expires.
     pub(super) fn observe(&mut self, member: MemberId, reading: ClockReading) {
+        let is_later =
+            |known: &Sample| known.reading.wall > reading.wall && known.reading.log >= reading.log;
+        let known = self.samples.get(&member).filter(|known| !known.freshness.has_expired());
+        if member != self.own && known.is_some_and(is_later) {
+            return;
+        }
         self.samples.insert(member, Sample { reading, freshness: Timer::after(self.tolerance) });
     }
 

@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use super::*;
 use crate::id::Term;
+use crate::testing::process::Input;
 use crate::testing::server::EPOCH;
 
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
@@ -53,6 +54,25 @@ fn a_clock_that_was_wrong_has_no_effect_when_its_server_leads() {
     cluster.server(THREE).clock_offset = EPOCH;
     cluster.elect(THREE);
     assert_ahead(&mut cluster, Duration::ZERO);
+}
+
+/// On a slow link, a packet with commands can arrive seconds after the heartbeats that followed it.
+#[test]
+fn a_late_packet_does_not_turn_the_time_back() {
+    let mut cluster = Scenario::new(3);
+    cluster.kill(THREE);
+    let late = cluster.capture(TWO, ONE, millis(200));
+    cluster.run(seconds(10));
+
+    cluster.submit(ONE, 0);
+    let sent_at = EPOCH + cluster.now();
+    for packet in late {
+        let inputs = &mut cluster.server(ONE).process.as_mut().unwrap().inputs;
+        inputs.push(Input::Packet(TWO, packet));
+    }
+    cluster.run(seconds(1));
+    let time = cluster.read_local(ONE, |recorder| recorder.entries[0].time).unwrap();
+    assert!(time + millis(200) >= SystemTime::UNIX_EPOCH + sent_at, "{time:?}");
 }
 
 #[test]

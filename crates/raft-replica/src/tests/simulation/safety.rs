@@ -10,6 +10,7 @@ use crate::engine::Settings;
 use crate::entry::{ENTRY_OVERHEAD, LogEntry, Payload};
 use crate::id::{Index, LogId, Term};
 use crate::membership::Membership;
+use crate::timestamp::Timestamp;
 
 #[derive(Default)]
 pub(super) struct Safety {
@@ -26,6 +27,8 @@ pub(super) struct Safety {
     /// The greatest offset that each wall clock reached, and that a quorum reached.
     clock_offsets: BTreeMap<Pid, Duration>,
     quorum_offset: Duration,
+    /// Every offset that any wall clock ever had.
+    all_offsets: BTreeSet<Duration>,
     /// The servers whose monotonic clocks have drifted or jumped.
     pub unreliable_clocks: BTreeSet<Pid>,
     /// What the monotonic clock of each server had gained at its last check, and the sum of all gains so far.
@@ -125,6 +128,7 @@ impl Safety {
         let log = raft.log();
         let offset = self.clock_offsets.entry(pid).or_default();
         *offset = server.clock_offset.max(*offset);
+        self.all_offsets.insert(server.clock_offset);
         let earlier_gain = self.clock_gains.insert(pid, server.clock_gain).unwrap_or_default();
         // A new machine with the same pid counts from zero again.
         self.total_gain += server.clock_gain.checked_sub(earlier_gain).unwrap_or(server.clock_gain);
@@ -174,6 +178,7 @@ impl Safety {
         assert!(!(is_command && awaits_voters), "a command is early");
         let appended = Appended { entry: entry.clone(), previous, at: cluster.now() };
         self.check_time(&appended, log.membership_at(previous.index), &cluster.settings);
+        self.check_time_keeps_up(&appended, log, &cluster.settings);
         self.entries.insert(entry.id, appended);
     }
 
@@ -207,6 +212,28 @@ impl Safety {
         self.quorum_wall_offset = self.quorum_wall_offset.max(reached);
         let latest = self.quorum_wall_offset + self.total_gain + *at;
         assert!(entry.time.since_epoch() <= latest, "{entry:?} is ahead of all clocks");
+    }
+
+    /// Checks that a command does not get an old time while all clocks are right.
+    ///
+    /// A leader that has just committed an entry has heard a quorum since it appended that entry. So
+    /// it knows that the time of that moment has come, whichever late packets arrive afterwards.
+    fn check_time_keeps_up(&self, appended: &Appended, log: &Log, settings: &Settings) {
+        let Appended { entry, at, .. } = appended;
+        let are_clocks_right = self.all_offsets.len() == 1 && self.unreliable_clocks.is_empty();
+        let Some(committed) = self.committed.last().and_then(|it| self.entries.get(&it.id)) else {
+            return;
+        };
+        let id = committed.entry.id;
+        let is_recent =
+            id.term == entry.id.term && *at - committed.at < settings.peer_timeout() / 2;
+        if !are_clocks_right || !is_recent || !matches!(entry.payload, Payload::Command(_)) {
+            return;
+        }
+        let has_same_voters = id.index > log.start().index
+            && log.membership_at(id.index - 1).version == log.membership().version;
+        let earliest = Timestamp::after_epoch(*self.all_offsets.first().unwrap() + committed.at);
+        assert!(!has_same_voters || entry.time >= earliest, "{entry:?} is behind right clocks");
     }
 
     fn check_commits(&mut self, raft: &Raft, checked: Index) {
