@@ -181,7 +181,7 @@ impl Engine {
             leadership: Leadership::new(setup.leader_priority, settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
             admission: ProposalFilter::default(),
-            flow_control: FlowControl::new(settings.clone()),
+            flow_control: FlowControl::new(settings.clone(), &raft),
             calls: Calls::new(settings.heartbeat_interval()),
             deadlines: Deadlines::new(settings.heartbeat_interval()),
             divergence: Divergence::new(session, settings.kept_checksums),
@@ -488,7 +488,7 @@ impl Engine {
     }
 
     fn handle_reminder(&mut self, deadline: Deadline) {
-        if !self.has_space_for(Work::Commands) {
+        if !self.serves_deadlines() {
             return;
         }
         let decision = self.deadlines.handle_reminder(deadline, &self.raft, &self.clock);
@@ -711,7 +711,7 @@ impl Engine {
         }
         let timeout = longest.min(self.raft.poll_timeout());
         match self.deadlines.poll_timeout(&self.raft, &self.clock) {
-            Some(deadline) if self.has_space_for(Work::Commands) => timeout.min(deadline),
+            Some(deadline) if self.serves_deadlines() => timeout.min(deadline),
             _ => timeout,
         }
     }
@@ -746,7 +746,7 @@ impl Engine {
         self.send_proposals();
         self.poll_flow_control();
         self.poll_inquiries();
-        if self.has_space_for(Work::Commands) {
+        if self.serves_deadlines() {
             let decision = self.deadlines.poll(&self.raft, &self.clock);
             self.follow_deadline(decision);
         }
@@ -913,17 +913,36 @@ impl Engine {
     /// while the state machines of a majority of the servers lag behind the log.
     fn poll_flow_control(&mut self) {
         self.flow_control.update(&self.raft, &self.router);
-        while self.flow_control.is_holding() && self.accepts_commands() {
+        if !self.flow_control.is_holding() || !self.accepts_commands() {
+            return;
+        }
+        if !self.deadlines.is_due(&self.clock) {
+            self.release_commands();
+        } else if self.flow_control.admit_deadline() {
+            // This entry triggers the deadline even if no command follows it.
+            self.append([Payload::Noop]);
+            self.release_commands();
+        }
+        if self.accepts_commands() && self.flow_control.poll_empty_entry() {
+            self.raft.propose(Payload::Noop, self.raft.log().last_time());
+        }
+    }
+
+    fn release_commands(&mut self) {
+        while self.accepts_commands() {
             let Some(HeldCommands { from, commands }) = self.flow_control.poll_commands() else {
-                if self.flow_control.poll_empty_entry() {
-                    self.append([Payload::Noop]);
-                }
                 return;
             };
             let before = self.raft.log().last().index;
             self.append_proposal(from, Proposal::Commands(commands));
             self.flow_control.handle_appended(self.raft.log().last().index.0 - before.0);
         }
+    }
+
+    /// Returns whether deadlines get their entries as soon as they are due. During a hold,
+    /// `poll_flow_control` appends those entries instead.
+    fn serves_deadlines(&self) -> bool {
+        self.has_space_for(Work::Commands) && !self.flow_control.is_holding()
     }
 
     fn poll_inquiries(&mut self) {

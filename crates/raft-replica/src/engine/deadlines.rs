@@ -45,6 +45,12 @@ impl Deadlines {
         self.own = deadline;
     }
 
+    /// Returns whether a new entry would make the state machine run `on_deadline`, as far as this
+    /// server has applied the log.
+    pub(super) fn is_due(&self, clock: &Clock) -> bool {
+        self.own.is_some_and(|deadline| deadline.time <= clock.now())
+    }
+
     /// Decides whether this server must append an entry for a deadline. The deadline comes either from a follower's
     /// reminder, or from this server's own state machine.
     pub(super) fn handle_reminder(

@@ -17,7 +17,7 @@ use crate::engine::packet::Packet;
 #[cfg(test)]
 use crate::engine::tests::audit::Audit;
 use crate::engine::{Call, CallId, InquiryId, InquiryResult, Link, Setup, Stop};
-use crate::entry::{OpenBatch, Terms};
+use crate::entry::{LogEntry, OpenBatch, Payload, Terms};
 use crate::id::{Index, MemberId};
 use crate::machine::{DynMachine, MachineError, Outcomes, SharedMachine, SpaceUse, StateMachine};
 use crate::membership::{Key, Servers};
@@ -297,11 +297,19 @@ impl Process {
     pub(crate) fn begin_command(&mut self) -> bool {
         let Some(ApplyJob::Apply(entries)) = self.apply_jobs.front() else { return false };
         let next = self.current_command.max(self.applied).next();
-        let exists = entries.last().is_some_and(|last| next <= last.id.index);
-        if exists {
-            self.current_command = next;
-        }
-        exists
+        let has_next_command = |entry: &&LogEntry| {
+            matches!(entry.payload, Payload::Command(_)) && entry.id.index >= next
+        };
+        let Some(batch) = entries.iter().find(has_next_command) else { return false };
+        self.current_command = next.max(batch.previous_index().next());
+        true
+    }
+
+    /// Returns whether the pending apply job will call `on_deadline`.
+    pub(crate) fn meets_deadline(&self) -> bool {
+        let Some(ApplyJob::Apply(entries)) = self.apply_jobs.front() else { return false };
+        let Some(deadline) = self.parts.applier.applied().deadline else { return false };
+        entries.iter().any(|entry| entry.time >= deadline.time)
     }
 
     /// Returns whether the job of a worker writes or reads the whole state.

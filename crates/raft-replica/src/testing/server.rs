@@ -47,6 +47,8 @@ pub(crate) struct Server {
     pub apply_delay: Duration,
     /// The extra time that the state machine takes for each command in a job, on top of `apply_delay`.
     pub command_delay: Duration,
+    /// The extra time that the state machine takes for a job in which it calls `on_deadline`.
+    pub deadline_delay: Duration,
     /// A query blocks the state machine until this time.
     pub blocked_until: Duration,
     /// The extra time that a job takes if it writes or loads a snapshot.
@@ -82,6 +84,7 @@ impl Server {
             disk_delay: DISK_DELAY,
             apply_delay: APPLY_DELAY,
             command_delay: Duration::ZERO,
+            deadline_delay: Duration::ZERO,
             blocked_until: Duration::ZERO,
             snapshot_delay: Duration::ZERO,
             turn_delay: Duration::from_micros(10),
@@ -96,9 +99,15 @@ impl Server {
 
     /// Returns how long the job of a worker takes.
     pub(crate) fn delay(&self, worker: Worker) -> Duration {
-        let delay = if worker == Worker::Apply { self.apply_delay } else { self.disk_delay };
-        let is_long = self.process.as_ref().is_some_and(|process| process.copies_state(worker));
-        if is_long { delay + self.snapshot_delay } else { delay }
+        let mut delay = if worker == Worker::Apply { self.apply_delay } else { self.disk_delay };
+        let Some(process) = &self.process else { return delay };
+        if process.copies_state(worker) {
+            delay += self.snapshot_delay;
+        }
+        if worker == Worker::Apply && process.meets_deadline() {
+            delay += self.deadline_delay;
+        }
+        delay
     }
 
     /// Returns how much longer the current apply job must wait, because a query blocks the state machine or because the

@@ -12,6 +12,7 @@ mod deadlines;
 mod disks;
 mod divergence;
 mod failed_snapshots;
+mod faster_machine;
 mod feeds;
 mod fixture;
 mod flow_control;

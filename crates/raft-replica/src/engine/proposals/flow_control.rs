@@ -10,13 +10,17 @@
 //! backlog shrinks while clients still get responses. These rules keep a hold from doing harm:
 //!
 //! - A voter counts as lagging only while it is reachable and makes progress. Waiting for a voter that is down, blocked
-//!   by a query, or loading a snapshot would stop a cluster that works without that voter.
-//! - Only commands wait. Reads, sessions, deadlines and membership changes do not.
+//!   by a query, loading a snapshot or replaying its log would stop a cluster that works without that voter.
+//! - Reads, sessions and membership changes do not wait.
+//! - While a deadline is due, any entry with a new time makes all servers run `on_deadline`, which can
+//!   take longer than many commands. The leader then releases commands in bursts, so that they share
+//!   one call. Otherwise those calls alone could keep the majority from catching up.
 //! - The commands of all servers wait in one queue, in the order of their arrival. If the leader dropped commands
 //!   instead, the other servers would have to retransmit theirs, and the leader's own clients would always get in
 //!   first.
 //! - While commands wait, the leader appends an empty entry from time to time. That shows all servers that the cluster
-//!   still commits entries, so none of them reports the problem `no_progress`.
+//!   still commits entries, so none of them reports the problem `no_progress`. That entry repeats the
+//!   time of its predecessor, so it triggers no deadline.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -49,7 +53,12 @@ pub(in crate::engine) struct FlowControl {
     marks: VecDeque<Mark>,
     /// How far each member has applied the log, including this server.
     members: BTreeMap<MemberId, MemberProgress>,
+    /// The end of the log when this process started. Other members may have applied that far before,
+    /// although this process has never heard so, and may merely be replaying those entries.
+    replay_end: Index,
     hold: Option<Hold>,
+    /// When a hold last let a deadline through.
+    deadline_passed_at: Duration,
     queue: VecDeque<HeldCommands>,
     queued_bytes: usize,
     /// The time at which the leader last appended either a command from the queue, or an empty entry to show that it is
@@ -89,13 +98,15 @@ pub(in crate::engine) struct HeldCommands {
 }
 
 impl FlowControl {
-    pub(in crate::engine) fn new(settings: Settings) -> Self {
+    pub(in crate::engine) fn new(settings: Settings, raft: &Raft) -> Self {
         Self {
             settings,
             now: Duration::ZERO,
             marks: VecDeque::new(),
             members: BTreeMap::new(),
+            replay_end: raft.log().last().index,
             hold: None,
+            deadline_passed_at: Duration::ZERO,
             queue: VecDeque::new(),
             queued_bytes: 0,
             quiet_since: Duration::ZERO,
@@ -135,7 +146,9 @@ impl FlowControl {
         match self.members.get_mut(&from) {
             Some(member) if index > member.furthest => {
                 member.furthest = index;
-                member.advanced_at = Some(self.now);
+                if index > self.replay_end {
+                    member.advanced_at = Some(self.now);
+                }
             }
             Some(_) => {}
             None => {
@@ -193,6 +206,17 @@ impl FlowControl {
         }
         self.queued_bytes += held.size();
         self.queue.push_back(held);
+    }
+
+    /// Returns whether the leader may append entries now, although they trigger a deadline. During a
+    /// hold, it may do so once in [`MAX_LAG`] election timeouts.
+    pub(in crate::engine) fn admit_deadline(&mut self) -> bool {
+        let pause = self.settings.election_timeouts(MAX_LAG);
+        if self.hold.is_some() && self.now - self.deadline_passed_at < pause {
+            return false;
+        }
+        self.deadline_passed_at = self.now;
+        true
     }
 
     /// Takes the next commands from the queue, if they may be appended now. The caller must append them, and then call

@@ -1,6 +1,7 @@
 //! The state machine of the scenarios.
 
 use std::io::{self, Read};
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,10 @@ pub(super) struct Recorder {
     pub entries: Vec<Entry>,
     /// The id of a command that gets a wrong response.
     pub diverges_at: Option<u64>,
+    /// If set, a deadline is due this long after each call of `on_deadline`.
+    pub timer_interval: Option<Duration>,
+    /// The times at which this process called `on_deadline`.
+    pub deadlines: Vec<SystemTime>,
     pub fails_to_restore: bool,
     pub panics_in_snapshot: bool,
 }
@@ -62,6 +67,15 @@ impl StateMachine for Recorder {
         self.ids.push(command.id);
         self.entries.push(entry.clone());
         if self.diverges_at == Some(command.id) { Bytes::new() } else { command.response() }
+    }
+
+    fn deadline(&self) -> Option<SystemTime> {
+        let last = self.deadlines.last().unwrap_or(&SystemTime::UNIX_EPOCH);
+        Some(*last + self.timer_interval?)
+    }
+
+    fn on_deadline(&mut self, entry: &Entry) {
+        self.deadlines.push(entry.time);
     }
 
     fn frees_space(command: &Bytes) -> bool {
