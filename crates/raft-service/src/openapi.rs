@@ -3,8 +3,8 @@
 mod variants;
 
 use schemars::generate::SchemaSettings;
-use schemars::transform::RecursiveTransform;
-use schemars::{JsonSchema, Schema};
+use schemars::transform::{RecursiveTransform, Transform};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 /// Where the document keeps its named schemas.
@@ -32,11 +32,11 @@ impl Types {
         // implement `Deserialize` too.
         let mut settings = SchemaSettings::draft2020_12().for_deserialize();
         settings.definitions_path = SCHEMAS.into();
-        let mut generator = settings.with_transform(RecursiveTransform(add_range)).into_generator();
-        let command = generator.subschema_for::<Command>().to_value();
-        let query = generator.subschema_for::<Query>().to_value();
-        let response = generator.subschema_for::<Response>().to_value();
-        let answer = generator.subschema_for::<Answer>().to_value();
+        let mut generator = settings.with_transform(RecursiveTransform(adapt)).into_generator();
+        let command = inline_schema::<Command>(&mut generator);
+        let query = inline_schema::<Query>(&mut generator);
+        let response = inline_schema::<Response>(&mut generator);
+        let answer = inline_schema::<Answer>(&mut generator);
         let named = variants::name_all(generator.take_definitions(true));
         Self { command, response, query, answer, named }
     }
@@ -154,6 +154,20 @@ fn problem() -> Value {
     })
 }
 
+/// Returns the schema of a type, or a reference to it. The generator itself adapts only the schemas
+/// that have names.
+fn inline_schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Value {
+    let mut schema = generator.subschema_for::<T>();
+    RecursiveTransform(adapt).transform(&mut schema);
+    schema.to_value()
+}
+
+/// Rewrites the parts of a schema that common tools do not understand.
+fn adapt(schema: &mut Schema) {
+    add_range(schema);
+    describe_map_values(schema);
+}
+
 /// Adds an explicit `minimum` and `maximum` to an integer schema. For some integer types, schemars indicates the range
 /// only through a format such as `uint32`, which validators and fuzzers do not understand.
 fn add_range(schema: &mut Schema) {
@@ -166,4 +180,36 @@ fn add_range(schema: &mut Schema) {
     let fields = schema.ensure_object();
     fields.entry("minimum").or_insert(minimum);
     fields.entry("maximum").or_insert(maximum);
+}
+
+/// Describes the values of a map with integer keys by `additionalProperties`. schemars uses
+/// `patternProperties` for them, which generators of clients ignore, so the map would seem empty.
+fn describe_map_values(schema: &mut Schema) {
+    let patterns = schema.get("patternProperties").and_then(Value::as_object);
+    let Some(patterns) = patterns.filter(|patterns| patterns.len() == 1) else { return };
+    let Some((pattern, values)) = patterns.clone().into_iter().next() else { return };
+    // A struct with a flattened map has named properties too, whose names need not match.
+    if schema.get("properties").is_some() {
+        return;
+    }
+    schema.remove("patternProperties");
+    schema.insert("propertyNames".to_owned(), json!({"pattern": pattern}));
+    schema.insert("additionalProperties".to_owned(), values);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    #[test]
+    fn the_values_of_a_map_with_integer_keys_are_additional_properties() {
+        type Seats = BTreeMap<u32, String>;
+        let types = Types::of::<Seats, (), (), Vec<Seats>>();
+        for map in [&types.command, &types.answer["items"]] {
+            assert_eq!(map["additionalProperties"], json!({"type": "string"}), "{map}");
+            assert_eq!(map.get("patternProperties"), None);
+        }
+    }
 }

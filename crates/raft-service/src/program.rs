@@ -55,6 +55,9 @@ struct NoOptions {}
 /// See the [crate's documentation](crate) for an example, and `--help` for the
 /// options. [`Program`] adds workers, routes and further options.
 ///
+/// Call it from an ordinary `main`. Under `#[tokio::main]`, it prints an error and exits, because it
+/// blocks the thread and has a runtime of its own.
+///
 /// This installs a panic hook that never waits for a full pipe. A panic that fails only its request
 /// goes to the log, and all other panics go to stderr. A program that needs its own hook uses
 /// [`Server`].
@@ -221,6 +224,7 @@ fn main_without_options(serve: Serve) -> ExitCode {
 
 fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> ExitCode {
     raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
+        check_outside_runtime()?;
         log_panics_of_requests();
         // With `--local`, log only errors by default. Otherwise the warnings about servers that are still starting
         // would bury the example `curl` commands in the output.
@@ -231,9 +235,29 @@ fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> 
     })
 }
 
+/// A server blocks on a runtime of its own, which tokio forbids within another one. Refusing that
+/// with `--local` too shows the mistake before the deployment.
+fn check_outside_runtime() -> Result<(), Error> {
+    if tokio::runtime::Handle::try_current().is_err() {
+        return Ok(());
+    }
+    Err(Error::new(
+        "a service blocks its thread, so it cannot run within a tokio runtime: remove \
+         `#[tokio::main]`, and create a `Runtime` for your own async code",
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_service_refuses_to_run_within_a_runtime() {
+        assert!(check_outside_runtime().is_ok());
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let error = runtime.block_on(async { check_outside_runtime() }).unwrap_err();
+        assert!(error.to_string().contains("`#[tokio::main]`"), "{error}");
+    }
 
     /// Shares its name with one of this package's structs.
     #[derive(clap::Args)]

@@ -130,6 +130,10 @@ impl<S: Service> Server<S> {
     /// # Errors
     ///
     /// If the replica stops by itself. Let the process exit, and let a supervisor restart it.
+    ///
+    /// # Panics
+    ///
+    /// Panics in async code, such as under `#[tokio::main]`. Call it from an ordinary thread.
     pub fn run(self) -> Result<(), Error> {
         self.serve(&Extensions::default())
     }
