@@ -38,6 +38,7 @@ mod format;
 mod info;
 mod manifest;
 mod new_cluster;
+mod reencoded;
 mod restore;
 mod source;
 #[cfg(test)]
@@ -59,6 +60,8 @@ pub(crate) use self::new_cluster::NewCluster;
 #[cfg(all(test, feature = "testing"))]
 pub(crate) use self::new_cluster::Prepared;
 pub use self::new_cluster::RestoreTime;
+#[doc(hidden)]
+pub use self::reencoded::Reencoded;
 pub use self::restore::{PreparedRestore, RestoreOptions};
 pub(crate) use self::source::{LogExcerpt, Source};
 #[doc(hidden)]

@@ -73,7 +73,9 @@ use crate::request_id::RequestId;
 /// # Encoding
 ///
 /// Commands, responses and snapshots are encoded as MessagePack, including the names of fields and variants. You can
-/// therefore reorder and add fields and variants, but not rename them. Types that have a text form, such as a UUID, are
+/// therefore add fields and variants, but not rename them. You can also reorder them, except for the
+/// fields of a response: servers compare the encoded responses, so an upgraded one would count as
+/// diverged. Types that have a text form, such as a UUID, are
 /// encoded as that text, as in JSON. Use [`Bytes`](crate::Bytes) for binary data, because a `Vec<u8>` is encoded as a
 /// list of numbers.
 ///

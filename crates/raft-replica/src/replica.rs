@@ -573,7 +573,8 @@ impl<M: StateMachine> Replica<M> {
         self.running().shared.backup(to, self.running().timeout)
     }
 
-    /// Takes a snapshot of this server now, and returns the position of its last entry. This needs no leader.
+    /// Takes a snapshot of this server now, and returns the position of its last entry. This needs no leader,
+    /// except after a restart: only a leader can tell the server which entries of its log are committed.
     ///
     /// Servers take snapshots automatically. An extra snapshot shortens the next restart, because fewer entries have to
     /// be replayed.

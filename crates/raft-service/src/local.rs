@@ -49,6 +49,9 @@ pub(crate) struct LocalOptions {
     /// Also write the final state of the replay to this file, as a backup
     #[arg(long, value_name = "FILE", requires = "replay_report")]
     replay_backup: Option<PathBuf>,
+    /// Also try to decode the commands in this report of another release
+    #[arg(long, value_name = "FILE", requires = "replay_report")]
+    replay_commands: Option<PathBuf>,
 }
 
 /// Runs the cluster of `--local` in a temporary directory until a signal arrives or a server fails, and then deletes
@@ -62,8 +65,14 @@ pub(crate) fn run<S: Service>(
     if let (Some(backup), Some(report)) = (&options.from, &options.replay_report) {
         let server = plan(1, directory.path())?.remove(0).replica;
         restore(backup, options.before, &server)?;
-        let save = options.replay_backup.as_deref();
-        return replay::run(&server, extensions, new_state(), report, save);
+        let files = replay::Files {
+            backup,
+            before: options.before,
+            report,
+            save: options.replay_backup.as_deref(),
+            other_report: options.replay_commands.as_deref(),
+        };
+        return replay::run(&server, extensions, new_state(), files);
     }
     let mut plan = plan(options.local, directory.path())?;
     let rehearsal = options.from.is_some().then(Rehearsal::new);

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::{BufWriter, Write};
+use std::io::{BufReader, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use raft_process::ReplicaSettings;
 use raft_replica::Replica;
-use raft_replica::backup::Rehearsal;
-use serde::Serialize;
+use raft_replica::backup::{self, CommandOutcome, Reencoded, Rehearsal};
+use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, Error};
 use crate::server::{Extensions, start_replica};
@@ -24,27 +24,42 @@ use crate::service::Service;
 /// and no client is waiting.
 const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
-#[derive(Serialize)]
+#[derive(Serialize, Deserialize)]
 struct Report {
     responses: Vec<(u64, u64)>,
     deadlines: Vec<(u64, Option<SystemTime>)>,
     state: BTreeMap<String, u64>,
+    /// The applied commands that this release encodes differently than the backup does.
+    commands: Vec<Reencoded>,
+    /// The index of the first of the other release's `commands` that this one cannot decode.
+    undecodable: Option<u64>,
 }
 
-/// Replays a backup on a single server that serves no clients, and writes the report to `report`. If `save` is given,
-/// the final state is written to that path as a backup. The caller must already have restored the backup into the
-/// server's directory.
+/// What a replay reads and writes.
+#[derive(Clone, Copy)]
+pub(crate) struct Files<'a> {
+    pub backup: &'a Path,
+    /// The index of the first command of the backup that is not replayed.
+    pub before: Option<u64>,
+    pub report: &'a Path,
+    /// Where to write the final state as a backup.
+    pub save: Option<&'a Path>,
+    /// The report of another release, whose commands this one must be able to decode.
+    pub other_report: Option<&'a Path>,
+}
+
+/// Replays a backup on a single server that serves no clients, and writes the report. The caller must
+/// already have restored the backup into the server's directory.
 pub(crate) fn run<S: Service>(
     settings: &ReplicaSettings,
     mut extensions: Extensions<S>,
     state: S,
-    report: &Path,
-    save: Option<&Path>,
+    files: Files<'_>,
 ) -> Result<(), Error> {
     extensions.builder_steps.push(Box::new(|builder| builder.timeout(TIMEOUT)));
     let rehearsal = Rehearsal::new();
     let replica = start_replica(settings, Some(&rehearsal), &extensions, state)?;
-    let result = write_results(&replica, &rehearsal, report, save);
+    let result = write_results(&replica, &rehearsal, files);
     // If the state machine has failed, report that failure instead of `result`, whose error would only say that the
     // server has stopped.
     match replica.shutdown().failure {
@@ -56,24 +71,54 @@ pub(crate) fn run<S: Service>(
 fn write_results<S: Service>(
     replica: &Replica<S>,
     rehearsal: &Rehearsal,
-    report_path: &Path,
-    save: Option<&Path>,
+    files: Files<'_>,
 ) -> Result<(), Error> {
     replica.read(|_| ()).context("cannot replay the backup")?;
+    let undecodable = match files.other_report {
+        Some(path) => first_undecodable::<S>(path)?,
+        None => None,
+    };
     let report = Report {
         responses: rehearsal.responses(),
         deadlines: rehearsal.deadlines(),
         state: replica.state_checksums().context("cannot read the state")?,
+        commands: reencode::<S>(files)?,
+        undecodable,
     };
-    let failed = format!("cannot write {}", report_path.display());
-    let mut file = BufWriter::new(create(report_path)?);
+    let failed = format!("cannot write {}", files.report.display());
+    let mut file = BufWriter::new(create(files.report)?);
     serde_json::to_writer(&mut file, &report).context(&failed)?;
     file.flush().context(&failed)?;
 
-    match save {
+    match files.save {
         Some(path) => save_state(replica, path),
         None => Ok(()),
     }
+}
+
+fn reencode<S: Service>(files: Files<'_>) -> Result<Vec<Reencoded>, Error> {
+    let failed = format!("cannot read {}", files.backup.display());
+    let file = File::open(files.backup).context(&failed)?;
+    let mut commands = Vec::new();
+    for logged in backup::commands(file).context(&failed)? {
+        let logged = logged.context(&failed)?;
+        let is_replayed = files.before.is_none_or(|before| logged.index < before);
+        if !is_replayed || logged.outcome != CommandOutcome::Applied {
+            continue;
+        }
+        if let Some(command) = Reencoded::by::<S>(&logged) {
+            commands.push(command);
+        }
+    }
+    Ok(commands)
+}
+
+fn first_undecodable<S: Service>(report: &Path) -> Result<Option<u64>, Error> {
+    let failed = format!("cannot read {}", report.display());
+    let file = File::open(report).context(&failed)?;
+    let other: Report = serde_json::from_reader(BufReader::new(file)).context(&failed)?;
+    let first = other.commands.iter().find(|command| command.stops::<S>());
+    Ok(first.map(|command| command.index))
 }
 
 /// Writes the final state as a backup that contains only a snapshot, with no log entries after it.

@@ -5,7 +5,8 @@
 //!
 //! 1. The old program replays the backup. Its report is the reference.
 //! 2. The new program replays the backup. Its responses and deadlines must equal the reference.
-//! 3. The old program loads the final state of step 2, which must equal the reference.
+//! 3. The old program loads the final state of step 2, which must equal the reference. It also
+//!    decodes the commands as the new program encodes them, as it must during the rollout.
 //! 4. The new program loads the final state of step 1, as it will load a snapshot during the rollout.
 //! 5. The old program loads the final state of step 4, which must also equal the reference.
 //!
@@ -32,6 +33,9 @@ use tempfile::TempDir;
 use crate::args::Rehearse;
 use crate::output::{Outcome, escape, note};
 
+/// The name of the file to which each replay writes its report.
+const REPORT: &str = "report.json";
+
 /// The content of the report file, which a program built on `raft-service` writes when it is run with
 /// `--replay-report`.
 #[derive(Deserialize)]
@@ -43,6 +47,8 @@ struct Report {
     deadlines: Vec<(u64, Option<SystemTime>)>,
     /// A checksum for each field or table of the final state, by name.
     state: BTreeMap<String, u64>,
+    /// The index of the first command that this program cannot decode in the encoding of the other.
+    undecodable: Option<u64>,
 }
 
 struct Difference {
@@ -59,29 +65,39 @@ pub fn run(args: &Rehearse) -> Result<Outcome> {
     let Rehearse { old, new, backup, before, .. } = args;
     let old_state = stage.path("old.backup");
     let new_state = stage.path("new.backup");
+    let new_report = stage.path("new.json");
+    let whole = |program| Replay { before: *before, ..Replay::of(program, backup) };
 
     let reference = stage.run(
         "the old program replays the backup",
-        Replay { program: old, from: backup, before: *before, save: Some(&old_state) },
+        Replay { save: Some(&old_state), ..whole(old) },
     )?;
     let replayed = stage.run(
         "the new program replays the backup",
-        Replay { program: new, from: backup, before: *before, save: Some(&new_state) },
+        Replay { save: Some(&new_state), ..whole(new) },
     )?;
+    fs::rename(stage.path(REPORT), &new_report)?;
     let after_replay = stage.run(
         "the old program loads the new one's result",
-        Replay { program: old, from: &new_state, before: None, save: None },
+        Replay { other_report: Some(&new_report), ..Replay::of(old, &new_state) },
     )?;
     stage.run(
         "the new program loads the old one's snapshot",
-        Replay { program: new, from: &old_state, before: None, save: Some(&new_state) },
+        Replay { save: Some(&new_state), ..Replay::of(new, &old_state) },
     )?;
-    let after_load = stage.run(
-        "the old program loads that state again",
-        Replay { program: old, from: &new_state, before: None, save: None },
-    )?;
+    let after_load =
+        stage.run("the old program loads that state again", Replay::of(old, &new_state))?;
 
     let mut differences = compare_behaviour(&reference, &replayed);
+    if let Some(index) = after_replay.undecodable {
+        let description = format!(
+            "the old program cannot decode command {index} as the new one encodes it, so the first \
+             such request at an upgraded server would stop all old servers; declare an added field \
+             as an `Option` without another default, and keep an old name with `#[serde(rename)]` \
+             instead of `alias`"
+        );
+        differences.push(Difference { name: "commands".to_owned(), description });
+    }
     for part in differing_parts(&reference, &after_replay) {
         let description = "this part of the state differs after the last command".to_owned();
         differences.push(Difference { name: part.to_owned(), description });
@@ -166,6 +182,14 @@ struct Replay<'a> {
     before: Option<u64>,
     /// Where the program writes a backup of its final state.
     save: Option<&'a Path>,
+    /// The report of the other program, whose commands this one tries to decode.
+    other_report: Option<&'a Path>,
+}
+
+impl<'a> Replay<'a> {
+    fn of(program: &'a Path, from: &'a Path) -> Self {
+        Self { program, from, before: None, save: None, other_report: None }
+    }
 }
 
 impl<'a> Stage<'a> {
@@ -182,9 +206,11 @@ impl<'a> Stage<'a> {
 
     /// Runs one replay to its end, and returns its report.
     fn run(&self, description: &str, replay: Replay<'_>) -> Result<Report> {
-        let Replay { program, from, before, save } = replay;
+        let Replay { program, from, before, save, other_report } = replay;
         note(format_args!("rehearsal: {description}"));
-        let report = self.path("report.json");
+        let report = self.path(REPORT);
+        // Empty the previous report, so that it is not mistaken for that of a replay which writes none.
+        File::create(&report)?;
         // Make the path absolute. A bare name such as `board` would be looked up in `PATH`, which might find a
         // different release than the file `board` in the current directory.
         let mut command = Command::new(path::absolute(program)?);
@@ -196,15 +222,16 @@ impl<'a> Stage<'a> {
         if let Some(path) = save {
             command.arg("--replay-backup").arg(path);
         }
+        if let Some(path) = other_report {
+            command.arg("--replay-commands").arg(path);
+        }
         command.env("TMPDIR", self.directory.path());
         command.stdin(Stdio::null()).stdout(io::stderr());
         let status =
             command.status().with_context(|| format!("cannot run {}", program.display()))?;
         ensure!(status.success(), "the rehearsal has failed while {description} ({status})");
 
-        let file = File::open(&report).context("the program has written no report")?;
-        // Delete the report, so that it is not mistaken for the result of a later replay that writes none.
-        fs::remove_file(&report)?;
+        let file = File::open(&report)?;
         serde_json::from_reader(BufReader::new(file)).context("cannot read the program's report")
     }
 }

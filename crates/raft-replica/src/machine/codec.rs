@@ -58,7 +58,7 @@ pub(crate) enum CodecError {
 /// if the command decodes correctly. This is because `apply` could move the key into a `serde_json::Value` in the
 /// state, and that value might then be decoded wrongly from a snapshot. [`decode_command`] must still accept such keys.
 /// Otherwise a command that is already in a log would stop all servers.
-pub(super) fn encode_command<T: Serialize + DeserializeOwned>(
+pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(
     command: &T,
     to: &mut Vec<u8>,
 ) -> Result<T, CodecError> {

@@ -64,6 +64,14 @@ fn a_renamed_field_is_named_although_no_response_shows_it() {
 }
 
 #[test]
+fn a_command_that_the_old_program_cannot_decode_in_its_new_encoding_is_named() {
+    let site = site_with_backup();
+    let index = index_of(&site, &json!("Claim"));
+    let rehearse = rehearse(&site, "renamed-command");
+    site.expect(&rehearse, 1, &format!("commands: the old program cannot decode command {index} "));
+}
+
+#[test]
 fn a_field_that_is_lost_when_a_snapshot_is_loaded_is_named_although_the_backup_has_no_snapshot() {
     let site = site_with_backup();
     site.expect("inspect backup --json", 0, r#""snapshot": 0"#);

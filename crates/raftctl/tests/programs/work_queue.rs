@@ -18,19 +18,28 @@ const FIRST_RARE_JOB: u64 = 1_000_000;
 
 static RELEASE: LazyLock<String> = LazyLock::new(|| env::var("RELEASE").unwrap_or_default());
 
-#[derive(Serialize, Deserialize)]
-enum Command {
-    /// Responds with the job, unless it is refused.
-    Add(u64),
-    /// Leases the oldest free job, and responds with it and a fencing token.
-    Claim,
-    /// Responds with the job, unless the lease has ended.
-    Finish(u64, u64),
-    /// The worker has handled the events up to this one.
-    Announced(EventId),
-    /// Raises the version of the cluster to 1.
-    Raise,
+/// Defines the commands, with an attribute for the variant `Claim`.
+macro_rules! commands {
+    ($name:ident, #[$attribute:meta]) => {
+        #[derive(Serialize, Deserialize)]
+        enum $name {
+            /// Responds with the job, unless it is refused.
+            Add(u64),
+            /// Leases the oldest free job, and responds with it and a fencing token.
+            #[$attribute]
+            Claim,
+            /// Responds with the job, unless the lease has ended.
+            Finish(u64, u64),
+            /// The worker has handled the events up to this one.
+            Announced(EventId),
+            /// Raises the version of the cluster to 1.
+            Raise,
+        }
+    };
 }
+
+commands!(Command, #[serde(rename = "Claim")]);
+commands!(Renamed, #[serde(rename = "Lease", alias = "Claim")]);
 
 #[derive(Clone, Serialize, Deserialize)]
 enum Event {
@@ -45,9 +54,9 @@ struct Lease {
     end: SystemTime,
 }
 
-/// Defines a release by its name, its version, the attributes of its field `finished`, and any further field.
+/// Defines a release by its name, its version, its commands, the attributes of its field `finished`, and any further field.
 macro_rules! release {
-    ($name:ident, $version:literal, #[$attribute:meta] $(, $added:ident)?) => {
+    ($name:ident, $version:literal, $command:ident, #[$attribute:meta] $(, $added:ident)?) => {
         #[derive(Clone, Default, Serialize, Deserialize)]
         struct $name {
             open: BTreeMap<u64, Option<Lease>>,
@@ -60,17 +69,17 @@ macro_rules! release {
         }
 
         impl StateMachine for $name {
-            type Command = Command;
+            type Command = $command;
             type Response = Option<(u64, u64)>;
             const VERSION: u32 = $version;
 
-            fn required_version(command: &Command) -> u32 {
-                matches!(command, Command::Raise).into()
+            fn required_version(command: &$command) -> u32 {
+                matches!(command, $command::Raise).into()
             }
 
-            fn apply(&mut self, command: Command, entry: &Entry) -> Self::Response {
+            fn apply(&mut self, command: $command, entry: &Entry) -> Self::Response {
                 match command {
-                    Command::Add(job) => {
+                    $command::Add(job) => {
                         if is_refused(job) {
                             return None;
                         }
@@ -82,23 +91,23 @@ macro_rules! release {
                         self.events.push(entry, Event::Added(named));
                         Some((job, 0))
                     }
-                    Command::Claim => {
+                    $command::Claim => {
                         let (job, lease) = self.open.iter_mut().find(|(_, lease)| lease.is_none())?;
                         *lease = Some(Lease { token: entry.index, end: entry.time + lease_time() });
                         Some((*job, entry.index))
                     }
-                    Command::Finish(job, token) => {
+                    $command::Finish(job, token) => {
                         self.open.get(&job)?.as_ref().filter(|lease| lease.token == token)?;
                         self.open.remove(&job);
                         self.finished.insert(job);
                         self.events.push(entry, Event::Finished(job));
                         Some((job, token))
                     }
-                    Command::Announced(id) => {
+                    $command::Announced(id) => {
                         self.announced = self.announced.max(id);
                         None
                     }
-                    Command::Raise => None,
+                    $command::Raise => None,
                 }
             }
 
@@ -142,7 +151,7 @@ macro_rules! release {
                 };
                 while let Some(last) = worker.wait_as_leader(unannounced) {
                     // After a failure, the next round finds the same events again.
-                    let _ = worker.replica().propose(&Command::Announced(last));
+                    let _ = worker.replica().propose(&$command::Announced(last));
                     worker.pause(Duration::from_millis(100));
                 }
             }
@@ -154,10 +163,11 @@ macro_rules! release {
     };
 }
 
-release!(First, 0, #[serde(default)]);
-release!(AddedField, 1, #[serde(default)], cancelled);
-release!(RenamedField, 0, #[serde(default, rename = "done")]);
-release!(UnloadedField, 0, #[serde(skip_deserializing)]);
+release!(First, 0, Command, #[serde(default)]);
+release!(AddedField, 1, Command, #[serde(default)], cancelled);
+release!(RenamedField, 0, Command, #[serde(default, rename = "done")]);
+release!(RenamedCommand, 0, Renamed, #[serde(default)]);
+release!(UnloadedField, 0, Command, #[serde(skip_deserializing)]);
 
 fn is_refused(job: u64) -> bool {
     match RELEASE.as_str() {
@@ -176,6 +186,7 @@ fn main() -> ExitCode {
     match RELEASE.as_str() {
         "added-field" => AddedField::serve(),
         "renamed-field" => RenamedField::serve(),
+        "renamed-command" => RenamedCommand::serve(),
         "unloaded-field" => UnloadedField::serve(),
         _ => First::serve(),
     }
