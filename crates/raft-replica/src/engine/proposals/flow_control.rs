@@ -233,8 +233,12 @@ impl FlowControl {
     /// Records how many of the commands from `poll_commands` were appended, not counting duplicates. The lagging voters
     /// must apply `APPLIED_PER_APPENDED` times as many before the queue releases further commands.
     pub(in crate::engine) fn handle_appended(&mut self, commands: u64) {
-        if commands > 0 {
-            self.postpone(commands * APPLIED_PER_APPENDED);
+        if commands == 0 {
+            return;
+        }
+        self.quiet_since = self.now;
+        if let Some(hold) = &mut self.hold {
+            hold.release_at = hold.release_at + commands * APPLIED_PER_APPENDED;
         }
     }
 
@@ -245,18 +249,10 @@ impl FlowControl {
         if self.queue.is_empty() || !is_quiet {
             return false;
         }
-        // The queue releases commands when the lagging voters' applied index reaches a threshold. Applying the empty
-        // entry will advance that index by one without reducing the voters' real backlog, so raise the threshold by one
-        // to compensate.
-        self.postpone(1);
-        true
-    }
-
-    fn postpone(&mut self, indexes: u64) {
+        // This entry does not raise `release_at`. The voters apply it only after their backlog, so with
+        // slow commands, the threshold would rise as fast as the pace, and nothing would be released.
         self.quiet_since = self.now;
-        if let Some(hold) = &mut self.hold {
-            hold.release_at = hold.release_at + indexes;
-        }
+        true
     }
 }
 
