@@ -223,7 +223,7 @@ impl Dispatcher {
         };
         let is_receiver =
             [Recipient::Broadcast, Recipient::Peer(peer.pid())].contains(&envelope.to);
-        is_receiver && verdict == Verdict::Wait
+        is_receiver && verdict == Verdict::Wait && !peer.link.is_too_late_for(envelope)
     }
 
     /// From now on, queues the envelopes that would have to wait, even beyond the windows.

@@ -132,6 +132,25 @@ fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_tur
     assert_eq!(stats.sent, 1);
 }
 
+/// The news can arrive while the thread serves another outbox. If this one still counted as blocked,
+/// the thread would go to sleep instead of returning the reply.
+#[test]
+fn a_blocked_reply_stops_waiting_when_its_process_is_replaced() {
+    let limits = Limits { window: 1 << 20, max_message: 1 << 20, ..Limits::TEST };
+    let plan = Plan { limits, ..plan() };
+    let (mut server, _departures, _) = assemble(plan, crossbeam_channel::unbounded(), at(0));
+    server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
+    // The first message fills the window so far that no batch fits any more.
+    let reply = Envelope::to(PEER, "reply").for_incarnation(Incarnation::of(process(8)));
+    server.mailbox.outbox.send(Envelope::to(PEER, vec![0; 1 << 20])).unwrap();
+    server.mailbox.outbox.send(reply).unwrap();
+    while server.output.turn(HEARTBEAT) == Next::Again {}
+    assert_eq!(server.output.blocked(HEARTBEAT).len(), 1);
+
+    server.output.dispatcher.handle_feedback(&news(9, Presence::Up));
+    assert!(server.output.blocked(HEARTBEAT).is_empty());
+}
+
 /// While any peer is unreachable, the thread looks for news before each envelope.
 #[test]
 fn a_reply_does_not_go_to_a_new_process_while_another_peer_is_away() {
