@@ -1,26 +1,14 @@
-//! Implements `Debug` for all public errors. It prints the message and its causes.
-//!
-//! `fn main() -> Result<(), E>` and `unwrap` print errors with `Debug`. A derived `Debug` would print the names of
-//! variants and fields instead of the message.
+//! Makes the `Debug` of all public errors print the message and its causes.
 
-use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
+
+use raft_shared::{print_with_causes, write_with_causes};
 
 use crate::admin::AdminError;
 use crate::{
-    BackupError, CheckError, CursorGone, InvalidEventId, InvalidRequestId, ProposeError, ReadError,
-    ReconfigureError, SnapshotError, StartError, TransferError,
+    BackupError, CheckError, CursorGone, InvalidEventId, ProposeError, ReadError, ReconfigureError,
+    SnapshotError, StartError, TransferError,
 };
-
-macro_rules! print_with_causes {
-    ($($error:ty),* $(,)?) => {
-        $(impl Debug for $error {
-            fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-                write_with_causes(self, f)
-            }
-        })*
-    };
-}
 
 print_with_causes!(
     AdminError,
@@ -28,7 +16,6 @@ print_with_causes!(
     CheckError,
     CursorGone,
     InvalidEventId,
-    InvalidRequestId,
     ReadError,
     ReconfigureError,
     SnapshotError,
@@ -40,13 +27,4 @@ impl<R> Debug for ProposeError<R> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         write_with_causes(self, f)
     }
-}
-
-/// Writes the message and all causes, separated by colons.
-fn write_with_causes(error: &dyn Error, f: &mut Formatter<'_>) -> fmt::Result {
-    write!(f, "{error}")?;
-    for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
-        write!(f, ": {cause}")?;
-    }
-    Ok(())
 }

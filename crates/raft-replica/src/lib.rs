@@ -87,7 +87,6 @@ mod position;
 #[cfg(feature = "prometheus")]
 pub mod prometheus;
 mod replica;
-mod request_id;
 mod runtime;
 mod secret;
 mod status;
@@ -111,13 +110,14 @@ pub use position::LogPosition;
 pub use raft_cluster::{
     self, BusyPoll, Config, ConfigError, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,
 };
+#[doc(inline)]
+pub use raft_shared::{InvalidRequestId, RequestId};
 #[doc(hidden)]
 pub use replica::admin;
 pub use replica::{
     Builder, ExitReport, Pending, PendingRead, ProposeError, ReadError, Replica, StartError,
     TransferError,
 };
-pub use request_id::{InvalidRequestId, RequestId};
 pub use runtime::{SnapshotError, large_stack_thread};
 pub use status::{
     Capability, CheckError, ClusterStatus, Condition, ConditionKind, MemberStatus, PeerStatus,

@@ -43,8 +43,8 @@ pub use self::snapshot::Snapshot;
 pub(crate) use self::snapshot::{CapturedSnapshot, SnapshotCheck, SnapshotHeader, StoredSnapshot};
 #[cfg(feature = "testing")]
 pub(crate) use self::{digest::Digest, excerpt::TextExcerpt};
+use crate::RequestId;
 use crate::entry::OpenBatch;
-use crate::request_id::RequestId;
 
 /// The state of a service, and how commands change it.
 ///

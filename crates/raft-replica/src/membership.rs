@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft_cluster::{Config, Pid, PublicKey};
 use serde::{Deserialize, Serialize};
 
+use crate::RequestId;
 use crate::id::{ClusterId, Index, MemberId};
-use crate::request_id::RequestId;
 use crate::secret::Secret;
 
 /// The members of a cluster, and the servers that its configuration lists.

@@ -31,6 +31,7 @@ pub use self::pending::{Pending, ProposeError};
 pub use self::pending_read::PendingRead;
 use self::start::BoxedRunning;
 pub(crate) use self::start::Running;
+use crate::RequestId;
 use crate::backup::{BackupError, BackupInfo};
 use crate::engine::Question;
 use crate::entry::OpenBatch;
@@ -40,7 +41,6 @@ use crate::machine::{
     SharedMachine, SpaceUse, StateMachine, assert_outside, encode_command, encode_item, encode_once,
 };
 use crate::position::LogPosition;
-use crate::request_id::RequestId;
 use crate::runtime::{Rejection, SnapshotError, large_stack_thread};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 use crate::timestamp::Timestamp;

@@ -4,6 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
+use crate::RequestId;
+
 /// A point in time, in microseconds since 1970.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
@@ -22,6 +24,10 @@ impl Timestamp {
 
     pub(crate) fn after_epoch(time: Duration) -> Self {
         Self(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn of_id(id: RequestId) -> Self {
+        Self::after_epoch(id.time())
     }
 
     pub(crate) fn since_epoch(self) -> Duration {

@@ -3,18 +3,18 @@
 //! [`Transport`].
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::RequestId;
 use crate::addresses::{AddressCache, Endpoint};
 use crate::backoff::Backoff;
 use crate::clock::ClockReading;
 use crate::encoding::{decode, encode};
 use crate::error::{Error, Failure};
-use crate::id::RequestId;
 use crate::proposal::{Proposal, ProposeError};
 use crate::routing::Routing;
 use crate::timeouts::{self, CallTimer, ResponseTimes};
@@ -131,7 +131,7 @@ impl<T: Transport> Caller<T> {
 
     fn id_from_clock(&self) -> Option<RequestId> {
         let reading = (*self.clock.lock())?;
-        reading.estimate(self.transport.now()).map(RequestId::at)
+        reading.estimate(self.transport.now()).map(|time| RequestId::at(UNIX_EPOCH + time))
     }
 
     /// Sends the request until it succeeds, fails permanently, or the deadline passes. Each round tries every endpoint

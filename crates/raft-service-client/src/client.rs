@@ -14,11 +14,11 @@ use serde::de::DeserializeOwned;
 use ureq::http::HeaderValue;
 use ureq::tls::Certificate;
 
+use crate::RequestId;
 use crate::caller::Caller;
 use crate::encoding::{decode, encode};
 use crate::error::Error;
 use crate::http::Http;
-use crate::id::RequestId;
 use crate::proposal::ProposeError;
 use crate::url::Url;
 use crate::watcher::Watcher;

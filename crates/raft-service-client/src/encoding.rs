@@ -1,11 +1,9 @@
 //! The bodies of requests and responses.
 
-mod fingerprint;
-
+use raft_shared::Fingerprint;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
-use self::fingerprint::Fingerprint;
 use crate::error::Error;
 
 /// How deeply the arrays and maps of a response may nest. Decoding is recursive, and must not overflow the stack.
@@ -77,13 +75,6 @@ mod tests {
         assert!(matches!(encode(&Some(serde_json::Value::Null)), Err(Error::Encode(_))));
         encode(&Some(Some(0))).unwrap();
         encode(&std::collections::HashSet::<u8>::from_iter(0..50)).unwrap();
-    }
-
-    #[test]
-    fn the_client_and_the_replica_refuse_the_same_values() {
-        let ours = include_str!("encoding/fingerprint.rs");
-        let theirs = include_str!("../../raft-replica/src/machine/codec/fingerprint.rs");
-        assert!(ours == theirs, "the two copies of fingerprint.rs differ");
     }
 
     #[test]

@@ -61,7 +61,6 @@ mod encoding;
 mod error;
 mod error_debug;
 mod http;
-mod id;
 mod proposal;
 mod routing;
 #[cfg(test)]
@@ -73,8 +72,9 @@ mod watcher;
 
 pub use client::{BuildError, Builder, Client, Watch};
 pub use error::{Error, Failure, Problem};
-pub use id::{InvalidRequestId, RequestId};
 pub use proposal::ProposeError;
+#[doc(inline)]
+pub use raft_shared::{InvalidRequestId, RequestId};
 
 /// Compiles the example of the README.
 #[cfg(doctest)]

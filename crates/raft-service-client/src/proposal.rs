@@ -1,7 +1,7 @@
 //! Tracks whether a command may have been applied.
 
+use crate::RequestId;
 use crate::error::Error;
-use crate::id::RequestId;
 use crate::transport::Reply;
 
 /// The error of a command, which says whether the command may have taken effect.

@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
+use crate::RequestId;
 use crate::error::Problem;
-use crate::id::RequestId;
 use crate::url::Url;
 
 /// Gives the client access to the network and the clocks. `Http` is the real implementation, and the tests have one

@@ -7,9 +7,9 @@ use std::{fmt, vec};
 use super::BackupError;
 use super::format::Reader;
 use super::validator::CheckedEntry;
+use crate::RequestId;
 use crate::entry::Payload;
 use crate::machine::{CommandOutcome, RequestLimits, RequestReplay, SnapshotHeader};
-use crate::request_id::RequestId;
 
 /// A command in a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,10 +13,10 @@ use std::ops::RangeInclusive;
 
 use super::BackupError;
 use super::validator::CheckedEntry;
+use crate::RequestId;
 use crate::entry::LogEntry;
 use crate::id::Index;
 use crate::machine::{SnapshotHeader, is_from_the_future};
-use crate::request_id::RequestId;
 use crate::timestamp::Timestamp;
 
 /// How much of a backup a restore keeps.
@@ -135,7 +135,7 @@ impl Cutter {
     /// with a wrong clock could make the new cluster refuse all ids for years.
     fn refuse(&mut self, id: Option<RequestId>) {
         let Some(id) = id else { return };
-        let present = RequestId::first_at(self.now);
+        let present = RequestId::first_at(self.now.since_epoch());
         let floor = if is_from_the_future(id, self.now) { present } else { id };
         self.cut.request_floor = self.cut.request_floor.max(Some(floor));
     }

@@ -6,17 +6,16 @@
 //! `untagged` and `flatten` attributes.
 
 pub(crate) mod fields;
-mod fingerprint;
 mod guard;
 pub mod strict;
 
 use std::io::{self, BufWriter, Read, Write};
 
+use raft_shared::Fingerprint;
 use rmp_serde::config::{DefaultConfig, HumanReadableConfig, StructMapConfig};
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use self::fingerprint::Fingerprint;
 pub(crate) use self::guard::ChangedValue;
 use self::guard::MAX_STATE_DEPTH;
 use self::strict::{PRIVATE_KEY_PREFIX, UnknownFields};

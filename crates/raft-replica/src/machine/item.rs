@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::codec::CodecError;
 use super::digest::Digest;
 use super::requests::Request;
-use crate::request_id::RequestId;
+use crate::RequestId;
 
 const MARK: u8 = 0xc1;
 

@@ -29,7 +29,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::digest::Digest;
 use super::outcomes::NoResponse;
-use crate::request_id::RequestId;
+use crate::RequestId;
 use crate::timestamp::Timestamp;
 
 /// How long a response is kept, in log time. Expired responses are dropped only when a later command with a request id
@@ -120,7 +120,7 @@ pub(super) type KnownOutcome = Result<Arc<[u8]>, NoResponse>;
 /// Returns whether an id is so far ahead of the entry time `now` that the client's clock must be wrong. The table
 /// refuses such ids.
 pub(crate) fn is_from_the_future(id: RequestId, now: Timestamp) -> bool {
-    id.time().ahead_of(now) > MAX_AHEAD
+    Timestamp::of_id(id).ahead_of(now) > MAX_AHEAD
 }
 
 impl Requests {
@@ -233,10 +233,10 @@ impl Requests {
     /// Without this adjustment, a floor in the future would cause all new ids to be refused. The ids with future
     /// timestamps would also take up the table's capacity until the log's time had caught up with them.
     pub(super) fn reset_time(&mut self, now: Timestamp) {
-        let present = RequestId::first_at(now);
+        let present = RequestId::first_at(now.since_epoch());
         self.floor = self.floor.min(Some(present));
         while let Some(&(latest, _)) = self.records.get_max() {
-            if latest.time() <= now {
+            if latest.time() <= now.since_epoch() {
                 break;
             }
             self.remove(latest);
@@ -303,7 +303,10 @@ mod tests {
     }
 
     fn request(time: u64) -> Request {
-        Request { id: RequestId::from_parts(millisecond(time), [1; 10]), digest: Digest([0; 16]) }
+        Request {
+            id: RequestId::from_parts(millisecond(time).since_epoch(), [1; 10]),
+            digest: Digest([0; 16]),
+        }
     }
 
     /// Does what the applier does for a command with the id of this time, which responds with this text.

@@ -13,12 +13,12 @@ use super::codec::ChangedValue;
 use super::requests::Requests;
 use super::responses::Responses;
 use super::sessions::Sessions;
+use crate::RequestId;
 use crate::consensus::Log;
 use crate::encoding::{decode, encode};
 use crate::entry::{LogEntry, Payload, Terms};
 use crate::id::{Index, LogId, SnapshotId};
 use crate::membership::Membership;
-use crate::request_id::RequestId;
 use crate::storage::{Files, SnapshotStore};
 use crate::timestamp::Timestamp;
 

@@ -10,10 +10,10 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::json;
 
+use crate::RequestId;
 use crate::caller::Caller;
 use crate::encoding::encode;
 use crate::error::Problem;
-use crate::id::RequestId;
 use crate::transport::{
     Attempt, FinishedLookup, LookupResult, Now, Reply, Request, Success, Timeouts, Timing,
     Transport,
@@ -332,7 +332,9 @@ impl State {
     fn serve(&mut self, request: &Request<'_>) -> Reply {
         let cluster_time = self.cluster_start + self.now;
         let body = match *request {
-            Request::NewId => serde_json::to_vec(&RequestId::at(cluster_time)).unwrap(),
+            Request::NewId => {
+                serde_json::to_vec(&RequestId::at(SystemTime::UNIX_EPOCH + cluster_time)).unwrap()
+            }
             Request::Command { id, .. } if id.time() + HOUR < cluster_time => {
                 return problem(410, "expired", "unknown");
             }

@@ -6,11 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use raft_shared::Fingerprint;
 use rmp_serde::encode::Error;
 use serde::ser::{Error as _, Impossible, SerializeStruct};
 use serde::{Serialize, Serializer};
-
-use super::fingerprint::Fingerprint;
 
 /// The checksum of each part of a state, by a name such as `state.jobs`.
 pub(crate) type StateChecksums = BTreeMap<String, u64>;

@@ -5,14 +5,15 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use super::Cluster;
+use crate::RequestId;
 use crate::engine::{Call, Refusal};
 use crate::entry::OpenBatch;
 use crate::machine::{Outcome, SharedMachine, SpaceUse, StateMachine, encode_command, encode_once};
 use crate::replica::{ProposeError, into_result};
-use crate::request_id::RequestId;
 use crate::runtime::{Claim, Rejection};
 use crate::testing::process::{Input, Submission};
 use crate::testing::server::EPOCH;
+#[cfg(test)]
 use crate::timestamp::Timestamp;
 
 /// How long a request waits, in virtual time.
@@ -81,7 +82,7 @@ impl<M: StateMachine> Cluster<M> {
     pub fn request_id(&mut self) -> RequestId {
         let mut random = [0; 10];
         self.random.fill(&mut random);
-        RequestId::from_parts(Timestamp::after_epoch(EPOCH + self.now()), random)
+        RequestId::from_parts(EPOCH + self.now(), random)
     }
 
     /// Returns what [`Replica::cluster_time_local`](crate::Replica::cluster_time_local) would return.

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
+use crate::RequestId;
 use crate::backup::{self, BackupError, Source};
 use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, Term};
@@ -16,7 +17,6 @@ use crate::machine::{
     Applier, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine, StoredSnapshot,
     encode_command, encode_once,
 };
-use crate::request_id::RequestId;
 use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles, record};
 use crate::testing::Cluster;
 use crate::testing::server::file;
@@ -75,7 +75,7 @@ impl StateMachine for Calls {
 }
 
 fn id(second: u64) -> RequestId {
-    RequestId::from_parts(Timestamp(second * 1_000_000), [0x1d; 10])
+    RequestId::from_parts(Duration::from_secs(second), [0x1d; 10])
 }
 
 pub(super) fn entries() -> Vec<LogEntry> {

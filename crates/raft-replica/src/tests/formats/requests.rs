@@ -1,16 +1,17 @@
 //! A snapshot with several terms, and with all that the table of request ids can hold.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize, Serializer, ser};
 
 use super::*;
+use crate::RequestId;
 use crate::entry::{LogEntry, Payload};
 use crate::id::{LogId, Term};
 use crate::machine::{
     Applier, Entry, RequestLimits, SharedMachine, SnapshotHeader, StateMachine, encode_once,
 };
-use crate::request_id::RequestId;
 use crate::timestamp::Timestamp;
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -57,7 +58,7 @@ fn entries() -> Vec<LogEntry> {
         vec![Payload::Membership(membership().into()), Payload::OpenSession(open_session().into())];
     let commands = [Command::Answer(0x11), Command::Answer(0x22), Command::Fail, Command::Upgrade];
     for (sequence, command) in (1..).zip(commands) {
-        let id = RequestId::from_parts(Timestamp(sequence * 1_000), [0x1d; 10]);
+        let id = RequestId::from_parts(Duration::from_millis(sequence), [0x1d; 10]);
         // A service gives the ids of unnamed callers an empty owner.
         let owner = (sequence == 4).then_some("");
         let batch = encode_once::<Echo>(owner, id, &command).unwrap();

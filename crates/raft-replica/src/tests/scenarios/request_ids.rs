@@ -5,9 +5,9 @@ use std::time::SystemTime;
 use bytes::Bytes;
 
 use super::*;
+use crate::RequestId;
 use crate::backup::RestoreTime;
 use crate::machine::{NoResponse, RequestLimits};
-use crate::request_id::RequestId;
 use crate::testing::Ticket;
 use crate::testing::server::EPOCH;
 

@@ -3,11 +3,11 @@
 use std::time::SystemTime;
 
 use super::*;
+use crate::RequestId;
 use crate::backup::CommandOutcome::{Applied, Refused, Retry};
 use crate::backup::{self, BackupError, LoggedCommand, RestoreOptions, RestoreTime, verify};
 use crate::engine::tests::keyed;
 use crate::machine::{Entry, NoResponse};
-use crate::request_id::RequestId;
 use crate::testing::server::EPOCH;
 
 const HOUR: Duration = Duration::from_secs(3_600);

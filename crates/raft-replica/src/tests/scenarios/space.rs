@@ -7,10 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::*;
+use crate::RequestId;
 use crate::engine::{InquiryResult, Question};
 use crate::machine::{Entry, Snapshot, State, StateMachine};
 use crate::replica::ProposeError;
-use crate::request_id::RequestId;
 use crate::status::CheckError;
 use crate::testing::Ticket;
 

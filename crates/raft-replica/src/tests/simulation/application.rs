@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::values::Value;
 use super::*;
+use crate::RequestId;
 use crate::backup::{self, CommandOutcome, LoggedCommand, RestoreOptions, RestoreTime};
 use crate::machine::{
     Entry, Feed, NoResponse, Rehearsal, Snapshot, State, StateMachine, encode_command,
 };
-use crate::request_id::RequestId;
 use crate::testing::cluster::Ticket;
 
 const FIRST: Pid = Pid::new(1);

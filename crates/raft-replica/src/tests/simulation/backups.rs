@@ -314,8 +314,8 @@ impl Backup {
         assert!(floor.is_none() || extent.kept.index < self.model.index, "{floor:?} is needless");
         let kept = extent.kept.request_ids();
         for id in self.model.request_ids().into_iter().filter(|id| !kept.contains(id)) {
-            let is_protected =
-                now >= self.model.time || now.ahead_of(id.time()) >= Duration::from_millis(1);
+            let is_protected = now >= self.model.time
+                || now.ahead_of(Timestamp::of_id(id)) >= Duration::from_millis(1);
             assert!(Some(id) <= floor || !is_protected, "a dropped command can return");
         }
     }

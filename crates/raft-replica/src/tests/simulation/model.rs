@@ -12,13 +12,13 @@ use std::time::SystemTime;
 use raft_cluster::Pid;
 
 use self::request_ids::RequestIds;
+use crate::RequestId;
 use crate::entry::{self, LogEntry, OpenSession, Payload};
 use crate::id::{Index, LogId, MemberId, SessionId};
 use crate::machine::codec::decode_command;
 use crate::machine::item::Item;
 use crate::machine::{CommandOutcome, RequestLimits};
 use crate::membership::{Key, Membership};
-use crate::request_id::RequestId;
 use crate::secret::{Callback, RandomFields};
 use crate::tests::journal::{Command, Record};
 use crate::timestamp::Timestamp;

@@ -7,7 +7,7 @@ use raft_cluster::Pid;
 
 use super::Journals;
 use super::site::Site;
-use crate::request_id::RequestId;
+use crate::RequestId;
 use crate::tests::journal::Labelled;
 use crate::timestamp::Timestamp;
 
@@ -75,8 +75,9 @@ impl Retries {
 
     /// Gives up the ids that lose their protection when a restore sets the time back.
     pub(super) fn give_up_from(&mut self, time: Timestamp) {
-        self.requests
-            .retain(|request| time.ahead_of(request.id.time()) >= Duration::from_millis(1));
+        self.requests.retain(|request| {
+            time.ahead_of(Timestamp::of_id(request.id)) >= Duration::from_millis(1)
+        });
     }
 }
 
@@ -101,5 +102,5 @@ fn new_id(cluster: &Journals, server: Pid, random: &mut Rng) -> RequestId {
     let time = Timestamp::after_epoch(clock.since_epoch() + Duration::from_millis(ahead));
     let mut bits = [0; 10];
     random.fill(&mut bits);
-    RequestId::from_parts(time, bits)
+    RequestId::from_parts(time.since_epoch(), bits)
 }

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::{Outcome, Retention};
+use crate::RequestId;
 use crate::machine::RequestLimits;
-use crate::request_id::RequestId;
 use crate::tests::journal::RESPONSE_BYTES;
 use crate::timestamp::Timestamp;
 
@@ -61,7 +61,7 @@ impl RequestIds {
             Some(first) if first.command == command => Some(self.repeat(first)),
             Some(_) => Some(Outcome::Reused),
             None if Some(id) <= self.floor => Some(Outcome::Expired),
-            None if id.time().ahead_of(now) > MAX_AHEAD => Some(Outcome::WrongClock),
+            None if Timestamp::of_id(id).ahead_of(now) > MAX_AHEAD => Some(Outcome::WrongClock),
             None => None,
         }
     }
@@ -107,7 +107,7 @@ impl RequestIds {
 
     /// Follows a restore that sets the time back.
     pub(super) fn reset_time(&mut self, now: Timestamp) {
-        self.floor = self.floor.min(Some(RequestId::from_parts(now, [0; 10])));
-        self.known.retain(|id, _| id.time() <= now);
+        self.floor = self.floor.min(Some(RequestId::from_parts(now.since_epoch(), [0; 10])));
+        self.known.retain(|id, _| id.time() <= now.since_epoch());
     }
 }

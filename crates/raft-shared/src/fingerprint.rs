@@ -3,9 +3,6 @@
 //! Comparing the encoded bytes would give wrong results. MessagePack encodes `Some(None)` and `None` alike, which would
 //! hide a difference. And a `HashMap` or a `HashSet` iterates in another order after it is decoded, which would look like
 //! a difference.
-//!
-//! `raft-replica` and `raft-service-client` each have a copy of this file, so the file must import nothing from either crate. A test
-//! of the client checks that the copies are equal.
 
 use rmp_serde::encode::Error;
 use serde::ser::{
@@ -20,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// This type is also the serializer. It holds the hash of everything that was serialized so far, and each method returns
 /// a new hash that includes the method's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Fingerprint(u64);
+pub struct Fingerprint(u64);
 
 /// A tag that is mixed into the hash, so that values such as `None` and `Some(None)` get different hashes although they
 /// contain the same data.
@@ -33,7 +30,12 @@ enum Mark {
 }
 
 impl Fingerprint {
-    pub(super) fn of(value: &impl Serialize) -> Result<Self, Error> {
+    /// Hashes a value.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the `Serialize` implementation of the value does.
+    pub fn of(value: &impl Serialize) -> Result<Self, Error> {
         value.serialize(Self(0))
     }
 
@@ -212,7 +214,7 @@ ordered_parts! {
 }
 
 /// Hashes a sequence or a map by adding up the hashes of its elements or entries. A sum does not depend on their order.
-pub(super) struct Unordered {
+pub struct Unordered {
     start: Fingerprint,
     /// The hash of the current map entry after its key. The value of the entry continues this hash.
     key: Fingerprint,

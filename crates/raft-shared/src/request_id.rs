@@ -7,12 +7,11 @@ use std::time::{Duration, SystemTime};
 use serde::{Deserialize, Serialize};
 use uuid::{NoContext, Uuid, Variant, Version};
 
-use crate::timestamp::Timestamp;
-
 /// The time of an id counts milliseconds in 48 bits. That reaches the year 10889.
 const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 
-/// Identifies a command across all attempts to [propose it once](crate::Replica::propose_once).
+/// Identifies a command across all calls of `propose_once`. A cluster applies at most one command
+/// with this id.
 ///
 /// An id is a version 7 UUID ([RFC 9562](https://www.rfc-editor.org/rfc/rfc9562#section-5.7)): a
 /// time in milliseconds, and random bits. Clients in any language can therefore create one. Its
@@ -22,8 +21,7 @@ const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 /// be remembered. Create an id right before the first attempt, and use it for one command only.
 ///
 /// ```
-/// use raft_replica::RequestId;
-///
+/// # use raft_shared::RequestId;
 /// let id = RequestId::new();
 /// assert_eq!(id.to_string().parse(), Ok(id));
 ///
@@ -40,18 +38,22 @@ pub struct RequestId(Uuid);
 #[non_exhaustive]
 pub struct InvalidRequestId;
 
+crate::print_with_causes!(InvalidRequestId);
+
 impl RequestId {
-    /// Returns a random id with the time of this machine's wall clock.
+    /// Returns a random id with the time of this machine's wall clock. A client of a service should
+    /// call `Client::new_id` instead, which does not depend on that clock.
     ///
     /// # Panics
     ///
     /// Panics if the operating system cannot provide random numbers.
     #[expect(clippy::new_without_default, reason = "no two ids are equal, so none is the default")]
+    #[expect(clippy::disallowed_methods, reason = "an id carries the time of day")]
     pub fn new() -> Self {
-        Self::at(Timestamp::wall_clock().to_system_time())
+        Self::at(SystemTime::now())
     }
 
-    /// Returns a random id with a given time, such as that of the [cluster](crate::Replica::cluster_time). The time is
+    /// Returns a random id with a given time, such as that of the cluster (`Replica::cluster_time`). The time is
     /// clamped to the years from 1970 to 10889.
     ///
     /// # Panics
@@ -64,23 +66,24 @@ impl RequestId {
         Self(Uuid::new_v7(time))
     }
 
-    /// Returns the smallest id with this time.
-    pub(crate) fn first_at(time: Timestamp) -> Self {
+    /// Returns the smallest id with this time since 1970.
+    #[doc(hidden)]
+    pub fn first_at(time: Duration) -> Self {
         Self::from_parts(time, [0; 10])
     }
 
-    /// Returns the id with this time and these random bits.
-    pub(crate) fn from_parts(time: Timestamp, random: [u8; 10]) -> Self {
-        let time = Timestamp::after_epoch(time.since_epoch().min(MAX_TIME));
-        let milliseconds = time.0 / 1_000;
+    /// Returns the id with this time since 1970 and these random bits.
+    #[doc(hidden)]
+    pub fn from_parts(time: Duration, random: [u8; 10]) -> Self {
+        let milliseconds = time.min(MAX_TIME).as_millis() as u64;
         Self(uuid::Builder::from_unix_timestamp_millis(milliseconds, &random).into_uuid())
     }
 
-    /// Returns the time of the id. Ids are ordered by their times first.
-    pub(crate) fn time(self) -> Timestamp {
+    /// Returns the id's time since 1970, in whole milliseconds. Ids are ordered by it first.
+    #[doc(hidden)]
+    pub fn time(self) -> Duration {
         let (first_half, _) = self.0.as_u64_pair();
-        let milliseconds = first_half >> 16;
-        Timestamp(milliseconds * 1_000)
+        Duration::from_millis(first_half >> 16)
     }
 }
 
@@ -122,16 +125,16 @@ mod tests {
 
     /// The example of RFC 9562, appendix A.6, and its time.
     const EXAMPLE: &str = "017f22e2-79b0-7cc3-98c4-dc0c0c07398f";
-    const TIME: Timestamp = Timestamp(1_645_557_742_000_000);
+    const TIME: Duration = Duration::from_secs(1_645_557_742);
 
     #[test]
     fn an_id_has_the_time_of_its_uuid() {
         assert_eq!(EXAMPLE.parse::<RequestId>().unwrap().time(), TIME);
-        assert_eq!(RequestId::at(TIME.to_system_time()).time(), TIME);
+        assert_eq!(RequestId::at(SystemTime::UNIX_EPOCH + TIME).time(), TIME);
         assert_eq!(RequestId::from_parts(TIME, [0xff; 10]).time(), TIME);
 
         let too_late = RequestId::at(SystemTime::UNIX_EPOCH + 2 * MAX_TIME);
-        assert_eq!(too_late.time().since_epoch(), MAX_TIME);
+        assert_eq!(too_late.time(), MAX_TIME);
     }
 
     #[test]
