@@ -10,7 +10,6 @@
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod json_lines;
 mod keys;
 mod options;
 mod printer;

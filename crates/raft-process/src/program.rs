@@ -12,7 +12,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
-use crate::json_lines::JsonLines;
 use crate::printer::{STDERR, STDOUT};
 use crate::reload::survive_sighup;
 use crate::{BoxError, describe};
@@ -117,7 +116,7 @@ impl LogOptions {
         let layer = fmt::layer().with_ansi(false).log_internal_errors(false).with_writer(writer);
         let layer = match self.log {
             LogFormat::Text => layer.boxed(),
-            LogFormat::Json => layer.fmt_fields(JsonLines).event_format(JsonLines).boxed(),
+            LogFormat::Json => layer.json().flatten_event(true).with_span_list(false).boxed(),
         };
         // This fails only if the program has already installed a subscriber, which then stays in place.
         let _ = registry().with(filter).with(layer).try_init();
