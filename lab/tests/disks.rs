@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use harness::http::command;
-use harness::{Server, Site, wait_until};
+use harness::{Cluster, Site, wait_until};
 use lab::disk::{BLOCK, Disk, FileSystem, evict};
 use lab::{http, process};
 use serde_json::{Value, json};
@@ -29,14 +29,14 @@ fn a_server_rejoins_after_a_flipped_bit_on_btrfs() -> Result<()> {
 }
 
 fn rejoin_after_a_flipped_bit(file_system: FileSystem) -> Result<()> {
-    let mut cluster = Cluster::start(file_system)?;
-    cluster.put(0..20);
-    cluster.raftctl(1, &["snapshot"])?;
-    cluster.server(1).process.kill();
-    let snapshot = cluster.flip_bit("snapshot", 10)?;
+    let mut documents = Documents::start(file_system)?;
+    documents.put(0..20);
+    documents.raftctl(1, &["snapshot"])?;
+    documents.cluster.kill(1)?;
+    let snapshot = documents.flip_bit("snapshot", 10)?;
 
-    cluster.server(1).restart();
-    cluster.assert_has(1, 0..20);
+    documents.cluster.start(1)?;
+    documents.assert_has(1, 0..20);
     wait_until(|| !snapshot.exists());
     Ok(())
 }
@@ -45,55 +45,50 @@ fn rejoin_after_a_flipped_bit(file_system: FileSystem) -> Result<()> {
 #[test]
 fn a_backup_has_all_commands_before_a_flipped_bit_in_the_log() -> Result<()> {
     for file_system in [FileSystem::Ext4, FileSystem::Btrfs] {
-        let mut cluster = Cluster::start(file_system)?;
-        cluster.put(0..8);
-        cluster.server(1).process.kill();
-        cluster.flip_bit("log", 6)?;
+        let mut documents = Documents::start(file_system)?;
+        documents.put(0..8);
+        documents.cluster.kill(1)?;
+        documents.flip_bit("log", 6)?;
 
-        cluster.raftctl(1, &["backup", "backup"])?;
-        let backup = String::from_utf8_lossy(&fs::read(cluster.site.path("backup"))?).into_owned();
+        documents.raftctl(1, &["backup", "backup"])?;
+        let backup = String::from_utf8_lossy(&fs::read(documents.cluster.site().path("backup"))?)
+            .into_owned();
         assert!(backup.contains(&word(5)) && !backup.contains(&word(6)), "{file_system:?}");
     }
     Ok(())
 }
 
 /// Three servers, each with a disk of its own.
-struct Cluster {
-    servers: [Server; 3],
-    site: Site,
+struct Documents {
+    cluster: Cluster,
     programs: PathBuf,
     /// Dropped after the servers.
     disks: Vec<Disk>,
 }
 
-impl Cluster {
+impl Documents {
     fn start(file_system: FileSystem) -> Result<Self> {
         let programs = process::documents_and_raftctl()?;
         process::isolate_mounts()?;
         let disks: Vec<_> = PIDS.iter().map(|_| Disk::with(file_system)).collect::<Result<_>>()?;
         let site = Site::with_clients(3);
         site.set_info("folder", |pid| json!(disks[pid as usize - 1].root().join("data")));
-        let servers = site.start_service(programs.join("examples/documents"), PIDS, &[]);
-        Ok(Self { servers, site, programs, disks })
-    }
-
-    fn server(&mut self, pid: u32) -> &mut Server {
-        &mut self.servers[pid as usize - 1]
-    }
-
-    fn folder(&self, pid: u32) -> PathBuf {
-        self.disks[pid as usize - 1].root().join("data")
+        let program = programs.join("examples/documents");
+        let mut cluster =
+            Cluster::new(site, move |site, pid| site.server_command(&program, pid, &[]));
+        cluster.start_all()?;
+        Ok(Self { cluster, programs, disks })
     }
 
     fn raftctl(&self, pid: u32, arguments: &[&str]) -> Result<()> {
-        let mut command = self.site.command(self.programs.join("raftctl"));
-        command.args(["--timeout", "1m", "--directory"]).arg(self.folder(pid));
+        let mut command = self.cluster.site().command(self.programs.join("raftctl"));
+        command.args(["--timeout", "1m", "--directory"]).arg(self.cluster.folder(pid));
         process::run(command.args(arguments)).map(drop)
     }
 
     /// Repeats a command until it succeeds. Applying one twice does no harm here.
     fn propose(&self, body: &Value) {
-        wait_until(|| command(body).send(&self.servers[0].url).status == 200);
+        wait_until(|| command(body).send(&self.cluster.url(1)).status == 200);
     }
 
     fn put(&self, keys: Range<u32>) {
@@ -103,8 +98,8 @@ impl Cluster {
     }
 
     /// Returns the answer to a linearizable query, or `None` if the query fails.
-    fn get(&mut self, pid: u32, key: u32) -> Option<Value> {
-        let request = http::agent().post(format!("{}/v1/query", self.server(pid).url));
+    fn get(&self, pid: u32, key: u32) -> Option<Value> {
+        let request = http::agent().post(format!("{}/v1/query", self.cluster.url(pid)));
         let query = json!({"Get": {"key": key.to_string()}}).to_string();
         let mut response = request.content_type("application/json").send(query).ok()?;
         serde_json::from_str(&response.body_mut().read_to_string().ok()?).ok()
@@ -114,7 +109,7 @@ impl Cluster {
     fn flip_bit(&self, extension: &str, key: u32) -> Result<PathBuf> {
         let word = word(key);
         let has_word = |block: &&[u8]| block.windows(word.len()).any(|it| it == word.as_bytes());
-        for entry in fs::read_dir(self.folder(1))? {
+        for entry in fs::read_dir(self.cluster.folder(1))? {
             let path = entry?.path();
             if path.extension() != Some(OsStr::new(extension)) {
                 continue;
@@ -130,7 +125,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn assert_has(&mut self, pid: u32, keys: Range<u32>) {
+    fn assert_has(&self, pid: u32, keys: Range<u32>) {
         for key in keys {
             let answer = harness::poll("an answer", || self.get(pid, key), Option::is_some);
             assert!(answer == Some(json!(document(key))), "document {key} is wrong");

@@ -7,7 +7,7 @@ use anyhow::Result;
 use lab::servers::Servers;
 use lab::waits::await_all_up;
 use parking_lot::Mutex;
-use raft_cluster::{Bytes, Envelope, BusyPoll, Mailbox, Pid, Recipient, Server};
+use raft_cluster::{BusyPoll, Bytes, Envelope, Mailbox, Pid, Recipient, Server};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Endpoint, Inbox, Layout, Received};

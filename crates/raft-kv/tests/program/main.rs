@@ -1,14 +1,15 @@
 //! Tests the whole program, with real clients.
 
 mod hostile;
-mod process;
 mod support;
+#[cfg(target_os = "linux")]
+mod threads;
 
 use std::fs;
 use std::io::{BufRead, Write};
 
 use harness::{Process, Server, Signal, Site, command, wait_until};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::support::{Client, PROGRAM, connect, refusal, start};
 
@@ -101,19 +102,6 @@ fn the_log_has_the_problem_of_a_server_and_its_cause() {
         let line = &server.process.stdout.until("")[0];
         assert!(line.contains(&format!("WARN replica{{pid=1}}: raft_replica: {text}")), "{line}");
     }
-}
-
-#[test]
-fn every_line_of_the_json_log_is_an_object() {
-    let site = Site::with_clients(1);
-    let mut process = Process::spawn(&mut site.server_command(PROGRAM, 1, &["--log", "json"]));
-    let mut lines = process.stdout.until("waits for clients");
-    process.signal(Signal::TERM);
-    lines.extend(process.stdout.until("server 1 has stopped"));
-    for line in lines {
-        assert!(line.parse().is_ok_and(|value: Value| value.is_object()), "{line}");
-    }
-    assert_eq!(process.finish().code, Some(0));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use harness::loopback_host;
 use raft_service_client::{Error, ProposeError, RequestId};
 
-use crate::cluster::{Client, Cluster, READ_TOKEN, WRITE_TOKEN};
+use crate::cluster::{Client, CounterService, READ_TOKEN, WRITE_TOKEN};
 
 #[track_caller]
 fn code_of(error: Error) -> String {
@@ -13,7 +13,7 @@ fn code_of(error: Error) -> String {
 
 #[test]
 fn commands_queries_and_watches_go_on_after_their_server_has_stopped() {
-    let mut cluster = Cluster::start();
+    let mut cluster = CounterService::start();
     let client = cluster.client(&cluster.urls);
     let mut watch = cluster.client(&cluster.urls).watch(&());
     assert_eq!(watch.next().unwrap().unwrap(), 0);
@@ -29,7 +29,7 @@ fn commands_queries_and_watches_go_on_after_their_server_has_stopped() {
 
 #[test]
 fn an_id_is_applied_once_at_whichever_server_it_arrives() {
-    let cluster = Cluster::start();
+    let cluster = CounterService::start();
     let client = cluster.client(&cluster.urls);
     let stored_id = client.new_id().unwrap().to_string();
 
@@ -52,7 +52,7 @@ fn an_id_is_applied_once_at_whichever_server_it_arrives() {
 
 #[test]
 fn a_refused_command_is_not_applied() {
-    let cluster = Cluster::start();
+    let cluster = CounterService::start();
     let client_with = |token| cluster.builder(&cluster.urls).token(token).build().unwrap();
     let cases = [
         ("a-wrong-token", 1, "unauthorized"),
@@ -69,7 +69,7 @@ fn a_refused_command_is_not_applied() {
 
 #[test]
 fn a_server_with_an_unknown_certificate_is_not_trusted() {
-    let cluster = Cluster::start();
+    let cluster = CounterService::start();
     let stranger = rcgen::generate_simple_self_signed(["stranger".to_owned()]).unwrap();
     let builder = Client::builder(&cluster.urls).root_certificate(stranger.cert.pem());
     let error = builder.build().unwrap().query(&()).unwrap_err();
@@ -91,7 +91,7 @@ fn a_refused_certificate_is_explained() {
         (expired, "certificate expired"),
         (other_host, "certificate not valid for name"),
     ] {
-        let cluster = Cluster::with_certificate(&certificate);
+        let cluster = CounterService::with_certificate(&certificate);
         let error = cluster.client(&cluster.urls).query(&()).unwrap_err();
         assert!(matches!(error, Error::Untrusted { .. }), "{error}");
         assert!(error.to_string().contains(explanation), "{error}");

@@ -48,7 +48,7 @@ struct Args {
     server: Options,
 }
 
-pub struct Cluster {
+pub struct CounterService {
     pub urls: Vec<String>,
     certificate: String,
     servers: Vec<RunningServer>,
@@ -62,7 +62,7 @@ struct RunningServer {
     thread: Option<JoinHandle<()>>,
 }
 
-impl Cluster {
+impl CounterService {
     pub fn start() -> Self {
         Self::with_certificate(&CertificateParams::new([loopback_host().to_string()]).unwrap())
     }

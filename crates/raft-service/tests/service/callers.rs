@@ -1,7 +1,7 @@
 //! Named tokens, what their callers may do, and the request log.
 
 use harness::http::{Connection, Request, command, get, post, query, watch};
-use harness::{Process, Server, Site, example, wait_until};
+use harness::{Process, Server, Signal, Site, example, wait_until};
 use serde_json::{Value, json};
 
 use crate::tally::{Running, add, options};
@@ -163,12 +163,18 @@ fn the_default_log_has_refused_tokens_and_backups_but_no_other_requests() {
 #[test]
 fn a_line_of_the_json_log_has_its_time_its_level_and_its_server() {
     let site = Site::with_clients(1);
-    let mut bookings = site.server_command(example("bookings"), 1, &["--log", "json"]);
-    let process = Process::spawn(bookings.env("RUST_LOG", "raft_replica=info"));
+    let mut bookings =
+        site.server_command(example("bookings"), 1, &["--log", "json", "--drain", "0"]);
+    let mut process = Process::spawn(bookings.env("RUST_LOG", "info"));
 
     let lines = process.stdout.until(r#""span":"#);
     let line: Value = lines.last().unwrap().parse().unwrap();
     assert_eq!(line["span"]["pid"], 1);
     assert!(line["timestamp"].as_str().unwrap().ends_with('Z'), "{line}");
     assert!(line["level"].is_string() && line["message"].is_string(), "{line}");
+
+    process.signal(Signal::TERM);
+    for line in lines.into_iter().chain(process.finish().stdout) {
+        assert!(line.parse().is_ok_and(|value: Value| value.is_object()), "{line}");
+    }
 }

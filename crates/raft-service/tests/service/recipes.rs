@@ -15,19 +15,19 @@ use raft_replica::EventId;
 use raft_service::{Entry, Service, StateMachine};
 use serde_json::{Value, json};
 
-use self::cluster::{Cluster, WEBHOOK_SECRET};
+use self::cluster::{Recipe, WEBHOOK_SECRET};
 
 #[test]
 #[ignore = "needs user namespaces"]
 fn the_worker_of_the_shop_sends_each_mail_under_one_key() {
-    let cluster = Cluster::start("shop", "mail.txt");
+    let cluster = Recipe::start("shop", "mail.txt");
     deliver_through_faults(cluster, |name| json!({"Order": {"item": name}}));
 }
 
 #[test]
 #[ignore = "needs user namespaces"]
 fn the_worker_of_the_tutorial_sends_each_message_under_one_key() {
-    let cluster = Cluster::start("tutorial", "chat.txt");
+    let cluster = Recipe::start("tutorial", "chat.txt");
     deliver_through_faults(
         cluster,
         |name| json!({"Add": {"team": "red", "task": {"title": name}}}),
@@ -36,7 +36,7 @@ fn the_worker_of_the_tutorial_sends_each_message_under_one_key() {
 
 /// `command` returns a command that causes one mail.
 /// The guarantees say that commands fail "with `NoSpace` before the disks are full".
-fn deliver_through_faults(mut cluster: Cluster, command: impl Fn(&str) -> Value) {
+fn deliver_through_faults(mut cluster: Recipe, command: impl Fn(&str) -> Value) {
     cluster.stop_receiver();
     for name in ["first", "second", "mistake"] {
         cluster.propose(&command(name));
@@ -63,7 +63,7 @@ fn deliver_through_faults(mut cluster: Cluster, command: impl Fn(&str) -> Value)
 #[test]
 #[ignore = "needs user namespaces and python3"]
 fn the_reader_gets_each_order_once_or_starts_over() {
-    let mut cluster = Cluster::start("shop", "mail.txt");
+    let mut cluster = Recipe::start("shop", "mail.txt");
     let reader = start_reader(&cluster);
     let order = |item: &str| json!({"Order": {"item": item}});
     let next_line = || reader.stdout.until("").concat();
@@ -86,7 +86,7 @@ fn the_reader_gets_each_order_once_or_starts_over() {
 }
 
 /// Runs the Python code of the chapter on feeds.
-fn start_reader(cluster: &Cluster) -> Process {
+fn start_reader(cluster: &Recipe) -> Process {
     let (_, from_code) =
         include_str!("../../../../docs/writing/feeds.md").split_once("```python\n").unwrap();
     let (code, _) = from_code.split_once("```").unwrap();
@@ -102,7 +102,7 @@ fn start_reader(cluster: &Cluster) -> Process {
 #[test]
 #[ignore = "needs user namespaces"]
 fn the_webhook_accepts_an_event_only_once_it_is_applied_and_applies_it_once() {
-    let mut cluster = Cluster::start("shop", "mail.txt");
+    let mut cluster = Recipe::start("shop", "mail.txt");
     let unsigned = post("/webhook", json!({"id": "evt_0", "item": "gold"}).to_string());
     assert_eq!(cluster.send(&unsigned).status, 401);
     assert_eq!(cluster.send(&unsigned.header("webhook-secret", "guess")).status, 401);
@@ -111,7 +111,7 @@ fn the_webhook_accepts_an_event_only_once_it_is_applied_and_applies_it_once() {
     let forged = json!({"Forwarded": {"event": "evt_1", "item": "gold"}});
     assert_eq!(cluster.send(&harness::http::command(&forged)).status, 403);
 
-    let send_both = |cluster: &Cluster| {
+    let send_both = |cluster: &Recipe| {
         cluster.send_until_ok(&event("evt_1", "tea"));
         cluster.send_until_ok(&event("evt_2", "jam"));
         assert_eq!(ordered_items(cluster), ["tea", "jam"]);
@@ -134,7 +134,7 @@ fn the_webhook_accepts_an_event_only_once_it_is_applied_and_applies_it_once() {
     assert_eq!(cluster.send(&event("evt_4", "oil")).status, 503);
 }
 
-fn ordered_items(cluster: &Cluster) -> Vec<String> {
+fn ordered_items(cluster: &Recipe) -> Vec<String> {
     let answer = cluster.query(&json!({"Orders": {}}));
     let page: Vec<(EventId, String)> = serde_json::from_value(answer["Orders"].clone()).unwrap();
     page.into_iter().map(|(_, item)| item).collect()

@@ -22,7 +22,7 @@ use crate::format::Format;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Applies each submitted command, whether or not its client still waits.
-struct Cluster {
+struct FakeBackend {
     time_per_command: Duration,
     response_bytes: usize,
     busy_until: Mutex<Instant>,
@@ -31,13 +31,13 @@ struct Cluster {
 
 struct Server {
     commands: Commands,
-    cluster: Arc<Cluster>,
+    cluster: Arc<FakeBackend>,
     undelivered_bytes: Gauge,
 }
 
 impl Server {
     fn start(time_per_command: Duration, response_bytes: usize) -> Arc<Self> {
-        let cluster = Arc::new(Cluster {
+        let cluster = Arc::new(FakeBackend {
             time_per_command,
             response_bytes,
             busy_until: Instant::now().into(),
@@ -173,7 +173,7 @@ async fn a_command_that_was_proposed_and_times_out_may_have_been_applied() {
 }
 
 /// A command needs only `submit`.
-impl Backend for Cluster {
+impl Backend for FakeBackend {
     fn submit(&self, _: &Caller, _: Option<RequestId>, _: &Payload) -> Result<Submitted, Failure> {
         self.submitted.fetch_add(1, Ordering::Relaxed);
         let mut busy_until = self.busy_until.lock();

@@ -22,7 +22,7 @@ const ON_SMALL_DISK: &str = r#"set -e
 /// A full disk keeps this much free. It is less than the reserve, which is a quarter of such a small disk.
 const FULL_AT_BYTES: u64 = 10 << 20;
 
-pub struct Cluster {
+pub struct Recipe {
     servers: harness::Cluster,
     /// The file to which the workers append their mails.
     inbox: &'static str,
@@ -37,7 +37,7 @@ pub struct Mail {
     pub text: String,
 }
 
-impl Cluster {
+impl Recipe {
     pub fn start(recipe: &'static str, inbox: &'static str) -> Self {
         let site = Site::with_clients(3);
         site.set_info("folder", |pid| format!("disk-{pid}/data").into());
