@@ -79,10 +79,10 @@ class Servers:
         self.await_ready()
 
     def await_ready(self):
-        wait_until("ready servers", lambda: all(_probe(url) is not None for url in self.urls))
+        wait_until("ready servers", lambda: all(_ask_ready(url) is not None for url in self.urls))
 
     def leader(self):
-        url = wait_until("a leader", lambda: (_probe(self.urls[0]) or {}).get("Raft-Leader"))
+        url = wait_until("a leader", lambda: (_ask_ready(self.urls[0]) or {}).get("Raft-Leader"))
         return self.urls.index(url) + 1
 
     def log(self, pid):
@@ -98,7 +98,7 @@ class Servers:
         return {"mypid": pid, "url": f"ipc://{self.folder}/{pid}.socket", "info": info}
 
 
-def _probe(url):
+def _ask_ready(url):
     """Returns the headers of a server that is ready."""
     try:
         with urllib.request.urlopen(url + "/ready", timeout=5) as response:

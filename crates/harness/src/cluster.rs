@@ -17,7 +17,7 @@ use crate::site::Site;
 use crate::wait::{BOUND, try_poll};
 
 /// A wait pauses for this long between two requests, so that it leaves the CPU to the servers.
-const PROBE_INTERVAL: Duration = Duration::from_millis(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The servers of a program that is built with `raft-service`, each in a process of its own.
 ///
@@ -164,7 +164,7 @@ impl Cluster {
 
     /// Returns the value of a metric without labels.
     pub fn metric(&self, pid: u32, name: &str) -> Result<f64> {
-        let metrics = self.probe(pid, "/metrics")?;
+        let metrics = self.fetch(pid, "/metrics")?;
         let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         Ok(value.with_context(|| format!("server {pid} has no metric {name}"))?.parse()?)
     }
@@ -180,13 +180,13 @@ impl Cluster {
                 }
                 Err(_) => self.ensure_none_has_exited()?,
             }
-            thread::sleep(PROBE_INTERVAL);
+            thread::sleep(RETRY_PAUSE);
         }
     }
 
     /// Waits until a server answers `/ready` with 200.
     pub fn await_ready(&mut self, pid: u32) -> Result<()> {
-        self.retry(|cluster| cluster.probe(pid, "/ready").map(drop))
+        self.retry(|cluster| cluster.fetch(pid, "/ready").map(drop))
     }
 
     /// Waits until all servers are ready voters, and follow one leader. Returns that leader.
@@ -197,7 +197,7 @@ impl Cluster {
             let leader = cluster.metric(pids[0], "raft_replica_leader")? as u32;
             ensure!(pids.contains(&leader), "there is no leader");
             for &pid in &pids {
-                cluster.probe(pid, "/ready")?;
+                cluster.fetch(pid, "/ready")?;
                 let tolerance = cluster.metric(pid, "raft_replica_failure_tolerance")?;
                 ensure!(tolerance == full_tolerance, "server {pid} sees too few voters");
                 let its_leader = cluster.metric(pid, "raft_replica_leader")? as u32;
@@ -208,7 +208,7 @@ impl Cluster {
     }
 
     /// Returns the body of a successful response. This prefers the address for metrics, which needs neither TLS nor a token.
-    fn probe(&self, pid: u32, path: &str) -> Result<String> {
+    fn fetch(&self, pid: u32, path: &str) -> Result<String> {
         let url = match self.site.info(pid, "metrics") {
             Some(address) => format!("http://{address}"),
             None => self.url(pid),

@@ -20,7 +20,7 @@ use crate::reply::Error;
 use crate::resp::Protocol;
 use crate::store::Store;
 
-/// TCP probes an idle client after this time, so that a dead one frees its place.
+/// TCP sends keepalives to an idle client after this time, so that a dead one frees its place.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 
 /// The connected clients.

@@ -91,10 +91,10 @@ use crate::timestamp::Timestamp;
 /// The unit is election timeouts. After this time, the server stops even if the directory has not been marked.
 const MAX_RETIREMENT: u32 = 20;
 
-/// The padding of a link probe, the packet with which servers test their direct links. It makes the probe larger than a
+/// The padding of a link test, the packet with which servers test their direct links. It makes the test larger than a
 /// jumbo frame. A link with a wrong MTU still carries small packets such as heartbeats, so only a large packet reveals
 /// the fault.
-const PROBE_PADDING: &[u8] = &[0; 10_000];
+const LINK_TEST_PADDING: &[u8] = &[0; 10_000];
 
 #[derive(Debug)]
 pub(crate) struct Engine {
@@ -109,7 +109,7 @@ pub(crate) struct Engine {
     space: Space,
     leadership: Leadership,
     proposer: Proposer,
-    admission: ProposalFilter,
+    proposal_filter: ProposalFilter,
     flow_control: FlowControl,
     calls: Calls,
     deadlines: Deadlines,
@@ -180,7 +180,7 @@ impl Engine {
             space: Space::new(settings.clone()),
             leadership: Leadership::new(setup.leader_priority, settings.clone()),
             proposer: Proposer::new(open, settings.clone()),
-            admission: ProposalFilter::default(),
+            proposal_filter: ProposalFilter::default(),
             flow_control: FlowControl::new(settings.clone(), &raft),
             calls: Calls::new(settings.heartbeat_interval()),
             deadlines: Deadlines::new(settings.heartbeat_interval()),
@@ -470,8 +470,8 @@ impl Engine {
                 self.router.respond(from, Content::StatusResponse(response.into()));
             }
             Content::StatusResponse(status) => self.inquiries.handle_response(from.member, *status),
-            Content::LinkProbe(_) if via == from.pid => self.inquiries.handle_probe(from.member),
-            Content::LinkProbe(_) => {}
+            Content::LinkTest(_) if via == from.pid => self.inquiries.handle_link_test(from.member),
+            Content::LinkTest(_) => {}
         }
     }
 
@@ -518,7 +518,7 @@ impl Engine {
     /// arrived, the leader cannot append the proposal, and asks the proposing server to retransmit the missing
     /// commands.
     fn append_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
-        let admitted = self.admission.admit(proposal, &self.raft, &self.applying);
+        let admitted = self.proposal_filter.admit(proposal, &self.raft, &self.applying);
         self.append(admitted.entries);
         match (admitted.gap, from) {
             (Some(request), Some(from)) => self.router.respond(from, Content::Retransmit(request)),
@@ -547,7 +547,9 @@ impl Engine {
             return;
         }
         for outvoted in self.divergence.outvoted(sessions, self.raft.log().membership()) {
-            if let Some(mark) = self.admission.admit_mark(outvoted, &self.raft, &self.applying) {
+            if let Some(mark) =
+                self.proposal_filter.admit_mark(outvoted, &self.raft, &self.applying)
+            {
                 self.append([mark]);
             }
         }
@@ -560,9 +562,9 @@ impl Engine {
     }
 
     fn handle_status_request(&mut self, request: StatusRequest) -> StatusResponse {
-        if request.probes_links {
-            let probe = Content::LinkProbe(Slice(Bytes::from_static(PROBE_PADDING)));
-            self.router.send_to_members(self.raft.log().membership(), &probe);
+        if request.tests_links {
+            let test = Content::LinkTest(Slice(Bytes::from_static(LINK_TEST_PADDING)));
+            self.router.send_to_members(self.raft.log().membership(), &test);
         }
         let mut response = self.response(request);
         response.baseline = match request.goal {

@@ -38,7 +38,7 @@ use crate::status::{Condition, ConditionKind, Role, Status};
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Serves the metrics of a replica and of its connections to Prometheus, at `http://ADDRESS/metrics`, until
-/// the returned [`Endpoint`] is dropped. The path `/live` is for liveness probes, and reports [`Replica::is_live`] at once.
+/// the returned [`Endpoint`] is dropped. The path `/live` is for liveness checks, and reports [`Replica::is_live`] at once.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///

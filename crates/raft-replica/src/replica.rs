@@ -630,13 +630,13 @@ impl<M: StateMachine> Replica<M> {
     }
 
     /// Returns whether this server is running, and its main thread (the engine thread) is responsive. Use this for
-    /// liveness probes: it never blocks, and depends neither on the other servers nor on the state machine.
+    /// liveness checks: it never blocks, and depends neither on the other servers nor on the state machine.
     pub fn is_live(&self) -> bool {
         self.running().shared.is_live()
     }
 
     /// Checks that this server is ready for clients: it is up to date, reports no [problem](crate::Severity::Problem),
-    /// and has the role (voter or learner) that the cluster's configuration gives it. Use this for readiness probes.
+    /// and has the role (voter or learner) that the cluster's configuration gives it. Use this for readiness checks.
     ///
     /// The call waits until the server has applied everything that was committed before the call. Slow commands delay
     /// all servers alike, and should not make all of them unready. After four election timeouts, it is therefore enough

@@ -2,7 +2,6 @@
 //! [`listener`](crate::listener) limits the connections.
 
 mod access;
-mod admission;
 mod commands;
 mod concurrency;
 mod endpoint;
@@ -13,6 +12,7 @@ mod pacer;
 mod queries;
 mod readiness;
 mod request;
+mod request_limiter;
 mod request_log;
 mod response;
 mod response_budget;
@@ -178,7 +178,7 @@ impl Api {
         self.routes(&[Endpoint::Root]).fallback(not_found)
     }
 
-    /// Returns the routes for the separate monitoring port: the probes and the metrics. They require no token.
+    /// Returns the routes for the separate monitoring port: the health checks and the metrics. They require no token.
     pub(crate) fn monitoring_router(&self) -> Router {
         let open = Self { shared: Arc::clone(&self.shared), access: Arc::new(Access::Anyone) };
         open.routes(&Endpoint::MONITORING).merge(open.routes(&[Endpoint::Root]))

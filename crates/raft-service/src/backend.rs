@@ -19,7 +19,7 @@ use tracing::field;
 use crate::caller::Caller;
 use crate::digest::Digest;
 use crate::failure::{Applied, Code, Failure};
-use crate::format::{Format, Payload, unencodable};
+use crate::format::{Format, RequestBody, unencodable};
 use crate::service::Service;
 
 /// A replica that takes its commands and queries as encoded bytes, and returns encoded results. The methods catch
@@ -34,18 +34,18 @@ pub(crate) trait Backend: Send + Sync {
         &self,
         caller: &Caller,
         id: Option<RequestId>,
-        command: &Payload,
+        command: &RequestBody,
     ) -> Result<Submitted, Failure>;
 
     /// Checks that a caller may ask a query. This is separate from `evaluate`, because a query that many clients watch
     /// is evaluated once for all of them, whereas each client must be authorized individually.
-    fn authorize(&self, caller: &Caller, query: &Payload) -> Result<(), Failure>;
+    fn authorize(&self, caller: &Caller, query: &RequestBody) -> Result<(), Failure>;
 
     /// Answers a query from this server's local state, without checking permissions.
-    fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure>;
+    fn evaluate(&self, query: &RequestBody) -> Result<Evaluation, Failure>;
 
     /// Combines `authorize` and `evaluate` for a query that is not a watch, so that the query is decoded only once.
-    fn answer(&self, caller: &Caller, query: &Payload) -> Result<Evaluation, Failure>;
+    fn answer(&self, caller: &Caller, query: &RequestBody) -> Result<Evaluation, Failure>;
 
     fn ready(&self) -> Result<(), CheckError>;
 
@@ -115,7 +115,7 @@ impl<S: Service> Backend for Replica<S> {
         &self,
         caller: &Caller,
         id: Option<RequestId>,
-        command: &Payload,
+        command: &RequestBody,
     ) -> Result<Submitted, Failure> {
         let pending = catch_panic(|| {
             let owner = caller.name().unwrap_or_default();
@@ -125,15 +125,15 @@ impl<S: Service> Backend for Replica<S> {
         Ok(Box::pin(encode_response(pending, command.format, origin)))
     }
 
-    fn authorize(&self, caller: &Caller, query: &Payload) -> Result<(), Failure> {
+    fn authorize(&self, caller: &Caller, query: &RequestBody) -> Result<(), Failure> {
         catch_panic(|| decode_permitted::<S>(caller, query).map(drop))
     }
 
-    fn evaluate(&self, query: &Payload) -> Result<Evaluation, Failure> {
+    fn evaluate(&self, query: &RequestBody) -> Result<Evaluation, Failure> {
         catch_panic(|| run_query(self, &query.decode()?, query.format))
     }
 
-    fn answer(&self, caller: &Caller, query: &Payload) -> Result<Evaluation, Failure> {
+    fn answer(&self, caller: &Caller, query: &RequestBody) -> Result<Evaluation, Failure> {
         catch_panic(|| run_query(self, &decode_permitted::<S>(caller, query)?, query.format))
     }
 
@@ -185,7 +185,7 @@ fn judge<S: Service>(caller: &Caller, command: &S::Command) -> Result<(), Failur
     S::check(command).map_err(|reason| Failure::new(Code::Refused, reason))
 }
 
-fn decode_permitted<S: Service>(caller: &Caller, query: &Payload) -> Result<S::Query, Failure> {
+fn decode_permitted<S: Service>(caller: &Caller, query: &RequestBody) -> Result<S::Query, Failure> {
     let query = query.decode()?;
     if !S::may_query(caller, &query) {
         return Err(Failure::new(Code::Forbidden, "this token may not ask this query"));

@@ -23,7 +23,7 @@ pub(crate) enum Format {
 
 /// An encoded command or query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Payload {
+pub(crate) struct RequestBody {
     pub format: Format,
     pub bytes: Bytes,
 }
@@ -56,7 +56,7 @@ impl Format {
     }
 }
 
-impl Payload {
+impl RequestBody {
     /// Decodes the body as a single value. Fails if the body does not pass the [screening], or if it contains trailing
     /// bytes, unknown fields or non-finite numbers.
     pub(crate) fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
@@ -119,8 +119,8 @@ mod tests {
     }
 
     fn decode(format: Format, bytes: Vec<u8>) -> Result<Tree, String> {
-        let payload = Payload { format, bytes: bytes.into() };
-        payload.decode().map_err(|failure| failure.detail)
+        let body = RequestBody { format, bytes: bytes.into() };
+        body.decode().map_err(|failure| failure.detail)
     }
 
     #[test]
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn a_private_key_of_serde_json_is_refused_however_it_is_spelled() {
         let decode = |format, bytes: &[u8]| {
-            Payload { format, bytes: Bytes::copy_from_slice(bytes) }.decode::<Value>()
+            RequestBody { format, bytes: Bytes::copy_from_slice(bytes) }.decode::<Value>()
         };
         let key = "$serde_json::private::RawValue";
         for format in Format::ALL {
@@ -172,7 +172,7 @@ mod tests {
         let doubles = (0..10_000).map(|_| f64::from_bits(random.u64(..)));
         for double in doubles.filter(|double| double.is_finite()) {
             let bytes = Format::Json.encode(&double).unwrap().into();
-            let decoded: f64 = Payload { format: Format::Json, bytes }.decode().unwrap();
+            let decoded: f64 = RequestBody { format: Format::Json, bytes }.decode().unwrap();
             assert_eq!(decoded.to_bits(), double.to_bits(), "{double}");
         }
     }
@@ -197,7 +197,7 @@ mod tests {
 
         let decode = |format: Format, number: f64| {
             let bytes = format.encode(&[1.0, number]).unwrap().into();
-            Payload { format, bytes }.decode::<Readings>().map_err(|failure| failure.code)
+            RequestBody { format, bytes }.decode::<Readings>().map_err(|failure| failure.code)
         };
         for number in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
             assert_eq!(decode(Format::MessagePack, number).unwrap_err(), Code::Malformed);

@@ -92,7 +92,10 @@ impl Frontend {
             let mut listeners = JoinSet::new();
             listeners.spawn(self.clients.serve(router, api.metrics().clone(), stop.clone()));
             if let Some(monitoring) = self.monitoring {
-                tracing::info!("the probes and the metrics are also at {}", monitoring.url());
+                tracing::info!(
+                    "the health checks and the metrics are also at {}",
+                    monitoring.url()
+                );
                 let router = api.monitoring_router();
                 listeners.spawn(monitoring.serve(router, api.metrics().clone(), stop.clone()));
             }

@@ -132,7 +132,7 @@ impl Options {
         let monitoring_address = addresses.metrics.as_deref().map(resolve).transpose()?;
         let socket = listen(address)?;
         // Unlike the client address, the monitoring address may be reachable from other machines without TLS and
-        // tokens. Health probes need to reach it, and its routes can neither read nor change the replicated state.
+        // tokens. Health checks need to reach it, and its routes can neither read nor change the replicated state.
         let monitoring_socket = monitoring_address.map(listen).transpose()?;
         let drain = Duration::from_secs(self.drain.into());
         Ok(HttpSettings { socket, monitoring_socket, certificate, access, drain })

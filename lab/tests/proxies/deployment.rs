@@ -76,8 +76,8 @@ impl Deployment {
             rules.push(first.drop_packets_from(peer).unwrap());
             rules.push(peer.drop_packets_from(first).unwrap());
         }
-        let probe = || [1, 2, 3].map(|pid| get("/ready").send(&self.servers.url(pid)).status);
-        poll("the partition", probe, |statuses| *statuses == [503, 200, 200]);
+        let ask = || [1, 2, 3].map(|pid| get("/ready").send(&self.servers.url(pid)).status);
+        poll("the partition", ask, |statuses| *statuses == [503, 200, 200]);
         rules.into_iter().collect()
     }
 

@@ -161,7 +161,7 @@ pub(crate) enum Content {
     /// The sender's level of free space. All members send this periodically while any of them is low on space.
     FreeSpace(FreeSpace),
     /// Tests whether a link carries large packets. The content is only padding.
-    LinkProbe(Slice),
+    LinkTest(Slice),
 }
 
 /// How much space a server has for new entries. At every level except `Enough`, the server has only its emergency
@@ -291,8 +291,8 @@ pub(crate) struct StatusRequest {
     pub sent: Duration,
     /// If set, asks the leader to name the entry that a healthy member must have reached (the baseline).
     pub goal: Option<Goal>,
-    /// Asks the member to send a [`Content::LinkProbe`] to every other member.
-    pub probes_links: bool,
+    /// Asks the member to send a [`Content::LinkTest`] to every other member.
+    pub tests_links: bool,
 }
 
 /// Which entry the leader should report as the [`Baseline`], the entry that a healthy member must have reached.
@@ -315,8 +315,8 @@ pub(crate) struct StatusResponse {
     pub is_serving: bool,
     /// For each of the sender's peers, how long ago the sender last received a packet from that peer.
     pub contacts: BTreeMap<Pid, Duration>,
-    /// The members whose [`Content::LinkProbe`] recently arrived without a relay.
-    pub probed_by: Vec<MemberId>,
+    /// The members whose [`Content::LinkTest`] recently arrived without a relay.
+    pub link_tests_from: Vec<MemberId>,
     #[serde(with = "encoding::with_names")]
     pub report: ServerReport,
 }

@@ -409,7 +409,7 @@ impl SnapshotCoordinator {
             self.sender.begin(&behind, snapshot);
         }
         output.file_reads.extend(self.sender.poll_reads());
-        for (to, chunk) in self.sender.poll_probes() {
+        for (to, chunk) in self.sender.poll_offset_requests() {
             router.send(to, Content::InstallSnapshot(chunk, Slice(Bytes::new())));
         }
     }

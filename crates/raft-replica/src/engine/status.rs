@@ -41,7 +41,7 @@ impl Engine {
             version: self.proposer.version(),
             is_serving: self.has_applied_session && self.lifecycle == Lifecycle::Running,
             contacts: self.faults.contacts(),
-            probed_by: self.inquiries.probed_by(),
+            link_tests_from: self.inquiries.link_tests_from(),
             report: ServerReport {
                 role: status.role,
                 term: status.term,

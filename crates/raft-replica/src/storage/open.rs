@@ -118,7 +118,7 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
 /// Reads the files of a member, and retries after a read error.
 ///
 /// btrfs and ZFS report a flipped bit as a read error, so a read error can mean corruption. A file counts as corrupt if
-/// reading it fails `READ_ATTEMPTS` times in the same way, while a test write (`probe`) shows each time that the disk
+/// reading it fails `READ_ATTEMPTS` times in the same way, while a test write (`test_disk`) shows each time that the disk
 /// works. Any other read error does not prove corruption, so the server refuses to start and keeps its data.
 fn read_member<F: Files>(files: &MemberFiles<F>) -> Result<Found, OpenError> {
     let mut failures = Vec::new();
@@ -126,7 +126,7 @@ fn read_member<F: Files>(files: &MemberFiles<F>) -> Result<Found, OpenError> {
         let mut salvage = Salvage::default();
         let found = Found::read(files, Purpose::Start, &mut salvage)?;
         let Some(error) = salvage.into_error() else { return Ok(found) };
-        if probe(files).is_err() {
+        if test_disk(files).is_err() {
             return Err(OpenError::Unreadable(error));
         }
         failures.push(error.to_string());
@@ -139,7 +139,7 @@ fn read_member<F: Files>(files: &MemberFiles<F>) -> Result<Found, OpenError> {
 
 /// Checks that the disk works, by writing a temporary file and reading it back. If a crash leaves the file behind, the
 /// next start removes it.
-fn probe(files: &MemberFiles<impl Files>) -> io::Result<()> {
+fn test_disk(files: &MemberFiles<impl Files>) -> io::Result<()> {
     // Write a whole block. A file system may store a smaller file inside its metadata, which stays cached, so reading
     // it back would not touch the disk.
     const CONTENT: [u8; 4096] = [1; 4096];

@@ -3,9 +3,9 @@
 mod acts;
 #[cfg(test)]
 mod backups;
-mod links;
 #[cfg(test)]
-mod probes;
+mod inspection;
+mod links;
 mod requests;
 
 use std::collections::BTreeMap;

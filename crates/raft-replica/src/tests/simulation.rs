@@ -42,7 +42,6 @@ mod operator;
 mod outcomes;
 mod overload;
 mod plans;
-mod probe;
 mod promises;
 mod protocol;
 mod recovery;
@@ -57,6 +56,7 @@ mod speeds;
 mod steps;
 mod stops;
 mod storm;
+mod test_requests;
 mod values;
 
 use std::fmt;

@@ -61,7 +61,7 @@ fn a_server_that_cannot_open_its_socket_works_and_says_so() {
 }
 
 #[test]
-fn stuck_and_hostile_clients_disturb_neither_probes_nor_commands_nor_the_shutdown() {
+fn stuck_and_hostile_clients_disturb_neither_health_checks_nor_commands_nor_the_shutdown() {
     let cluster = Cluster::new(1);
     let server = cluster.start(1).unwrap();
     server.propose(&vec![1; 1 << 20]).unwrap();

@@ -12,7 +12,7 @@ use super::tokens::{Right, Token, Tokens};
 use crate::caller::Caller;
 use crate::failure::{Code, Failure};
 
-/// Decides who may call an [`Api`](crate::Api). The probes `/ready` and `/live` are open to all.
+/// Decides who may call an [`Api`](crate::Api). The health checks `/ready` and `/live` are open to all.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Access {

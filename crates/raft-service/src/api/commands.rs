@@ -11,13 +11,15 @@ use parking_lot::Mutex;
 use raft_replica::RequestId;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::admission::{Admitted, MAX_QUEUE_TIME, REQUEST_LIMITS, REQUEST_TIMEOUT, RequestLimiter};
 use super::concurrency::{ConcurrencyLimit, InFlight};
+use super::request_limiter::{
+    Admitted, MAX_QUEUE_TIME, REQUEST_LIMITS, REQUEST_TIMEOUT, RequestLimiter,
+};
 use super::response_budget::{Content, ResponseBudget};
 use crate::backend::{Backend, Committed};
 use crate::caller::Caller;
 use crate::failure::{Applied, Failure};
-use crate::format::Payload;
+use crate::format::RequestBody;
 use crate::pool::Pool;
 
 /// If commands are in flight and none of them finishes for this long, the server counts as stalled rather than slow.
@@ -39,7 +41,7 @@ const OVERLOAD_QUEUE_TIME: Duration = Duration::from_millis(500);
 pub(super) struct Commands {
     backend: Arc<dyn Backend>,
     pool: Pool,
-    admission: RequestLimiter,
+    limiter: RequestLimiter,
     /// The last time at which a command was refused because it had waited too long in the queue.
     last_refusal: Mutex<Option<Instant>>,
     concurrency: Arc<ConcurrencyLimit>,
@@ -51,7 +53,7 @@ impl Commands {
         Self {
             backend,
             pool,
-            admission: RequestLimiter::new(REQUEST_LIMITS),
+            limiter: RequestLimiter::new(REQUEST_LIMITS),
             last_refusal: Mutex::new(None),
             concurrency: Arc::new(ConcurrencyLimit::new()),
             responses: Arc::new(responses),
@@ -63,10 +65,10 @@ impl Commands {
         &self,
         caller: Caller,
         id: Option<RequestId>,
-        command: Payload,
+        command: RequestBody,
     ) -> Result<Committed<Content>, Failure> {
         let arrival = Instant::now();
-        let command = self.admission.admit(command)?;
+        let command = self.limiter.admit(command)?;
         let Ok(in_flight) = timeout_at(arrival + self.max_wait(), self.wait_for_capacity()).await
         else {
             *self.last_refusal.lock() = Some(Instant::now());
@@ -129,7 +131,7 @@ impl Commands {
         let backend = Arc::clone(&self.backend);
         let responses = Arc::clone(&self.responses);
         async move {
-            let submitted = backend.submit(&caller, id, &command.payload)?;
+            let submitted = backend.submit(&caller, id, &command.body)?;
             // While the command is pending, the replica holds the waker of this task, which keeps the task alive. Drop
             // the task's reference to the replica, because the two would otherwise form a reference cycle.
             drop(backend);

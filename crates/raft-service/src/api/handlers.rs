@@ -11,12 +11,12 @@ use raft_replica::prometheus::prometheus_client::registry::Registry;
 use tokio::time::timeout;
 
 use super::access::Grant;
-use super::admission::{REQUEST_LIMITS, REQUEST_TIMEOUT, RequestLimiter};
 use super::commands::Commands;
 use super::endpoint::Endpoint;
 use super::leader::Leader;
 use super::queries::Queries;
 use super::readiness::Readiness;
+use super::request_limiter::{REQUEST_LIMITS, REQUEST_TIMEOUT, RequestLimiter};
 use super::request_log::LogLine;
 use super::response_budget::ResponseBudget;
 use super::scrapes::Scrapes;
@@ -25,7 +25,7 @@ use super::{request, response};
 use crate::backend::Backend;
 use crate::error::{Context, Error};
 use crate::failure::{Code, Failure};
-use crate::format::{Format, Payload};
+use crate::format::{Format, RequestBody};
 use crate::metrics::Metrics;
 use crate::pool::Pool;
 use crate::stop::Stop;
@@ -44,8 +44,8 @@ pub(super) struct Handlers {
     commands: Commands,
     /// Limits the requests for new ids. This is separate from the limit for queries, because clients need ids to send
     /// commands, and a flood of queries must not block commands.
-    id_admission: RequestLimiter,
-    query_admission: RequestLimiter,
+    id_limiter: RequestLimiter,
+    query_limiter: RequestLimiter,
     queries: Arc<Queries>,
     watches: Watches,
     readiness: Readiness,
@@ -78,8 +78,8 @@ impl Handlers {
             readiness: Readiness::follow(&backend)?,
             backend,
             commands,
-            id_admission: RequestLimiter::new(REQUEST_LIMITS),
-            query_admission: RequestLimiter::new(REQUEST_LIMITS),
+            id_limiter: RequestLimiter::new(REQUEST_LIMITS),
+            query_limiter: RequestLimiter::new(REQUEST_LIMITS),
             watches: Watches::new(Arc::clone(&queries), metrics.clone()),
             queries,
             scrapes: Scrapes::new(registry, scrape_pool, budget(Endpoint::Metrics)),
@@ -94,7 +94,7 @@ impl Handlers {
     ) -> Result<Response, Failure> {
         let id = request::request_id(request.headers())?;
         line.request_id = id;
-        let command = grant.unless_revoked(request::payload(request)).await?;
+        let command = grant.unless_revoked(request::body(request)).await?;
         self.check_contact()?;
         let format = command.format;
         let committed = self.commands.execute(grant.caller(), id, command).await?;
@@ -108,13 +108,13 @@ impl Handlers {
         grant: &Grant<'_>,
     ) -> Result<Response, Failure> {
         let watch = request::watch(request.uri())?;
-        let query = grant.unless_revoked(request::payload(request)).await?;
+        let query = grant.unless_revoked(request::body(request)).await?;
         self.check_contact()?;
         if let Some(watch) = watch {
             return self.watch(grant, query, watch).await;
         }
         let format = query.format;
-        let query = self.query_admission.admit(query)?;
+        let query = self.query_limiter.admit(query)?;
         let answer = self.queries.answer(grant.caller(), query).await?;
         Ok(response::tagged(answer.digest, response::ok(format.media_type(), answer.content)))
     }
@@ -122,7 +122,7 @@ impl Handlers {
     async fn watch(
         &self,
         grant: &Grant<'_>,
-        query: Payload,
+        query: RequestBody,
         watch: Watch,
     ) -> Result<Response, Failure> {
         let format = query.format;
@@ -149,7 +149,7 @@ impl Handlers {
         // reused otherwise.
         grant.unless_revoked(request::take_body(request)).await?;
         self.check_contact()?;
-        let _permit = self.id_admission.reserve(0)?;
+        let _permit = self.id_limiter.reserve(0)?;
         timeout(REQUEST_TIMEOUT, self.queries.catch_up())
             .await
             .map_err(|_| Failure::timed_out())??;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::{Instant, timeout};
 
-use super::admission::{Admitted, MAX_QUEUE_TIME, REQUEST_TIMEOUT};
+use super::request_limiter::{Admitted, MAX_QUEUE_TIME, REQUEST_TIMEOUT};
 use super::response_budget::{Content, ResponseBudget};
 use crate::backend::{Backend, Evaluation};
 use crate::caller::Caller;
@@ -50,7 +50,7 @@ impl Queries {
         query: Arc<Admitted>,
     ) -> Result<(), Failure> {
         let backend = Arc::clone(&self.backend);
-        let check = self.pool.spawn(async move { backend.authorize(&caller, &query.payload) });
+        let check = self.pool.spawn(async move { backend.authorize(&caller, &query.body) });
         timeout(MAX_QUEUE_TIME, check).await.map_err(|_| Failure::overloaded())?
     }
 
@@ -76,7 +76,7 @@ impl Queries {
         if queued.elapsed() > MAX_QUEUE_TIME {
             return Err(Failure::overloaded());
         }
-        let evaluation = self.backend.answer(caller, &query.payload)?;
+        let evaluation = self.backend.answer(caller, &query.body)?;
         self.store(evaluation)
     }
 }

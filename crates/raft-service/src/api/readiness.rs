@@ -1,4 +1,4 @@
-//! Checks in the background whether the server is ready, so that a probe never waits for the cluster.
+//! Checks in the background whether the server is ready, so that a health check never waits for the cluster.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};

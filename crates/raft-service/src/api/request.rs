@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::watches::Watch;
 use crate::digest::Digest;
 use crate::failure::{Code, Failure};
-use crate::format::{Format, Payload};
+use crate::format::{Format, RequestBody};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
@@ -82,10 +82,10 @@ fn parse_wait(seconds: &str) -> Result<Duration, Failure> {
 }
 
 /// Returns the body of a command or a query.
-pub(super) async fn payload(request: &mut Request) -> Result<Payload, Failure> {
+pub(super) async fn body(request: &mut Request) -> Result<RequestBody, Failure> {
     let format = format(request.headers())?;
     let bytes = take_body(request).await?;
-    Ok(Payload { format, bytes: bytes.into_boxed_slice().into() })
+    Ok(RequestBody { format, bytes: bytes.into_boxed_slice().into() })
 }
 
 /// Reads the whole body, and then replaces `request` with an empty request in order to drop the headers. The headers

@@ -79,7 +79,7 @@ impl LogLine<'_> {
 
 impl Drop for LogLine<'_> {
     fn drop(&mut self) {
-        // Do not log the health probes. Anyone may call them, and their lines would drown out the other requests.
+        // Do not log the health checks. Anyone may call them, and their lines would drown out the other requests.
         if self.endpoint.needed_right().is_none() {
             return;
         }

@@ -8,7 +8,7 @@ use raft_replica::prometheus::prometheus_client::encoding::text;
 use raft_replica::prometheus::prometheus_client::registry::Registry;
 use tokio::time::{Instant, timeout};
 
-use super::admission::REQUEST_TIMEOUT;
+use super::request_limiter::REQUEST_TIMEOUT;
 use super::response_budget::{Content, ResponseBudget};
 use crate::failure::{Code, Failure};
 use crate::pool::Pool;

@@ -19,13 +19,13 @@ use raft_replica::LogPosition;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::admission::{Admitted, Limits, REQUEST_TIMEOUT, RequestLimiter};
 use super::pacer::Pacer;
 use super::queries::{EncodedAnswer, Queries};
+use super::request_limiter::{Admitted, Limits, REQUEST_TIMEOUT, RequestLimiter};
 use crate::caller::Caller;
 use crate::digest::Digest;
 use crate::failure::Failure;
-use crate::format::Payload;
+use crate::format::RequestBody;
 use crate::metrics::Metrics;
 
 /// How many watchers with a small query may wait.
@@ -50,12 +50,12 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 pub(super) struct Watches {
     queries: Arc<Queries>,
     metrics: Metrics,
-    admission: RequestLimiter,
+    limiter: RequestLimiter,
     pacer: Pacer,
     /// Sends new watchers to the task that runs the rounds. The first watch request spawns that task, because `new` may
     /// be called outside an async runtime.
     ///
-    /// The channel needs no bound of its own, because every queued watcher holds a permit from `admission`.
+    /// The channel needs no bound of its own, because every queued watcher holds a permit from `limiter`.
     arrivals: OnceLock<mpsc::UnboundedSender<Watcher>>,
 }
 
@@ -76,9 +76,9 @@ struct Watcher {
 
 impl Watches {
     pub(super) fn new(queries: Arc<Queries>, metrics: Metrics) -> Self {
-        let admission = RequestLimiter::new(LIMITS);
+        let limiter = RequestLimiter::new(LIMITS);
         let pacer = Pacer::new(ADMISSION_INTERVAL, MAX_WATCHERS);
-        Self { queries, metrics, admission, pacer, arrivals: OnceLock::new() }
+        Self { queries, metrics, limiter, pacer, arrivals: OnceLock::new() }
     }
 
     /// Waits for an answer whose digest differs from `watch.unless`, and returns that answer.
@@ -88,11 +88,11 @@ impl Watches {
     pub(super) async fn watch(
         &self,
         caller: Caller,
-        query: Payload,
+        query: RequestBody,
         watch: Watch,
     ) -> Result<Option<EncodedAnswer>, Failure> {
         let deadline = Instant::now() + watch.wait;
-        let query = Arc::new(self.admission.admit(query)?);
+        let query = Arc::new(self.limiter.admit(query)?);
         self.pacer.admit().await;
         self.queries.authorize(caller, Arc::clone(&query)).await?;
         let wait = deadline.saturating_duration_since(Instant::now());
@@ -176,7 +176,7 @@ async fn run_rounds(
 /// The waiting watchers, grouped by the bytes of their queries.
 #[derive(Default)]
 struct Topics {
-    by_query: HashMap<Payload, Topic>,
+    by_query: HashMap<RequestBody, Topic>,
     /// The applied position just before the last round evaluated its queries. If the replica has moved past this
     /// position, the answers may have changed.
     position: LogPosition,
@@ -190,7 +190,7 @@ struct Topic {
 
 impl Topics {
     fn add(&mut self, watcher: Watcher) {
-        let topic = self.by_query.entry(watcher.query.payload.clone()).or_default();
+        let topic = self.by_query.entry(watcher.query.body.clone()).or_default();
         topic.watchers.push(watcher);
         topic.has_new_watchers = true;
     }
@@ -231,7 +231,7 @@ impl Topics {
 }
 
 impl Topic {
-    fn evaluate(&mut self, query: &Payload, queries: &Queries) {
+    fn evaluate(&mut self, query: &RequestBody, queries: &Queries) {
         self.has_new_watchers = false;
         let evaluation = match queries.backend.evaluate(query) {
             Ok(evaluation) => evaluation,

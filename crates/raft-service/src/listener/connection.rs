@@ -48,8 +48,8 @@ const MAX_HEADERS: usize = 100;
 /// could have obtained without a token.
 const CROWD: usize = 2_048;
 
-/// How long a connection may be silent before the kernel sends TCP keepalive probes. Idle connections have no timeout,
-/// so these probes are how the server notices a client that has vanished.
+/// How long a connection may be silent before the kernel sends TCP keepalives. Idle connections have no timeout,
+/// so these are how the server notices a client that has vanished.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 
 /// The maximum number of unsent bytes that the kernel buffers for a connection (`TCP_NOTSENT_LOWAT`). By default, the

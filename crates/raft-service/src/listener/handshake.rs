@@ -2,7 +2,7 @@
 //!
 //! Each handshake needs a signature, which takes milliseconds with a large RSA key, and after a failover thousands of
 //! clients connect at once. If those handshakes ran on the HTTP threads, they would delay all requests and health
-//! probes.
+//! health checks.
 //!
 //! A handshake that has waited too long for a thread is dropped. Otherwise the queue could grow so long that every
 //! client times out before its turn, and the server would compute only signatures that nobody waits for.

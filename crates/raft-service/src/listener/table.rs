@@ -2,7 +2,7 @@
 //! clock.
 //!
 //! At its connection limit, the server closes an old connection to make room for each new one. If it refused new
-//! connections instead, an attacker could easily lock out all clients, including health probes. The server prefers to
+//! connections instead, an attacker could easily lock out all clients, including health checks. The server prefers to
 //! close the connections that have waited longest for their clients. This rarely hits a legitimate request, which
 //! normally arrives in full right away.
 //!
@@ -274,7 +274,7 @@ impl Table {
     /// occurs most often among them, and returns the oldest connection from that address.
     ///
     /// Age alone is not enough. The monitoring listener allows so few connections that a flood from one address would
-    /// evict a health probe from another address within milliseconds.
+    /// evict a health check from another address within milliseconds.
     fn least_valuable_expendable(&self) -> Option<(Instant, ConnectionId)> {
         let oldest_of = |phase: Phase| self.queues[phase.index()].iter().take(CANDIDATES).copied();
         let mut candidates: Vec<_> = EXPENDABLE.into_iter().flat_map(oldest_of).collect();
@@ -552,9 +552,9 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_connections_does_not_displace_a_probe_from_another_address() {
+    fn a_flood_of_connections_does_not_displace_a_health_check_from_another_address() {
         let mut fixture = Fixture::new();
-        let probe = fixture.table.insert([192, 0, 2, 2].into(), oneshot::channel().0, fixture.now);
+        let check = fixture.table.insert([192, 0, 2, 2].into(), oneshot::channel().0, fixture.now);
         for _ in 1..CANDIDATES {
             fixture.connect(&[]);
         }
@@ -562,7 +562,7 @@ mod tests {
             fixture.table.evict(fixture.now);
             fixture.connect(&[]);
         }
-        assert_eq!(fixture.are_open([probe]), [true]);
+        assert_eq!(fixture.are_open([check]), [true]);
         assert_eq!(fixture.table.len(), CANDIDATES);
     }
 
@@ -582,9 +582,9 @@ mod tests {
         let watcher = fixture.connect(&[Activity::RequestComplete]);
         let idle = fixture.connect(&[RESPONDED]);
         fixture.pass(SECOND);
-        let probe = fixture.connect(&[]);
+        let check = fixture.connect(&[]);
         fixture.table.evict(fixture.now);
-        assert_eq!(fixture.are_open([watcher, idle, probe]), [true, false, true]);
+        assert_eq!(fixture.are_open([watcher, idle, check]), [true, false, true]);
     }
 
     #[test]
@@ -595,9 +595,9 @@ mod tests {
             fixture.connect(&[Activity::RequestComplete]);
         }
         fixture.pass(REQUEST_TIMEOUT);
-        let probe = fixture.connect(&[]);
+        let check = fixture.connect(&[]);
         fixture.table.evict(fixture.now);
-        assert_eq!(fixture.are_open([oldest, probe]), [false, true]);
+        assert_eq!(fixture.are_open([oldest, check]), [false, true]);
     }
 
     #[test]

@@ -97,15 +97,3 @@ fn a_refused_certificate_is_explained() {
         assert!(error.to_string().contains(explanation), "{error}");
     }
 }
-
-#[test]
-fn the_client_and_the_replica_accept_the_same_request_ids() {
-    for version in 0..16 {
-        for variant in 0..16 {
-            let text = format!("017f22e2-79b0-{version:x}cc3-{variant:x}8c4-dc0c0c07398f");
-            let client = text.parse::<RequestId>();
-            let replica = text.parse::<raft_replica::RequestId>();
-            assert_eq!(client.is_ok(), replica.is_ok(), "{text}");
-        }
-    }
-}

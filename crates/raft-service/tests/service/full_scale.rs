@@ -119,7 +119,7 @@ fn a_server_with_tls_survives_clients_without_a_token() {
     let wrong_token = restock("seat", 1).header("authorization", "Bearer wrong").to_bytes();
     target.survive("12,000 slow headers", &[(12_000, &slow_headers())]);
     target.survive_with_idle(
-        "wrong tokens, probes and slow bodies",
+        "wrong tokens, health checks and slow bodies",
         &[(6_000, &wrong_token), (6_000, &get("/live").to_bytes()), (200, &slow_body(MEBIBYTE))],
         2_048,
     );

@@ -48,7 +48,7 @@ fn a_connection_survives_an_error_after_its_body_was_read() {
 fn the_default_health_checks_of_load_balancers_pass() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
-    for check in ["OPTIONS / HTTP/1.0", "OPTIONS /ready HTTP/1.0", "GET /?probe=1 HTTP/1.0"] {
+    for check in ["OPTIONS / HTTP/1.0", "OPTIONS /ready HTTP/1.0", "GET /?check=1 HTTP/1.0"] {
         let mut connection = Connection::open(&server.url);
         connection.write(format!("{check}\r\n\r\n").as_bytes()).unwrap();
         assert_eq!(connection.response().unwrap().status, 200, "{check}");
@@ -123,7 +123,7 @@ fn a_checker_that_closes_its_sending_side_gets_its_response() {
 }
 
 #[test]
-fn a_watch_ends_with_a_connection_that_began_with_a_probe() {
+fn a_watch_ends_with_a_connection_that_began_with_a_health_check() {
     let site = Site::with_clients(1);
     let [server] = start(&site, [1]);
     let all = json!("All");

@@ -5,7 +5,7 @@
 
 mod cluster;
 mod faults;
-mod probe;
+mod pause_meter;
 pub mod server;
 
 use std::thread;
@@ -19,7 +19,7 @@ use lab::table::{Sample, Table};
 use crate::console::log;
 use cluster::{Cluster, ClusterOptions};
 use faults::Fault;
-use probe::Probe;
+use pause_meter::PauseMeter;
 
 #[derive(clap::Args)]
 pub struct Options {
@@ -47,11 +47,11 @@ fn run_rounds(
     faults: &[Fault],
     random: &mut Rng,
 ) -> Result<()> {
-    let (probe, mut gaps) = (Probe::start()?, Table::default());
+    let (pauses, mut gaps) = (PauseMeter::start()?, Table::default());
     while Instant::now() < end {
         let leader = cluster.settle()?;
         let plan = plan(cluster.all().collect(), leader, faults, random);
-        let Some(gap) = run_round(cluster, &plan, &probe, random)? else { continue };
+        let Some(gap) = run_round(cluster, &plan, &pauses, random)? else { continue };
         let row = if let [(fault, _)] = plan[..] { &format!("{fault:?}") } else { "two faults" };
         let hits_leader = plan.iter().any(|(_, at)| *at == leader);
         let column = if hits_leader { "at the leader" } else { "at a follower" };
@@ -82,10 +82,10 @@ fn plan(
 fn run_round(
     cluster: &mut Cluster,
     plan: &[(Fault, usize)],
-    probe: &Probe,
+    pauses: &PauseMeter,
     random: &mut Rng,
 ) -> Result<Option<Duration>> {
-    probe.take_longest();
+    pauses.take_longest();
     let mut impairments = Vec::new();
     for &(fault, at) in plan {
         log(&format!("{fault:?} at server {}", cluster.pid(at)));
@@ -97,7 +97,7 @@ fn run_round(
     thread::sleep(Duration::from_millis(random.u64(1_000..max_millis)));
     let longest = cluster.longest_gap()?;
     if let Some((gap, pid)) = longest {
-        let pause = probe.take_longest();
+        let pause = pauses.take_longest();
         log(&format!("longest gap: {gap:.1?} at server {pid}, {pause:.1?} at this machine"));
     }
     for (&(fault, at), impairment) in plan.iter().zip(impairments) {

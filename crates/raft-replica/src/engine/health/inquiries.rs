@@ -39,9 +39,9 @@ pub(in crate::engine) struct Inquiries {
     /// Whether a response has arrived since the inquiries were last evaluated. Requests are repeated periodically, and
     /// this server responds to its own requests, so the flag is set regularly even if all other members are silent.
     has_news: bool,
-    /// The members from which a link probe (a large test packet) has arrived recently. A member is removed from the map
+    /// The members from which a link test (a large test packet) has arrived recently. A member is removed from the map
     /// when its timer expires.
-    probes: BTreeMap<MemberId, Timer>,
+    link_tests: BTreeMap<MemberId, Timer>,
 }
 
 #[derive(Debug)]
@@ -59,7 +59,13 @@ impl Inquiries {
     /// inquiry.
     pub(in crate::engine) fn new(settings: Settings, nonce: u64) -> Self {
         let last_id = InquiryId(nonce);
-        Self { settings, last_id, open: BTreeMap::new(), has_news: false, probes: BTreeMap::new() }
+        Self {
+            settings,
+            last_id,
+            open: BTreeMap::new(),
+            has_news: false,
+            link_tests: BTreeMap::new(),
+        }
     }
 
     pub(in crate::engine) fn begin(&mut self, question: Question, timeout: Duration) -> InquiryId {
@@ -80,20 +86,20 @@ impl Inquiries {
             inquiry.age += elapsed;
             inquiry.retry.tick(elapsed);
         }
-        self.probes.retain(|_, lifetime| {
+        self.link_tests.retain(|_, lifetime| {
             lifetime.tick(elapsed);
             !lifetime.has_expired()
         });
     }
 
-    /// Records that a link probe (a large test packet) has arrived directly from a member, and not through a relay.
+    /// Records that a link test (a large test packet) has arrived directly from a member, and not through a relay.
     /// This shows that the link from that member can carry large packets.
-    pub(in crate::engine) fn handle_probe(&mut self, from: MemberId) {
-        self.probes.insert(from, Timer::after(self.settings.peer_timeout()));
+    pub(in crate::engine) fn handle_link_test(&mut self, from: MemberId) {
+        self.link_tests.insert(from, Timer::after(self.settings.peer_timeout()));
     }
 
-    pub(in crate::engine) fn probed_by(&self) -> Vec<MemberId> {
-        self.probes.keys().copied().collect()
+    pub(in crate::engine) fn link_tests_from(&self) -> Vec<MemberId> {
+        self.link_tests.keys().copied().collect()
     }
 
     pub(in crate::engine) fn handle_response(&mut self, from: MemberId, response: StatusResponse) {
@@ -113,7 +119,7 @@ impl Inquiries {
                     inquiry: id,
                     sent: inquiry.age,
                     goal: inquiry.goal(),
-                    probes_links: inquiry.question == Question::CanStop,
+                    tests_links: inquiry.question == Question::CanStop,
                 });
             }
         }
@@ -159,8 +165,8 @@ impl Inquiries {
             let may_respond = |pid| router.reaches(pid) || is_young;
             let is_yes = *question != Question::Status && verdict.is_ok();
             let is_complete = evidence.is_complete(raft.log().membership(), may_respond);
-            let awaits_probes = verdict == Err(CheckError::OnlyRelay);
-            let has_ended = is_yes || has_timed_out || is_complete && !awaits_probes;
+            let awaits_link_tests = verdict == Err(CheckError::OnlyRelay);
+            let has_ended = is_yes || has_timed_out || is_complete && !awaits_link_tests;
             if has_ended {
                 let me = PeerIdentity { pid: router.pid(), member: raft.id() };
                 let membership = raft.log().membership();

@@ -269,7 +269,7 @@ impl Hold {
 
 impl HeldCommands {
     /// Returns roughly how many bytes of memory the proposal takes. The result is never zero, so that proposals without
-    /// commands (probes) cannot grow the queue without limit.
+    /// commands cannot grow the queue without limit.
     fn size(&self) -> usize {
         let bytes: usize = self.commands.commands.iter().map(CommandBatch::size).sum();
         bytes.max(ENTRY_OVERHEAD)

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_or_a_new_leader_causes_only_a_probe() {
+    fn a_timeout_or_a_new_leader_causes_only_an_empty_proposal() {
         let mut proposer = proposer(2);
         packets(&mut proposer, 1);
         assert_eq!(packets(&mut proposer, 2), [(2, 0)]);

@@ -44,10 +44,10 @@ pub(super) struct SnapshotSender {
 #[derive(Debug)]
 struct SnapshotTransfer {
     next: Chunk,
-    /// How many bytes the follower has stored, or `None` before its first response. Each transfer begins with a probe
+    /// How many bytes the follower has stored, or `None` before its first response. Each transfer begins with an offset request
     /// that asks for this number, so an interrupted transfer resumes where it stopped.
     received: Option<u64>,
-    probe: Timer,
+    next_request: Timer,
     /// The time since the follower last stored further bytes, or `None` before its first response.
     stalled_for: Option<Duration>,
 }
@@ -86,7 +86,7 @@ impl SnapshotSender {
 
     pub(super) fn tick(&mut self, elapsed: Duration) {
         for transfer in self.transfers.values_mut() {
-            transfer.probe.tick(elapsed);
+            transfer.next_request.tick(elapsed);
             if let Some(time) = &mut transfer.stalled_for {
                 *time = time.saturating_add(elapsed);
             }
@@ -100,7 +100,7 @@ impl SnapshotSender {
             let transfer = SnapshotTransfer {
                 next,
                 received: None,
-                probe: Timer::default(),
+                next_request: Timer::default(),
                 stalled_for: None,
             };
             self.transfers.entry(id).or_insert(transfer);
@@ -158,7 +158,7 @@ impl SnapshotSender {
         let chunk_bytes = self.settings.chunk_bytes;
         let window_bytes = self.settings.chunks_in_flight * chunk_bytes;
         let mut jobs = Vec::new();
-        for (&to, SnapshotTransfer { next, received, probe, .. }) in &mut self.transfers {
+        for (&to, SnapshotTransfer { next, received, next_request, .. }) in &mut self.transfers {
             let window_end = received.map_or(0, |received| received + window_bytes);
             while next.offset < window_end.min(next.snapshot.size) {
                 let length = chunk_bytes.min(next.snapshot.size - next.offset);
@@ -167,7 +167,7 @@ impl SnapshotSender {
                     self.open.push(next.snapshot);
                 }
                 next.offset += length;
-                *probe = Timer::after(self.settings.heartbeat_interval());
+                *next_request = Timer::after(self.settings.heartbeat_interval());
             }
         }
         self.chunks_requested += jobs.len() as u64;
@@ -182,20 +182,20 @@ impl SnapshotSender {
         jobs
     }
 
-    /// Returns the probes to send. A probe is an empty chunk that asks the follower how many bytes it has stored.
+    /// Returns the offset requests to send. Each is an empty chunk that asks the follower how many bytes it has stored.
     ///
-    /// Probes are held back while chunks are still being read from disk. Otherwise a probe could reach the follower
+    /// They are held back while chunks are still being read from disk. Otherwise one could reach the follower
     /// before those chunks, and the leader would conclude from the response that the chunks were lost.
-    pub(super) fn poll_probes(&mut self) -> Vec<(MemberId, Chunk)> {
+    pub(super) fn poll_offset_requests(&mut self) -> Vec<(MemberId, Chunk)> {
         let is_reading = self.is_reading();
-        let mut probes = Vec::new();
+        let mut requests = Vec::new();
         for (&to, transfer) in &mut self.transfers {
             let may_overtake = is_reading && transfer.received.is_some();
-            if !may_overtake && transfer.probe.fire(self.settings.heartbeat_interval()) {
-                probes.push((to, transfer.next));
+            if !may_overtake && transfer.next_request.fire(self.settings.heartbeat_interval()) {
+                requests.push((to, transfer.next));
             }
         }
-        probes
+        requests
     }
 }
 
@@ -263,7 +263,7 @@ mod tests {
         let mut sender = SnapshotSender::new(Settings { chunk_bytes: 10, ..Settings::default() });
         sender.begin(&[FOLLOWER], SNAPSHOT);
         assert!(sender.poll_reads().is_empty());
-        assert_eq!(sender.poll_probes(), [(FOLLOWER, FIRST)]);
+        assert_eq!(sender.poll_offset_requests(), [(FOLLOWER, FIRST)]);
         sender
     }
 
@@ -322,16 +322,16 @@ mod tests {
     }
 
     #[test]
-    fn a_timeout_causes_only_a_probe_behind_the_chunks() {
+    fn a_timeout_causes_only_an_offset_request_behind_the_chunks() {
         let mut sender = sender();
         let window = respond(&mut sender, 0, 0);
         sender.tick(Duration::MAX);
         assert!(sender.poll_reads().is_empty());
-        assert_eq!(sender.poll_probes(), []);
+        assert_eq!(sender.poll_offset_requests(), []);
         for _ in window {
             sender.handle_read();
         }
-        assert_eq!(sender.poll_probes(), [(FOLLOWER, Chunk { offset: 40, ..FIRST })]);
+        assert_eq!(sender.poll_offset_requests(), [(FOLLOWER, Chunk { offset: 40, ..FIRST })]);
     }
 
     #[test]

@@ -228,7 +228,7 @@ impl Audit {
         let Engine { raft, applying, .. } = engine;
         applying.check_invariants(raft);
         engine.proposer.check_invariants();
-        engine.admission.check_invariants(raft, applying);
+        engine.proposal_filter.check_invariants(raft, applying);
         engine.flow_control.check_invariants(raft);
         engine.snapshots.check_invariants(&self.jobs, raft);
         engine.space.check_invariants();

@@ -26,7 +26,7 @@ const MAX_INCOMPLETE: usize = 32;
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How many requests run at a time. Slow operations have a lower limit, so that quick ones, such as health probes, can
+/// How many requests run at a time. Slow operations have a lower limit, so that quick ones, such as health checks, can
 /// always run.
 const MAX_RUNNING: usize = 32;
 const MAX_RUNNING_SLOW: usize = 16;

@@ -63,7 +63,7 @@ pub(in crate::tests) fn contents() -> Vec<Content> {
         Content::Deadline(Deadline { time: Timestamp(1), after: Index(2) }),
         Content::SetTarget(SetTarget { replaces: 1, servers: membership().target }),
         Content::JoinRequest(join),
-        Content::LinkProbe(Slice("padding".into())),
+        Content::LinkTest(Slice("padding".into())),
     ];
     all.extend(bodies().into_iter().map(|body| Content::Raft(Message { term: Term(8), body })));
     all.extend(proposals().into_iter().map(Content::Proposal));
@@ -146,7 +146,7 @@ fn inquiries() -> impl Iterator<Item = Content> {
         inquiry: InquiryId(1),
         sent: Duration::new(2, 3),
         goal: Some(goal),
-        probes_links: true,
+        tests_links: true,
     };
     let response = move |role| StatusResponse {
         request: request(Goal::Canary),
@@ -159,7 +159,7 @@ fn inquiries() -> impl Iterator<Item = Content> {
         version: 6,
         is_serving: true,
         contacts: [(PID, Duration::new(7, 8))].into(),
-        probed_by: vec![MemberId(0xa5)],
+        link_tests_from: vec![MemberId(0xa5)],
         report: ServerReport {
             role,
             term: 9,

@@ -11,8 +11,8 @@ use raft_cluster::Pid;
 
 use super::faults::Faults;
 use super::leadership;
-use super::probe::Probes;
 use super::site::Site;
+use super::test_requests::TestRequests;
 use crate::consensus::Raft;
 use crate::testing::server::{APPLY_DELAY, DISK_DELAY};
 use crate::tests::journal::Command;
@@ -25,7 +25,7 @@ type Processes = BTreeMap<Pid, u64>;
 
 /// A time limit of [`LIMIT`] election timeouts. It starts over whenever a command in [`Site::backlog`] is answered.
 ///
-/// A probe must wait behind those commands, and the smallest window lets only one of them through in each round trip.
+/// A test request must wait behind those commands, and the smallest window lets only one of them through in each round trip.
 pub(super) struct Deadline {
     end: Duration,
     answered: usize,
@@ -66,10 +66,10 @@ pub(super) fn check(site: &mut Site, faults: &Faults, random: &mut Rng) {
 /// A connected quorum of sound voters answers commands and reads, whatever the other servers do.
 fn expect_service(site: &mut Site, faults: &Faults) {
     let Some(quorum) = sound_quorum(site, faults) else { return };
-    let mut probes = Probes::default();
+    let mut requests = TestRequests::default();
     let premise = |site: &Site| sound_quorum(site, faults).as_ref() == Some(&quorum);
     expect(site, "a sound quorum must serve", premise, |site| {
-        let answered = quorum.keys().filter(|pid| probes.has_answered(site, **pid)).count();
+        let answered = quorum.keys().filter(|pid| requests.has_answered(site, **pid)).count();
         // A faulty leader may be unable to send its snapshot to a follower that is behind.
         let has_faulty_leader = site.cluster.leader().is_some_and(|it| !quorum.contains_key(&it));
         answered == quorum.len() || has_faulty_leader && answered > 0

@@ -1,8 +1,8 @@
 //! The end of a run: after the last fault, the cluster must reach its target, and each member must answer.
 
 use super::health::{Verdict, require};
-use super::probe::Probes;
 use super::promises::Deadline;
+use super::test_requests::TestRequests;
 use super::*;
 use crate::consensus::Log;
 use crate::membership::{Address, Servers};
@@ -15,7 +15,7 @@ pub(super) fn await_recovery(site: &mut Site, check: fn(&mut Site) -> Verdict) {
     let settings = site.cluster.settings.clone();
     let mut deadline = Deadline::new(site);
     let mut next_visit = site.cluster.now() + settings.election_timeouts(VISIT);
-    let mut probes = Probes::default();
+    let mut requests = TestRequests::default();
     loop {
         site.cluster.run(settings.heartbeat_interval());
         for pid in site.cluster.pids() {
@@ -28,7 +28,7 @@ pub(super) fn await_recovery(site: &mut Site, check: fn(&mut Site) -> Verdict) {
             restart_marked(site);
             space::relieve_exhausted_followers(&mut site.cluster);
         }
-        let Err(complaint) = check_service(site, &mut probes).and_then(|()| check(site)) else {
+        let Err(complaint) = check_service(site, &mut requests).and_then(|()| check(site)) else {
             return;
         };
         let cluster = &site.cluster;
@@ -39,11 +39,11 @@ pub(super) fn await_recovery(site: &mut Site, check: fn(&mut Site) -> Verdict) {
     }
 }
 
-fn check_service(site: &mut Site, probes: &mut Probes) -> Verdict {
+fn check_service(site: &mut Site, requests: &mut TestRequests) -> Verdict {
     let membership = site.membership().ok_or("there is no cluster")?;
     let mut have_all_answered = true;
     for &pid in membership.target.keys() {
-        have_all_answered &= probes.has_answered(site, pid);
+        have_all_answered &= requests.has_answered(site, pid);
     }
     require(have_all_answered, "a listed server does not answer")?;
     let is_settled = membership.has_reached_target() && membership.leaving.is_empty();

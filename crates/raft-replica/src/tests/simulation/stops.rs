@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::probe::Probes;
 use super::promises::expect;
+use super::test_requests::TestRequests;
 use super::*;
 use crate::engine::Question;
 use crate::status::Severity;
@@ -73,11 +73,11 @@ pub(super) fn stop_if_allowed(site: &mut Site, faults: &mut Faults, random: &mut
 
     trace(&site.cluster, format_args!("operator: stops {victim}, which can stop"));
     site.cluster.shutdown(victim);
-    let mut probes = Probes::default();
+    let mut requests = TestRequests::default();
     let premise = |site: &Site| Situation::without(victim, site) == before;
     expect(site, "the cluster must survive an allowed stop", premise, |site| {
         site.cluster.process(victim).is_none()
-            && before.processes.iter().any(|(pid, _)| probes.has_answered(site, *pid))
+            && before.processes.iter().any(|(pid, _)| requests.has_answered(site, *pid))
     });
 }
 

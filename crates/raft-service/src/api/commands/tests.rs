@@ -50,7 +50,7 @@ impl Server {
     }
 
     async fn execute(&self) -> Result<Content, Failure> {
-        let command = Payload { format: Format::Json, bytes: Bytes::new() };
+        let command = RequestBody { format: Format::Json, bytes: Bytes::new() };
         Ok(self.commands.execute(Caller::ANYONE, None, command).await?.response)
     }
 
@@ -174,7 +174,12 @@ async fn a_command_that_was_proposed_and_times_out_may_have_been_applied() {
 
 /// A command needs only `submit`.
 impl Backend for FakeBackend {
-    fn submit(&self, _: &Caller, _: Option<RequestId>, _: &Payload) -> Result<Submitted, Failure> {
+    fn submit(
+        &self,
+        _: &Caller,
+        _: Option<RequestId>,
+        _: &RequestBody,
+    ) -> Result<Submitted, Failure> {
         self.submitted.fetch_add(1, Ordering::Relaxed);
         let mut busy_until = self.busy_until.lock();
         *busy_until = Instant::now().max(*busy_until) + self.time_per_command;
@@ -186,15 +191,15 @@ impl Backend for FakeBackend {
         }))
     }
 
-    fn authorize(&self, _: &Caller, _: &Payload) -> Result<(), Failure> {
+    fn authorize(&self, _: &Caller, _: &RequestBody) -> Result<(), Failure> {
         unreachable!()
     }
 
-    fn evaluate(&self, _: &Payload) -> Result<Evaluation, Failure> {
+    fn evaluate(&self, _: &RequestBody) -> Result<Evaluation, Failure> {
         unreachable!()
     }
 
-    fn answer(&self, _: &Caller, _: &Payload) -> Result<Evaluation, Failure> {
+    fn answer(&self, _: &Caller, _: &RequestBody) -> Result<Evaluation, Failure> {
         unreachable!()
     }
 

@@ -115,12 +115,12 @@ impl Evidence {
     }
 
     /// Returns the links that are not known to carry large packets. Members test their links by sending each other
-    /// large packets, called link probes. The result contains the pair `(a, b)` if both members have responded to the
-    /// inquiry, but `a` has not recently received a probe from `b`.
+    /// large packets, called link tests. The result contains the pair `(a, b)` if both members have responded to the
+    /// inquiry, but `a` has not recently received a link test from `b`.
     fn unproven_links(&self) -> BTreeSet<(MemberId, MemberId)> {
         let mut links = BTreeSet::new();
         for (&member, response) in &self.responses {
-            let unheard = self.responses.keys().filter(|id| !response.probed_by.contains(id));
+            let unheard = self.responses.keys().filter(|id| !response.link_tests_from.contains(id));
             links.extend(unheard.map(|&other| (member, other)));
         }
         links
@@ -243,13 +243,13 @@ mod tests {
                 inquiry: InquiryId(0),
                 sent: Duration::ZERO,
                 goal: None,
-                probes_links: false,
+                tests_links: false,
             },
             baseline: None,
             version: 0,
             is_serving: true,
             contacts: BTreeMap::new(),
-            probed_by: [1, 2, 3].map(MemberId).into(),
+            link_tests_from: [1, 2, 3].map(MemberId).into(),
             report: ServerReport {
                 role: Role::Follower,
                 term,
@@ -274,8 +274,8 @@ mod tests {
     }
 
     #[test]
-    fn a_link_counts_only_if_probes_crossed_it_in_both_directions() {
-        let unheard = StatusResponse { probed_by: vec![MemberId(1)], ..response(2, RECENT) };
+    fn a_link_counts_only_if_link_tests_crossed_it_in_both_directions() {
+        let unheard = StatusResponse { link_tests_from: vec![MemberId(1)], ..response(2, RECENT) };
         assert_eq!(can_stop([response(2, RECENT), unheard]), Err(CheckError::OnlyRelay));
     }
 

@@ -12,9 +12,9 @@ use parking_lot::Mutex;
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Writes to a disk without faults again and again, until it is dropped.
-pub struct Probe(Arc<Mutex<Duration>>);
+pub struct PauseMeter(Arc<Mutex<Duration>>);
 
-impl Probe {
+impl PauseMeter {
     pub fn start() -> Result<Self> {
         let file = tempfile::tempfile_in(durable_directory()?)?;
         let longest = Arc::new(Mutex::new(Duration::ZERO));

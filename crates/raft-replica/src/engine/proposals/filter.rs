@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn only_the_new_part_of_a_proposal_is_admitted_and_a_gap_is_reported() {
-        let mut admission = ProposalFilter::default();
+        let mut filter = ProposalFilter::default();
         let mut raft = leader(voters(&[1]));
         let committed = ApplyQueue::default();
         let acknowledge = Proposal::Acknowledge { session: SESSION, sequence: 3 };
@@ -179,7 +179,7 @@ mod tests {
             (acknowledge.clone(), 1, None),
             (acknowledge, 0, None),
         ] {
-            let admitted = admission.admit(proposal, &raft, &committed);
+            let admitted = filter.admit(proposal, &raft, &committed);
             assert_eq!(admitted.entries.len(), entries);
             assert_eq!(admitted.gap, response);
             append(admitted, &mut raft);
@@ -188,10 +188,10 @@ mod tests {
 
     #[test]
     fn a_membership_counts_although_it_was_compacted_between_two_proposals() {
-        let mut admission = ProposalFilter::default();
+        let mut filter = ProposalFilter::default();
         let mut raft = leader(voters(&[1]));
         let mut committed = ApplyQueue::default();
-        append(admission.admit(open(SESSION), &raft, &committed), &mut raft);
+        append(filter.admit(open(SESSION), &raft, &committed), &mut raft);
         let mut next = voters(&[1, 2]);
         next.members.get_mut(&MemberId(2)).unwrap().suffrage = Suffrage::Learner;
         let index = raft.change_membership(next, Timestamp(0)).unwrap();
@@ -200,6 +200,6 @@ mod tests {
         raft.compact(index, 0);
         let session = SessionId { member: MemberId(2), nonce: 7 };
         assert_eq!(raft.log().start().index, index);
-        assert_eq!(admission.admit(open(session), &raft, &committed).entries.len(), 1);
+        assert_eq!(filter.admit(open(session), &raft, &committed).entries.len(), 1);
     }
 }

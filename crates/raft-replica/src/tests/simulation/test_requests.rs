@@ -9,15 +9,15 @@ use crate::testing::cluster::{ReadTicket, Ticket};
 
 /// The requests that each process must answer, by its pid and its start number.
 #[derive(Default)]
-pub(super) struct Probes(BTreeMap<(Pid, u64), Probe>);
+pub(super) struct TestRequests(BTreeMap<(Pid, u64), Pair>);
 
 #[derive(Clone, Copy)]
-struct Probe {
+struct Pair {
     command: Ticket,
     read: ReadTicket,
 }
 
-impl Probes {
+impl TestRequests {
     /// Begins a command and a read at each new process, and again after a refusal. Returns whether both completed, and
     /// with them all earlier ones.
     pub(super) fn has_answered(&mut self, site: &mut Site, pid: Pid) -> bool {
@@ -25,8 +25,8 @@ impl Probes {
             return false;
         }
         let process = (pid, site.cluster.servers[&pid].starts);
-        let begin = || Probe { command: site.append(pid, 0), read: site.read(pid) };
-        let Probe { command, read } = *self.0.entry(process).or_insert_with(begin);
+        let begin = || Pair { command: site.append(pid, 0), read: site.read(pid) };
+        let Pair { command, read } = *self.0.entry(process).or_insert_with(begin);
         let cluster = &site.cluster;
         if cluster.refusal(command).is_some() {
             self.0.remove(&process);

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::failure::{Code, Failure};
-use crate::format::Payload;
+use crate::format::RequestBody;
 
 /// How long a request waits for the cluster and for the user's code.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +40,7 @@ pub(super) struct Limits {
 /// The body of an admitted request. It counts towards the limits of its `RequestLimiter` until it is dropped.
 #[derive(Debug)]
 pub(super) struct Admitted {
-    pub payload: Payload,
+    pub body: RequestBody,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -52,9 +52,9 @@ impl RequestLimiter {
         }
     }
 
-    pub(super) fn admit(&self, payload: Payload) -> Result<Admitted, Failure> {
-        let permit = self.reserve(payload.bytes.len())?;
-        Ok(Admitted { payload, _permit: permit })
+    pub(super) fn admit(&self, body: RequestBody) -> Result<Admitted, Failure> {
+        let permit = self.reserve(body.bytes.len())?;
+        Ok(Admitted { body, _permit: permit })
     }
 
     /// Counts a request towards the limits until the result is dropped.
