@@ -41,15 +41,25 @@ pub fn documents_and_raftctl() -> Result<PathBuf> {
     )
 }
 
+/// Builds `raft-kv` for a measurement, and returns its path. `PROGRAMS` can name its directory.
+pub fn optimized_raft_kv() -> Result<PathBuf> {
+    Ok(build_into("release", "--release -p raft-kv")?.join("raft-kv"))
+}
+
 fn build(targets: &str) -> Result<PathBuf> {
+    let optimization = "--config=profile.test.package.raft-replica.opt-level=2";
+    build_into("debug", &format!("--profile test {optimization} {targets}"))
+}
+
+/// `directory` is where the profile that `arguments` select puts its programs.
+fn build_into(directory: &str, arguments: &str) -> Result<PathBuf> {
     if let Some(directory) = env::var_os("PROGRAMS") {
         return Ok(fs::canonicalize(directory)?);
     }
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let optimization = "--config=profile.test.package.raft-replica.opt-level=2";
-    let arguments = format!("build --profile test {optimization} {targets} --target-dir target");
+    let arguments = format!("build {arguments} --target-dir target");
     run(Command::new(env!("CARGO")).args(arguments.split(' ')).current_dir(&root))?;
-    Ok(root.join("target/debug"))
+    Ok(root.join("target").join(directory))
 }
 
 /// Returns the peak resident memory of this process.
