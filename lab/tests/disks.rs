@@ -53,7 +53,9 @@ fn a_backup_has_all_commands_before_a_flipped_bit_in_the_log() -> Result<()> {
         documents.raftctl(1, &["backup", "backup"])?;
         let backup = String::from_utf8_lossy(&fs::read(documents.cluster.site().path("backup"))?)
             .into_owned();
-        assert!(backup.contains(&word(5)) && !backup.contains(&word(6)), "{file_system:?}");
+        // The damaged block also holds the end of document 5, which may therefore be lost.
+        let keys = (0..8).filter(|&key| key != 5 && backup.contains(&word(key)));
+        assert_eq!(keys.collect::<Vec<_>>(), [0, 1, 2, 3, 4], "{file_system:?}");
     }
     Ok(())
 }
