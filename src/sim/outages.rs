@@ -72,7 +72,7 @@ fn a_long_outage_blocks_the_outbox_or_returns_messages_as_the_option_says() {
         let dropped = stats.dropped;
         match sender.limits.on_outage {
             OnOutage::Wait => {
-                assert!(is_stalled, "the application does not learn why it waits: {stats:?}")
+                assert!(is_stalled, "the application does not learn why it waits: {stats:?}");
             }
             OnOutage::Return => {
                 assert!(!is_stalled, "the outbox still waits");
