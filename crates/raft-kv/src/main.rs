@@ -47,6 +47,9 @@ struct Args {
     clients: ClientOptions,
     #[command(flatten)]
     log: LogOptions,
+    /// Check the configuration and the passwords, and exit. This also works beside a running server
+    #[arg(long, requires = "pid")]
+    check_files: bool,
     /// Start three temporary servers, and kill the leader while a client increments counters
     #[arg(long, exclusive = true)]
     demo: bool,
@@ -54,6 +57,7 @@ struct Args {
 
 fn main() -> ExitCode {
     raft_process::main(|args: Args| match args.server {
+        Some(options) if args.check_files => server::check_files(&options, &args.clients),
         Some(options) => {
             args.log.start("info")?;
             server::run(&options, &args.clients)

@@ -1,7 +1,7 @@
 //! Starts and stops a server.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use crossbeam_channel::{Receiver, bounded, select};
-use raft_process::{Reloadable, Reloader, ReplicaSettings, ServerOptions, ServerSettings};
+use raft_process::{
+    Addresses, Reloadable, Reloader, ReplicaSettings, ServerOptions, ServerSettings,
+};
 use raft_replica::{Replica, prometheus};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -38,10 +40,15 @@ pub struct ClientOptions {
     max_clients: usize,
 }
 
-/// Runs a server until a signal arrives, or until the replica stops by itself.
-pub fn run(server: &ServerOptions, options: &ClientOptions) -> Result<()> {
+/// The content of the files that the options name.
+struct Files {
+    replica: ReplicaSettings,
+    addresses: Addresses,
+    passwords: Option<Arc<Reloadable<PasswordFile>>>,
+}
+
+fn load_files(server: &ServerOptions, options: &ClientOptions) -> Result<Files> {
     let pid = server.pid;
-    let signal = stop_signal().context("cannot start the thread that handles signals")?;
     let ServerSettings { replica, addresses, other_fields } = server.load()?;
     if let Some(field) = other_fields.first() {
         bail!(
@@ -50,6 +57,25 @@ pub fn run(server: &ServerOptions, options: &ClientOptions) -> Result<()> {
     }
     let passwords = options.password_file.clone().map(PasswordFile);
     let passwords = passwords.map(Reloadable::load).transpose()?;
+    Ok(Files { replica, addresses, passwords })
+}
+
+/// Fails if a start would refuse one of the files. Binds no port, and does not open the data
+/// directory.
+pub fn check_files(server: &ServerOptions, options: &ClientOptions) -> Result<()> {
+    let address = load_files(server, options)?.addresses.clients;
+    let resolved = address.to_socket_addrs();
+    for bound in resolved.with_context(|| format!("cannot listen for clients at {address}"))? {
+        require_protection(&address, bound, options)?;
+    }
+    Ok(())
+}
+
+/// Runs a server until a signal arrives, or until the replica stops by itself.
+pub fn run(server: &ServerOptions, options: &ClientOptions) -> Result<()> {
+    let pid = server.pid;
+    let signal = stop_signal().context("cannot start the thread that handles signals")?;
+    let Files { replica, addresses, passwords } = load_files(server, options)?;
     let _reloader = passwords.as_ref().map(follow).transpose()?;
     let listener = listen(&addresses.clients, options)?;
     let replica = Arc::new(start_replica(replica)?);
@@ -99,14 +125,19 @@ fn follow(passwords: &Arc<Reloadable<PasswordFile>>) -> Result<Reloader> {
 fn listen(address: &str, options: &ClientOptions) -> Result<TcpListener> {
     let listener = TcpListener::bind(address)
         .with_context(|| format!("cannot listen for clients at {address}"))?;
+    require_protection(address, listener.local_addr()?, options)?;
+    Ok(listener)
+}
+
+fn require_protection(address: &str, bound: SocketAddr, options: &ClientOptions) -> Result<()> {
     // The bound address decides, since the configuration may contain a host name.
-    let is_loopback = listener.local_addr()?.ip().to_canonical().is_loopback();
+    let is_loopback = bound.ip().to_canonical().is_loopback();
     ensure!(
         is_loopback || options.password_file.is_some() || options.insecure,
         "other machines may reach {address}, and clients need no password; \
          add --password-file FILE, or --insecure if you trust the whole network"
     );
-    Ok(listener)
+    Ok(())
 }
 
 fn start_replica(settings: ReplicaSettings) -> Result<Replica<Store>> {

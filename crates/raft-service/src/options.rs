@@ -7,6 +7,7 @@ use std::time::Duration;
 use raft_process::{Addresses, ReplicaSettings, ServerOptions, ServerSettings};
 use raft_replica::Pid;
 use raft_replica::backup::Rehearsal;
+use rustls::pki_types::UnixTime;
 
 use crate::api::{Access, Tokens};
 use crate::error::{Context, Error};
@@ -62,6 +63,14 @@ pub(crate) struct HttpSettings {
     pub drain: Duration,
 }
 
+/// The addresses and the credentials for clients. They have been checked, but no port is bound yet.
+struct Endpoints {
+    address: SocketAddr,
+    monitoring_address: Option<SocketAddr>,
+    certificate: Option<Certificate>,
+    access: Access,
+}
+
 impl Options {
     /// The id of the clap argument group that contains these options. By default, clap names a group after its struct,
     /// which would cause a clash if the user's program also had a struct called `Options`.
@@ -93,6 +102,27 @@ impl Options {
     }
 
     pub(crate) fn settings(&self) -> Result<Settings, Error> {
+        let (replica, endpoints) = self.load()?;
+        let Endpoints { address, monitoring_address, certificate, access } = endpoints;
+        let socket = listen(address)?;
+        // Unlike the client address, the monitoring address may be reachable from other machines without TLS and
+        // tokens. Health checks need to reach it, and its routes can neither read nor change the replicated state.
+        let monitoring_socket = monitoring_address.map(listen).transpose()?;
+        let drain = Duration::from_secs(self.drain.into());
+        let http = HttpSettings { socket, monitoring_socket, certificate, access, drain };
+        Ok(Settings { replica, http, rehearsal: None })
+    }
+
+    /// Fails if a start or a reload would refuse one of the files. Binds no port, and does not open
+    /// the data directory.
+    pub(crate) fn check_files(&self) -> Result<(), Error> {
+        let (_, endpoints) = self.load()?;
+        let Some(certificate) = endpoints.certificate else { return Ok(()) };
+        // A start accepts an expired certificate, but a running server would keep its valid one.
+        certificate.0.current().check_validity(UnixTime::now())
+    }
+
+    fn load(&self) -> Result<(ReplicaSettings, Endpoints), Error> {
         let pid = self.pid();
         let ServerSettings { replica, addresses, other_fields } =
             self.server.load().context(format_args!("cannot start server {pid}"))?;
@@ -105,11 +135,10 @@ impl Options {
                 );
             }
         }
-        let http = self.http_settings(&addresses)?;
-        Ok(Settings { replica, http, rehearsal: None })
+        Ok((replica, self.endpoints(&addresses)?))
     }
 
-    fn http_settings(&self, addresses: &Addresses) -> Result<HttpSettings, Error> {
+    fn endpoints(&self, addresses: &Addresses) -> Result<Endpoints, Error> {
         let address = resolve(&addresses.clients)?;
         let certificate = match (&self.tls_cert, &self.tls_key) {
             (Some(chain), Some(key)) => Some(Certificate::load(chain, key)?),
@@ -130,12 +159,7 @@ impl Options {
             None => Access::Anyone,
         };
         let monitoring_address = addresses.metrics.as_deref().map(resolve).transpose()?;
-        let socket = listen(address)?;
-        // Unlike the client address, the monitoring address may be reachable from other machines without TLS and
-        // tokens. Health checks need to reach it, and its routes can neither read nor change the replicated state.
-        let monitoring_socket = monitoring_address.map(listen).transpose()?;
-        let drain = Duration::from_secs(self.drain.into());
-        Ok(HttpSettings { socket, monitoring_socket, certificate, access, drain })
+        Ok(Endpoints { address, monitoring_address, certificate, access })
     }
 }
 

@@ -38,6 +38,9 @@ use crate::worker::{Worker, WorkerSpec};
 struct Args<Own: clap::Args> {
     #[command(flatten)]
     server: Option<Options>,
+    /// Check the configuration, the certificate and the tokens, and exit. This also works beside a running server
+    #[arg(long, requires = "pid")]
+    check_files: bool,
     #[command(flatten)]
     local: Option<LocalOptions>,
     #[command(flatten)]
@@ -231,7 +234,10 @@ fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> 
         let filter = if args.local.is_some() { "error" } else { "info" };
         args.log.start(filter).context("cannot start the log")?;
         let serve = build(args.own)?;
-        Ok(serve(args.server, args.local)?)
+        match args.server {
+            Some(options) if args.check_files => Ok(options.check_files()?),
+            server => Ok(serve(server, args.local)?),
+        }
     })
 }
 

@@ -105,6 +105,19 @@ fn the_log_has_the_problem_of_a_server_and_its_cause() {
 }
 
 #[test]
+fn check_files_finds_a_refused_password_beside_a_running_server() {
+    let site = Site::with_clients(1);
+    site.write("password", "the-password-of-monday");
+    let _server = start(&site, &["--password-file", "password"]);
+    let check = ["--password-file", "password", "--check-files"];
+    assert!(site.server_command(PROGRAM, 1, &check).status().unwrap().success());
+
+    site.write("password", "short");
+    let error = refusal(&site, &check);
+    assert!(error.contains("fewer than 16 characters"), "{error}");
+}
+
+#[test]
 fn a_server_accepts_a_leader_priority_and_refuses_a_misspelt_field() {
     let site = Site::with_clients(1);
     site.set_info("leader_priority", |_| json!(7));

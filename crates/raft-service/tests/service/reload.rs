@@ -58,6 +58,30 @@ fn the_tokens_follow_their_file_unless_it_is_refused() {
 }
 
 #[test]
+fn check_files_finds_what_a_running_server_would_refuse() {
+    let site = Site::with_clients(1);
+    site.write("tokens", "the-token-of-monday");
+    create_certificate(&site, "server");
+    let options = [&TLS[..], &["--tokens", "tokens"]].concat();
+    let _server = site.start_service(example("bookings"), [1], &options);
+    let check = || {
+        let mut command = site.server_command(example("bookings"), 1, &options);
+        let output = command.arg("--check-files").output().unwrap();
+        (output.status.code(), String::from_utf8(output.stderr).unwrap())
+    };
+    assert_eq!(check(), (Some(0), String::new()));
+
+    site.write("tokens", "the-token-of-tuesday # a comment");
+    let (code, errors) = check();
+    assert!(code == Some(1) && errors.contains("line 1"), "{errors}");
+
+    site.write("tokens", "the-token-of-tuesday");
+    install_expired_certificate(&site);
+    let (code, errors) = check();
+    assert!(code == Some(1) && errors.contains("expired"), "{errors}");
+}
+
+#[test]
 fn an_empty_file_of_tokens_gets_one_warning() {
     let site = Site::with_clients(1);
     site.write("tokens", "the-token-of-monday");
