@@ -296,6 +296,9 @@ pub struct Member {
     /// Edit only the file of --config. This needs no server
     #[arg(long, global = true, conflicts_with = "no_wait")]
     pub file_only: bool,
+    /// Show the steps, and change nothing. This fails if the change would have to wait
+    #[arg(long, global = true, conflicts_with_all = ["no_wait", "file_only"])]
+    pub dry_run: bool,
 }
 
 #[derive(Debug, Subcommand)]

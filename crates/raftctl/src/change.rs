@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 use console::style;
 use raft_replica::admin::{Client, ReconfigureUntil, ServerList};
 use raft_replica::{Plan, Status, Step};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::args::Args;
-use crate::output::{note, servers, spinner};
+use crate::output::{Outcome, note, servers, spinner};
 use crate::status::{explain, waiting};
 
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,6 +40,18 @@ pub fn describe(plan: &Plan) -> String {
         lines.push(format!("The change takes the vote from {}.", servers(&plan.dropped_voters)));
     }
     if lines.is_empty() { "No step is needed.".to_owned() } else { lines.join("\n") }
+}
+
+/// Returns the outcome of `--dry-run`, which is a failure if the change would have to wait.
+pub fn describe_dry_run(plan: &Plan) -> Outcome {
+    let text = format!("{}\nThis was a dry run: nothing has changed.", describe(plan));
+    let json = json!({
+        "steps": steps_to_json(plan),
+        "waiting": plan.waiting.as_ref().map(ToString::to_string),
+        "dropped_voters": plan.dropped_voters,
+    });
+    let outcome = Outcome::new(text, json);
+    if plan.waiting.is_some() { outcome.failed() } else { outcome }
 }
 
 pub fn steps_to_json(plan: &Plan) -> Value {

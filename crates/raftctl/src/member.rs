@@ -17,7 +17,7 @@ use crate::output::{Outcome, note, warn};
 use crate::{change, config};
 
 pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
-    let Member { change, config: path, no_wait, file_only } = member;
+    let Member { change, config: path, no_wait, file_only, dry_run } = member;
     if *file_only {
         let path = path.as_deref().ok_or_else(|| wrong_use("--file-only needs --config <FILE>"))?;
         return change_file_only(change, path);
@@ -32,6 +32,9 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
         warn("the cluster does not store `info`, so --info has no effect without --config");
     }
     let plan = change::plan(&client, &text)?;
+    if *dry_run {
+        return Ok(change::describe_dry_run(&plan));
+    }
     note(change::describe(&plan));
 
     if *no_wait {

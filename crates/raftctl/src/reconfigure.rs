@@ -21,14 +21,7 @@ pub enum Consent {
 pub fn dry_run(client: &Client, path: &Path) -> Result<Outcome> {
     let file = read(path)?;
     let plan = change::plan(client, file.text())?;
-    let text = format!("{}\nThis was a dry run: nothing has changed.", change::describe(&plan));
-    let json = json!({
-        "steps": change::steps_to_json(&plan),
-        "waiting": plan.waiting.as_ref().map(ToString::to_string),
-        "dropped_voters": plan.dropped_voters,
-    });
-    let outcome = Outcome::new(text, json);
-    Ok(if plan.waiting.is_some() { outcome.failed() } else { outcome })
+    Ok(change::describe_dry_run(&plan))
 }
 
 pub fn run(args: &Args, path: &Path, consent: Consent) -> Result<Outcome> {

@@ -55,6 +55,16 @@ fn an_addition_that_has_timed_out_completes_when_it_is_repeated() {
 }
 
 #[test]
+fn a_dry_run_changes_nothing_and_fails_if_the_change_would_wait() {
+    let site = Site::of(&[1, 2, 3]);
+    let mut servers = site.start_all();
+    site.until("-d 1 member remove 2 --dry-run", 0, "nothing has changed");
+    drop(servers.pop());
+    site.until("-d 1 member remove 2 --dry-run", 1, "At present");
+    assert_eq!(servers[0].status().target, [ONE, TWO, THREE]);
+}
+
+#[test]
 fn a_leader_removes_itself() {
     let site = Site::of(&[1, 2]);
     let _servers = site.start_all();
