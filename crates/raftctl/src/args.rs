@@ -49,11 +49,12 @@ pub enum Command {
     /// Write the files that deploy and operate a service into the current directory
     ///
     /// These are a configuration, units for systemd, manifests for Kubernetes, and the script `./cluster`, which has one
-    /// command for each common task. No existing file is replaced.
+    /// command for each common task. No existing file is replaced, except with --update-script.
     #[command(after_help = "\
 Examples:
   raftctl init board
-  raftctl init raft-kv --port 6379 --options '--password-file clients/password'")]
+  raftctl init raft-kv --port 6379 --options '--password-file clients/password'
+  raftctl init board --update-script")]
     Init(Init),
     /// Show all members, how many more may fail, and any problems
     ///
@@ -214,8 +215,8 @@ pub struct Init {
     /// The name of the program, with lower-case letters, digits and hyphens
     #[arg(value_parser = service_name)]
     pub name: String,
-    /// The port for clients
-    #[arg(long, default_value_t = 8080)]
+    /// The port for clients, from 1024 on
+    #[arg(long, default_value_t = 8080, value_parser = client_port)]
     pub port: u16,
     /// Further options to pass to the program. Any paths in them must begin with `clients/`
     #[arg(long, allow_hyphen_values = true)]
@@ -223,6 +224,9 @@ pub struct Init {
         default_value = "--tls-cert clients/chain.pem --tls-key clients/key.pem --tokens clients/tokens"
     )]
     pub options: String,
+    /// In an existing working directory, replace `./cluster` by the script of this raftctl, and keep all other files
+    #[arg(long, conflicts_with_all = ["port", "options"])]
+    pub update_script: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -425,6 +429,17 @@ fn service_name(text: &str) -> Result<String, &'static str> {
         return Err("use only lower-case letters, digits and hyphens, and begin with a letter");
     }
     Ok(text.to_owned())
+}
+
+/// Checks that a server can bind a port in the generated unit and pod, which have no privileges.
+fn client_port(text: &str) -> Result<u16, String> {
+    match text.parse::<u16>().map_err(|error| error.to_string())? {
+        ..1024 => Err("the service runs without privileges, so it cannot bind a port below 1024; \
+                       choose one such as 8443, and let a load balancer or a firewall forward to it"
+            .to_owned()),
+        4001 => Err("the servers use this port for each other".to_owned()),
+        port => Ok(port),
+    }
 }
 
 /// Checks that `text` is valid JSON. Returns the text rather than the parsed value, so that numbers and the order of

@@ -24,11 +24,31 @@ fn the_files_are_complete_and_the_script_runs() {
 }
 
 #[test]
-fn nothing_is_written_beside_an_existing_file_or_for_an_unusable_name() {
+fn nothing_is_written_beside_an_existing_file_or_for_an_unusable_name_or_port() {
     let site = Site::empty();
     site.expect("init Shop", 2, "lower-case");
     site.expect("init cluster", 1, "rename your program");
+    site.expect("init shop --port 443", 2, "below 1024");
+    site.expect("init shop --update-script", 1, "shop.service is missing");
     site.write("kubernetes.yaml", "mine");
     site.expect("init shop", 1, "kubernetes.yaml exists already");
     assert_eq!(fs::read_dir(site.directory()).unwrap().count(), 1);
+}
+
+#[test]
+fn an_update_replaces_only_the_script_and_keeps_existing_rules_for_git() {
+    let site = Site::empty();
+    site.write(".gitignore", "/mine");
+    site.expect("init shop", 0, "./cluster install");
+    let script = site.read("cluster");
+    let rules = site.read(".gitignore");
+    assert!(rules.starts_with("/mine\n") && rules.contains("\n/clients/\n"), "{rules}");
+
+    site.write("cluster", "an older script");
+    site.write("settings", "my settings");
+    site.expect("init shop --update-script", 0, "script of this raftctl");
+    assert_eq!(site.read("cluster"), script);
+    assert_eq!(site.read("settings"), "my settings");
+    assert_eq!(site.read(".gitignore"), rules);
+    expect_end(Process::spawn(site.command(site.path("cluster")).arg("--help")), 0, "rollback");
 }
