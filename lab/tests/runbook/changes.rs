@@ -43,7 +43,7 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
         );
         assert!(replay.contains(&format!("has panicked at entry {index}")), "{replay}");
 
-        site.run(&format!("sed -i /{SCRIPT}/d clients/tokens"));
+        site.run(&format!("sed -i /{SCRIPT}/d clients/tokens; ./cluster push"));
         let review = go_back(site, &format!("index={index}"));
         assert!(review.contains(r#""delay_seconds":18446744073709551615"#), "{review}");
 

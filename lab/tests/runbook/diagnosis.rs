@@ -11,7 +11,7 @@ fn status_names_the_server_that_a_first_start_lacks() {
         site.run(
             r"echo patience=3 >>settings
             on 3 'mkdir /etc/systemd/system/raft-kv.service.d'
-            printf '[Service]\nExecStart=\nExecStart=/usr/bin/sleep infinity\n' \
+            printf '[Unit]\nConditionPathExists=/missing\n' \
                 >machine-3/etc/systemd/system/raft-kv.service.d/broken.conf",
         );
         let errors = site.follow_to_failure("First start");
@@ -36,11 +36,10 @@ fn status_names_a_lost_majority() {
 fn status_names_a_rejected_key() {
     Site::with(|site| {
         site.follow("First start");
-        // The operator replaces a key only in the files.
+        // The operator replaces a key only in the files of its server.
         site.run(
             r#"key=$(on 3 "cd /etc/$name; rm secret.key; raftctl keygen --out secret.key; chown $name secret.key")
-            ./raftctl member update 3 --key $key --config config.json --file-only
-            ./cluster push
+            on 3 raftctl member update 3 --key $key --config $config --file-only
             on 3 systemctl restart raft-kv"#,
         );
         await_diagnosis(site, "their key is not listed");

@@ -49,7 +49,8 @@ fn a_new_machine_that_the_certificate_does_not_name_is_noticed_before_anything_c
 
         site.run(&with_names("IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3,IP:10.0.0.4"));
         site.run(
-            "./cluster add 4 10.0.0.4 --learner
+            "./cluster push
+            ./cluster add 4 10.0.0.4 --learner
             for machine in 1 4; do
                 curl -fsS --retry 30 --retry-all-errors --cacert clients/chain.pem https://10.0.0.$machine:8080/ready
             done

@@ -5,8 +5,9 @@ use crate::upgrades::roll_out_hidden_defect;
 use crate::work::{Work, assert_running, client, stage_release, with_work_queue};
 
 /// Checks that no other procedure begins between two runs.
-const OTHERS_REFUSE: &str = "if [ -e unfinished ]; then
-    (./cluster restart 2>&1 || true) | grep 'is unfinished. Run it again' >/dev/null; fi";
+const OTHERS_REFUSE: &str =
+    "if tar -tf machine-2/var/lib/$name.cluster/record.tar ./unfinished; then
+    (./cluster restart 2>&1 || true) | grep 'would interfere'; fi >/dev/null";
 
 /// Runs a command with `bin/interrupting-ssh`. `between` runs after each interruption. Returns the steps of all runs.
 fn interrupt_everywhere(site: &Site, command: &str, between: &str) -> String {
@@ -23,7 +24,8 @@ fn interrupt_everywhere(site: &Site, command: &str, between: &str) -> String {
         done 2>/dev/null
         mv settings.saved settings
         if [ $status != 0 ]; then tail -n 40 steps.log; exit 1; fi
-        test ! -e unfinished
+        ./cluster status 2>warnings >/dev/null
+        if grep ^warning: warnings; then exit 1; fi
         cat steps.log"#
     ));
     let interruptions = steps.matches("INTERRUPTED").count();
@@ -39,7 +41,7 @@ fn an_interrupted_upgrade_continues_and_takes_no_snapshot_once_the_rollout_has_b
         work.slow_down();
         stage_release(site, "added-field");
         let steps = interrupt_everywhere(site, "upgrade next/$name", "");
-        let (before, rollout) = steps.split_once("copying upgrade/new").unwrap();
+        let (before, rollout) = steps.split_once("restarting server 1").unwrap();
         assert!(before.contains("taking a snapshot on server 3"), "{steps}");
         assert!(!rollout.contains("taking a snapshot"), "{steps}");
         assert_running(site, &[1, 2, 3], "added-field");
@@ -49,11 +51,11 @@ fn an_interrupted_upgrade_continues_and_takes_no_snapshot_once_the_rollout_has_b
 }
 
 #[test]
-fn an_interrupted_rollback_after_wrong_results_changes_no_answer() {
+fn an_interrupted_rollback_changes_no_answer() {
     with_work_queue("", |site| {
         let work = roll_out_hidden_defect(site, &[1, 2, 3], "forgetful");
         work.slow_down();
-        interrupt_everywhere(site, "rollback --wrong-results", "");
+        interrupt_everywhere(site, "rollback", "");
         assert_running(site, &[1, 2, 3], "first");
         work.assert_intact(&[1, 2, 3]);
     });

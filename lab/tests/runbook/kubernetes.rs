@@ -36,7 +36,7 @@ fn the_rehearsal_stops_one_defect_and_the_rollback_changes_no_answer_of_another(
         work.add_rare_jobs();
         assert!(work.refused_jobs() > 0);
         site.run("sed -i s/:0.2.0/:0.1.0/ kubernetes.yaml");
-        site.run(&recipe(site, "Roll back wrong results"));
+        site.run(&recipe(site, "Roll back all pods"));
         assert_running(site, ALL, "first");
         work.assert_intact(ALL);
     });

@@ -13,6 +13,7 @@ mod load;
 mod queue;
 mod scheduled_backups;
 mod site;
+mod team;
 mod upgrades;
 mod warnings;
 mod work;
@@ -40,7 +41,13 @@ fn only_a_restore_loses_answered_writes() {
         for heading in ["Lost disk", "New addresses", "Rotate a key", "Diagnose"] {
             operator.follow_and_check(heading);
         }
-        operator.follow_and_check("Certificates and tokens");
+        for heading in ["Certificates and tokens", "Secrets of your own", "Update the script"] {
+            operator.follow_and_check(heading);
+        }
+        site.run(
+            "on 1 'grep -z ^WEBHOOK_SECRET= /proc/$(systemctl show -P MainPID raft-kv)/environ'",
+        );
+        operator.follow("Fetch a scheduled backup");
         // No command of raft-kv panics, so this only reproduces the effect: all servers are down.
         for pid in 1..=3 {
             site.crash(pid);
@@ -58,6 +65,7 @@ fn only_a_restore_loses_answered_writes() {
         operator.followed.extend(["Full disks", "Keys", "Return to the old key"]);
         operator.followed.extend(["Promote a learner", "Replace a server"]);
         operator.followed.extend(changes::HEADINGS);
+        operator.followed.extend(team::HEADINGS);
         operator.followed.extend(upgrades::HEADINGS);
         // `Site` implements its own version of this one, for any program.
         operator.followed.insert("The working directory");

@@ -12,7 +12,9 @@ use lab::process::{programs, run};
 use serde_json::Value;
 use tempfile::TempDir;
 
-const RUNBOOK: [&str; 8] = [
+const RUNBOOK: &[&str] = &[
+    include_str!("../../../docs/operating/script.md"),
+    include_str!("../../../docs/operating/team.md"),
     include_str!("../../../docs/operating/deploying.md"),
     include_str!("../../../docs/operating/upgrading.md"),
     include_str!("../../../docs/operating/migrating.md"),
@@ -41,12 +43,13 @@ const ACCESS: &str = r#"
     ssh-keygen -q -t ed25519 -N '' -f key
     printf 'Host machine-%s\n HostName 10.0.0.%s\n' 1 1 2 2 3 3 4 4 >ssh_config
     printf '%s\n' 'Host *' 'User admin' "IdentityFile $PWD/key" 'UserKnownHostsFile /dev/null' 'StrictHostKeyChecking no' \
-        'KexAlgorithms curve25519-sha256' 'BatchMode yes' 'LogLevel ERROR' >>ssh_config
+        'KexAlgorithms curve25519-sha256' 'BatchMode yes' 'LogLevel ERROR' \
+        'ControlMaster auto' "ControlPath $PWD/ssh-%h" 'ControlPersist 60' >>ssh_config
     mkdir tools next temporary
-    for tool in cat chmod cksum cmp cp date grep head jq ln mkdir mktemp mv openssl rm sed sh sleep ssh tar tr wc; do
+    for tool in cat chmod cksum cmp cp date grep head id jq ln mkdir mktemp mv od openssl rm sed sh sleep ssh tar tr uname wc; do
         ln -s "$(command -v $tool)" tools
     done
-    printf '%s\n' "ssh='ssh -F ssh_config'" "PATH=$PWD/tools" patience=120 >>settings"#;
+    printf '%s\n' "ssh='ssh -F $PWD/ssh_config'" "PATH=$PWD/tools" patience=120 | tee access >>settings"#;
 
 /// Dropping this kills all servers.
 pub struct Site {
@@ -118,7 +121,7 @@ impl Site {
         self.crash(machine);
         self.run(&format!(
             "on {machine} systemctl disable --now $name $name-backup.timer
-            on {machine} \"rm -r /var/lib/$name /etc/$name /etc/systemd/system/$name* /usr/local/bin/{{$name,raftctl}}\"
+            on {machine} \"rm -r /var/lib/$name{{,.cluster}} /etc/$name /etc/systemd/system/$name* /usr/local/bin/{{$name,raftctl}}\"
             on {machine} systemctl daemon-reload"
         ));
     }
@@ -130,6 +133,33 @@ impl Site {
         let hook = format!("if [[ $* == *'{pattern}'* ]]; then {script}; fi");
         fs::write(self.directory.path().join("ssh-hook"), hook).unwrap();
         self.run(r#"echo "ssh='$LAB/tests/runbook/bin/hooked-ssh -F ssh_config'" >>settings"#);
+    }
+
+    /// Runs `./cluster` until it is about to run ssh with matching arguments, and kills it there.
+    pub fn interrupt(&self, command: &str, pattern: &str) {
+        self.before_remote_command(pattern, "kill -KILL 0");
+        self.run(&format!(
+            "status=0
+            setsid ./cluster --yes {command} || status=$?
+            rm ssh-hook
+            test $status = 137"
+        ));
+    }
+
+    /// Gives a second operator the folder `colleague`, with nothing but the generated files and a way to log in.
+    pub fn create_colleague(&self) {
+        self.run(
+            "rm -rf colleague; mkdir colleague; cd colleague
+            raftctl init $name
+            cat ../access >>settings
+            ln -sf ../raftctl ../tools",
+        );
+    }
+
+    /// Lets that operator rebuild the folder from the machines.
+    pub fn colleague_joins(&self) {
+        self.create_colleague();
+        self.run("cd colleague; ./cluster pull 10.0.0.2");
     }
 
     /// Returns the process id of each server, which shows whether any has restarted.
@@ -224,7 +254,7 @@ fn working_directory(program: &Path, prepare: &str) -> TempDir {
 
 /// Returns each heading of the runbook that contains shell blocks, with these blocks as one script.
 pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
-    RUNBOOK.into_iter().flat_map(procedures_of)
+    RUNBOOK.iter().copied().flat_map(procedures_of)
 }
 
 /// Returns the commands below a heading of the runbook.

@@ -8,8 +8,8 @@ use crate::work::{Work, assert_running, client, stage_release, with_work_queue};
 pub const HEADINGS: [&str; 5] = [
     "Rehearse",
     "Roll out",
-    "After right results",
-    "After wrong results",
+    "Return without downtime",
+    "Roll back",
     "After the state was destroyed",
 ];
 
@@ -44,7 +44,7 @@ fn nothing_restarts_after_a_failed_rehearsal_or_a_failed_snapshot() {
 }
 
 #[test]
-fn a_release_with_right_results_can_be_rolled_back_until_the_version_rises() {
+fn the_previous_release_can_return_until_the_version_rises() {
     with_work_queue("", |site| {
         let work = Work::start(ALL);
         stage_release(site, "added-field");
@@ -55,8 +55,15 @@ fn a_release_with_right_results_can_be_rolled_back_until_the_version_rises() {
 
         // A server that the release has brought down must not block the rollback.
         site.crash(3);
-        site.follow("After right results");
+        site.follow("Roll back");
         assert_running(site, ALL, "first");
+        work.await_progress();
+
+        site.follow("Roll out");
+        site.follow("Return without downtime");
+        assert_running(site, ALL, "first");
+        let errors = site.follow_to_failure("Roll back");
+        assert!(errors.contains("no upgrade to take back"), "{errors}");
 
         site.follow("Roll out");
         client(ALL).propose(&"Raise".into()).unwrap();
@@ -82,21 +89,20 @@ pub fn roll_out_hidden_defect(site: &Site, machines: &[u32], release: &str) -> W
 }
 
 #[test]
-fn the_rollback_after_wrong_results_changes_no_answer_even_with_a_preferred_leader() {
+fn the_rollback_changes_no_answer_even_with_a_preferred_leader() {
     let prefer_server_2 = "jq '.object.Servers[1].info.leader_priority = 9' config.json >edited
         mv edited config.json";
     with_work_queue(prefer_server_2, |site| {
         let work = roll_out_hidden_defect(site, ALL, "forgetful");
         assert!(work.refused_jobs() > 0);
-        site.follow("After wrong results");
+        site.follow("Roll back");
         assert_running(site, ALL, "first");
         work.assert_intact(ALL);
     });
 }
 
 #[test]
-fn the_rollback_after_wrong_results_gives_up_if_the_leader_or_the_version_changes_at_the_last_moment()
- {
+fn the_rollback_gives_up_if_the_leader_or_the_version_changes_at_the_last_moment() {
     with_work_queue("", |site| {
         let work = Work::start(ALL);
         stage_release(site, "added-field");
@@ -105,8 +111,8 @@ fn the_rollback_after_wrong_results_gives_up_if_the_leader_or_the_version_change
         let transfer = "on 3 raftctl -d /var/lib/queue/data transfer-leader 3";
         for (event, error) in [(transfer, "another server has led"), (raise, "Roll out a fix")] {
             site.run("await 1 transfer-leader 1");
-            site.before_remote_command("10.0.0.2 *systemctl disable", event);
-            let errors = site.follow_to_failure("After wrong results");
+            site.before_remote_command("10.0.0.2 *systemctl stop", event);
+            let errors = site.follow_to_failure("Roll back");
             assert!(errors.contains(error) && errors.contains("Nothing was changed"), "{errors}");
             work.await_progress();
         }
@@ -120,7 +126,11 @@ fn the_rollback_after_wrong_results_gives_up_if_the_leader_or_the_version_change
 fn a_rolling_restart_after_wrong_results_would_reopen_finished_jobs() {
     with_work_queue("", |site| {
         let work = roll_out_hidden_defect(site, ALL, "forgetful");
-        site.follow("After right results");
+        site.run(
+            "cp $name.previous next/$name
+            for pid in 1 2 3; do ./cluster switch $pid next/$name; done
+            ./cluster start",
+        );
         let violations = work.violations(ALL).join(", ");
         println!("{violations}");
         assert!(violations.contains("jobs were finished again"), "{violations}");
@@ -139,6 +149,40 @@ fn roll_out_up_to(site: &Site, machine: u32, release: &str) {
 }
 
 #[test]
+fn a_rollout_stops_at_the_first_server_that_diverges() {
+    with_work_queue("", |site| {
+        let work = Work::start(&[2, 3]);
+        work.add_rare_jobs();
+        stage_release(site, "forgetful");
+        let errors = site.run_to_failure("./cluster upgrade next/$name --no-rehearsal");
+        assert!(errors.contains("Run ./cluster rollback"), "{errors}");
+        assert_running(site, &[2, 3], "first");
+        site.follow("Roll back");
+        assert_running(site, ALL, "first");
+        work.assert_intact(ALL);
+    });
+}
+
+#[test]
+fn a_release_that_crashes_everywhere_is_rolled_back_after_a_warning() {
+    with_work_queue("", |site| {
+        let work = Work::start(ALL);
+        stage_release(site, "crashing");
+        site.follow("Roll out");
+        let poison = r#"curl -m 5 --json '{"Add": 2000000}' http://10.0.0.1:8080/v1/command"#;
+        site.run(&format!("{poison} || true"));
+
+        let errors = site.run_to_failure("./cluster await 1 ready");
+        assert!(errors.contains("keeps failing") && errors.contains("panicked"), "{errors}");
+        let question = site.run_to_failure("./cluster rollback");
+        assert!(question.contains("RESULTS MAY CHANGE"), "{question}");
+        site.follow("Roll back");
+        assert_running(site, ALL, "first");
+        work.assert_intact(ALL);
+    });
+}
+
+#[test]
 fn a_minority_with_wrong_results_rejoins_while_the_others_keep_running() {
     with_work_queue("", |site| {
         let work = Work::start(&[2, 3]);
@@ -147,7 +191,7 @@ fn a_minority_with_wrong_results_rejoins_while_the_others_keep_running() {
         // A restart with the old program would keep the wrong state now.
         site.run("ctl 1 snapshot");
         let processes = site.processes();
-        site.follow("After wrong results");
+        site.follow("Roll back");
         assert!(site.processes().lines().skip(1).eq(processes.lines().skip(1)));
         assert_running(site, ALL, "first");
         work.assert_intact(ALL);
@@ -161,7 +205,7 @@ fn the_results_of_an_upgraded_majority_survive_although_an_old_server_leads() {
         roll_out_up_to(site, 3, "forgetful");
         site.run("await 3 transfer-leader 3");
         work.add_rare_jobs();
-        site.follow("After wrong results");
+        site.follow("Roll back");
         work.assert_intact(ALL);
     });
 }
@@ -172,7 +216,7 @@ fn a_server_that_was_replaced_during_a_rollout_does_not_count_as_untouched() {
         let work = Work::start(ALL);
         roll_out_up_to(site, 3, "added-field");
         site.run("./cluster --yes replace 2");
-        let question = site.run_to_failure("./cluster rollback --wrong-results");
+        let question = site.run_to_failure("./cluster rollback");
         assert!(question.contains("This stops the cluster"), "{question}");
         site.follow("Roll out");
         assert_running(site, ALL, "added-field");
@@ -207,18 +251,18 @@ fn procedures_work_with_any_pids_and_host_names_and_without_a_dead_machine() {
 
         // The script cannot stop a server that only ssh has lost.
         site.run("on 1 systemctl stop sshd");
-        let errors = site.follow_to_failure("After wrong results");
+        let errors = site.follow_to_failure("Roll back");
         assert!(errors.contains("server 10 is running"), "{errors}");
 
         site.lose_machine(1);
         site.run("./cluster status");
         site.follow("Back up");
-        site.follow("After wrong results");
+        site.follow("Roll back");
         work.await_progress();
         let errors = site.follow_to_failure("Roll out");
         assert!(errors.contains("an upgrade needs all servers"), "{errors}");
 
-        site.run("./cluster replace 10 7 10.0.0.4");
+        site.run("./cluster --yes replace 10 7 10.0.0.4");
         assert_eq!(site.run("./cluster pids"), "7\n20\n30\n");
         site.run("./cluster restart; ./cluster rotate-key 7; ./cluster --yes replace 20");
         work.assert_intact(&[2, 3, 4]);
@@ -235,7 +279,7 @@ fn a_single_server_pauses_for_an_upgrade_and_a_rollback() {
         let question = site.run_to_failure("./cluster upgrade next/$name");
         assert!(question.contains("fewer than three voters"), "{question}");
         site.follow("Roll out");
-        site.follow("After wrong results");
+        site.follow("Roll back");
         assert_running(site, &[1], "first");
         work.assert_intact(&[1]);
     });

@@ -13,7 +13,7 @@ use raft_service::{Entry, Program, Service, StateMachine, Worker};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The releases `forgetful` and `destructive` go wrong only at jobs from this number on, so they pass a rehearsal.
+/// The releases `forgetful`, `destructive` and `crashing` go wrong only at jobs from this number on, so they pass a rehearsal.
 const FIRST_RARE_JOB: u64 = 1_000_000;
 
 static RELEASE: LazyLock<String> = LazyLock::new(|| env::var("RELEASE").unwrap_or_default());
@@ -86,6 +86,7 @@ macro_rules! release {
                         if *RELEASE == "destructive" && job >= FIRST_RARE_JOB {
                             self.finished.clear();
                         }
+                        assert!(*RELEASE != "crashing" || job < FIRST_RARE_JOB);
                         self.open.insert(job, None);
                         let named = if *RELEASE == "wrong-event" { job + 1 } else { job };
                         self.events.push(entry, Event::Added(named));
