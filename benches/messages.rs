@@ -27,7 +27,8 @@ fn start(total: u16) -> Vec<(Mailbox, Server)> {
     servers
 }
 
-/// Broadcasts `count` messages from server 1. Returns how long it takes for all other servers to receive them.
+/// Broadcasts `count` messages from server 1. Returns how long it takes for all other servers to
+/// receive them.
 fn broadcast(servers: &[(Mailbox, Server)], message: &Bytes, count: u64) -> Duration {
     let ((sender, _), receivers) = servers.split_first().expect("there are servers");
     let started = Instant::now();

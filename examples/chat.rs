@@ -23,8 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 fn main() -> Result<(), Box<dyn Error>> {
     let pid: Pid = env::args().nth(1).ok_or("which server: 1 or 2?")?.parse()?;
     let config = Config::load("config.json")?;
-    // By default, a server that dropped its outbox ends after two seconds without a message. People pause for longer
-    // than that. A server that starts later receives all earlier lines.
+    // By default, a server that dropped its outbox ends after two seconds without a message. People
+    // pause for longer than that. A server that starts later receives all earlier lines.
     let (mailbox, server) =
         Server::builder(&config, pid).idle_timeout(None).linger(PATIENCE).start()?;
     eprintln!("server {} listens on {}", server.pid(), server.url());
@@ -57,8 +57,8 @@ fn read_lines(outbox: Sender<Envelope>) -> Receiver<()> {
     typing
 }
 
-/// Prints received lines until the inbox ends, which happens after this server and all its peers leave. Returns at the
-/// latest `PATIENCE` after the end of the input.
+/// Prints received lines until the inbox ends, which happens after this server and all its peers
+/// leave. Returns at the latest `PATIENCE` after the end of the input.
 fn listen(inbox: &Receiver<Envelope>, mut events: Receiver<Event>, mut typing: Receiver<()>) {
     let mut leaving = never();
     loop {
@@ -69,7 +69,8 @@ fn listen(inbox: &Receiver<Envelope>, mut events: Receiver<Event>, mut typing: R
                 }
                 Err(_) => return,
             },
-            // Events arrive on a separate channel, so their order relative to the messages is not exact.
+            // Events arrive on a separate channel, so their order relative to the messages is not
+            // exact.
             recv(events) -> event => match event {
                 Ok(event) => eprintln!("{event}"),
                 Err(_) => events = never(),

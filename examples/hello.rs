@@ -14,8 +14,8 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     // configuration is a file (`Config::load`), and each server is a process on a host of its own.
     let config = Config::local(2);
 
-    // A mailbox contains two channels: the outbox and the inbox. `Server` is the handle to the threads that connect
-    // them with the other servers.
+    // A mailbox contains two channels: the outbox and the inbox. `Server` is the handle to the
+    // threads that connect them with the other servers.
     let (one, server_one) = Server::start(&config, ONE)?;
     let (two, server_two) = Server::start(&config, TWO)?;
 
@@ -25,7 +25,8 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     println!("server 2 receives from server {}: {}", greeting.from, text(&greeting));
     two.outbox.send(Envelope::to(greeting.from, "hello yourself"))?;
 
-    // A server leaves when its outbox is dropped. An inbox ends after all servers leave, and so does this loop.
+    // A server leaves when its outbox is dropped. An inbox ends after all servers leave, and so
+    // does this loop.
     drop(one.outbox);
     drop(two.outbox);
     for answer in one.inbox {

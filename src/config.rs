@@ -64,11 +64,12 @@ pub use place::ConfigPlace;
 /// | `voter` | optional: `false` makes the server a [permanent learner](Self::is_voter) |
 /// | `info` | optional: any JSON of the application |
 ///
-/// Either every server lists a `public_key`, or none does. A server lists two keys only during a key rotation.
+/// Either every server lists a `public_key`, or none does. A server lists two keys only during a
+/// key rotation.
 ///
-/// Each server needs its own pid, key and url. Peers must be able to connect to the url, so it cannot contain a
-/// wildcard or port 0. Write IPv6 addresses in brackets: `[::1]:34465`. Host names are not looked up here, so
-/// `localhost` and `127.0.0.1` count as two addresses.
+/// Each server needs its own pid, key and url. Peers must be able to connect to the url, so it
+/// cannot contain a wildcard or port 0. Write IPv6 addresses in brackets: `[::1]:34465`. Host names
+/// are not looked up here, so `localhost` and `127.0.0.1` count as two addresses.
 ///
 /// A server with the url `ipc:///path` also creates and locks the file `/path.lock`. No other
 /// server can use that path.
@@ -78,9 +79,10 @@ pub use place::ConfigPlace;
 /// The url of a server can contain a host name. The server does not look up its own name, but
 /// [listens](Self::listen) on all addresses of its machine.
 ///
-/// Each attempt to connect to a peer runs on a thread of its own, so a slow DNS server delays neither other peers nor
-/// the shutdown. The server first tries the address where it last reached the peer. In case the peer moved, it then
-/// looks up the name and tries all its addresses in turn, IPv4 first.
+/// Each attempt to connect to a peer runs on a thread of its own, so a slow DNS server delays
+/// neither other peers nor the shutdown. The server first tries the address where it last reached
+/// the peer. In case the peer moved, it then looks up the name and tries all its addresses in turn,
+/// IPv4 first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     pids: Vec<Pid>,
@@ -123,19 +125,19 @@ impl Config {
         Self::parse(text, &ConfigPlace::file_at(path))
     }
 
-    /// Creates a configuration for tests and demonstrations. It lists the servers 1 to `servers`, on free ports of
-    /// `127.0.0.1`.
+    /// Creates a configuration for tests and demonstrations. It lists the servers 1 to `servers`,
+    /// on free ports of `127.0.0.1`.
     ///
-    /// There is at least one server, and at most one for each port. The servers get no keys, so they need the default
-    /// feature `zmq`, except on the network of the feature `testing`.
+    /// There is at least one server, and at most one for each port. The servers get no keys, so
+    /// they need the default feature `zmq`, except on the network of the feature `testing`.
     ///
-    /// Tests may call this in parallel. A server needs about 30 file descriptors, so **this raises the process's
-    /// soft limit of open files** to 10,240, or to the hard limit if that is lower.
+    /// Tests may call this in parallel. A server needs about 30 file descriptors, so **this raises
+    /// the process's soft limit of open files** to 10,240, or to the hard limit if that is lower.
     ///
-    /// The ports are reserved for about a minute: during that time, Linux does not assign them to a socket that asks
-    /// for an arbitrary free port, such as that of another test. After that, or on other systems, another program may
-    /// take a port before the server starts, and the start then fails. This cannot happen on the network of the feature
-    /// `testing`, which uses no ports.
+    /// The ports are reserved for about a minute: during that time, Linux does not assign them to a
+    /// socket that asks for an arbitrary free port, such as that of another test. After that, or on
+    /// other systems, another program may take a port before the server starts, and the start then
+    /// fails. This cannot happen on the network of the feature `testing`, which uses no ports.
     ///
     /// ```
     /// use raft_cluster::{Config, Pid, Server};
@@ -170,20 +172,21 @@ impl Config {
 
     /// Returns the url of a server, or `None` if the pid is not listed.
     ///
-    /// The url is normalized: it begins with `tcp://` or `ipc://`, and the same address always yields the same url. A
-    /// port above 65535 is replaced by its remainder modulo 65536.
+    /// The url is normalized: it begins with `tcp://` or `ipc://`, and the same address always
+    /// yields the same url. A port above 65535 is replaced by its remainder modulo 65536.
     pub fn url(&self, pid: Pid) -> Option<&str> {
         self.members.get(&pid).map(|member| member.url.as_str())
     }
 
     /// Returns the field `listen` of a server, if it is set. This is where the server listens.
     ///
-    /// Without this field, the url decides. If the url contains an address or a path, the server listens there. If the
-    /// url contains a host name, the server listens on all addresses of its machine. Only `localhost` stands for
-    /// `127.0.0.1`.
+    /// Without this field, the url decides. If the url contains an address or a path, the server
+    /// listens there. If the url contains a host name, the server listens on all addresses of its
+    /// machine. Only `localhost` stands for `127.0.0.1`.
     ///
-    /// A container or a machine behind NAT needs the field if the address in its url belongs to its router. `0.0.0.0`
-    /// stands for all IPv4 addresses, and `[::]` for all addresses. Several servers may use the same value.
+    /// A container or a machine behind NAT needs the field if the address in its url belongs to its
+    /// router. `0.0.0.0` stands for all IPv4 addresses, and `[::]` for all addresses. Several
+    /// servers may use the same value.
     pub fn listen(&self, pid: Pid) -> Option<SocketAddr> {
         self.members.get(&pid)?.listen
     }
@@ -214,14 +217,15 @@ impl Config {
 
     /// Returns whether a server is listed, and is not marked `"voter": false`.
     ///
-    /// In `raft-replica`, a server with `"voter": false` is a permanent learner: it serves reads and proposes commands,
-    /// but it never votes or counts towards a quorum. This library treats all servers alike.
+    /// In `raft-replica`, a server with `"voter": false` is a permanent learner: it serves reads
+    /// and proposes commands, but it never votes or counts towards a quorum. This library treats
+    /// all servers alike.
     pub fn is_voter(&self, pid: Pid) -> bool {
         self.members.get(&pid).is_some_and(|member| member.is_voter)
     }
 
-    /// Returns the field `info` of a server, if it is set. The application can store any JSON value there, such as the
-    /// address that its clients connect to. The library does not use it.
+    /// Returns the field `info` of a server, if it is set. The application can store any JSON value
+    /// there, such as the address that its clients connect to. The library does not use it.
     pub fn info(&self, pid: Pid) -> Option<&Value> {
         self.members.get(&pid)?.info.as_ref()
     }
@@ -372,8 +376,9 @@ fn read_json<'a>(text: &'a str, place: &ConfigPlace) -> Result<&'a RawValue, Con
     if text.trim().is_empty() {
         return Err(ConfigError::Empty { place: place.clone() });
     }
-    // A raw value may contain errors that only decoding finds, such as half of a surrogate pair. The whole text is
-    // therefore decoded first. After that, the only possible error in a field is a wrong type.
+    // A raw value may contain errors that only decoding finds, such as half of a surrogate pair.
+    // The whole text is therefore decoded first. After that, the only possible error in a field is
+    // a wrong type.
     serde_json::from_str::<Value>(text)
         .and_then(|_| serde_json::from_str(text))
         .map_err(|source| ConfigError::NotJson { place: place.clone(), source })

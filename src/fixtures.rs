@@ -103,7 +103,8 @@ pub(crate) fn plan() -> Plan {
     }
 }
 
-/// Assembles a server. Also returns the network's ends of the outlet to its first peer, and of its inlet.
+/// Assembles a server. Also returns the network's ends of the outlet to its first peer, and of its
+/// inlet.
 pub(crate) fn assemble(
     plan: Plan,
     feedback: (Sender<Feedback>, Receiver<Feedback>),

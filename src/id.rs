@@ -67,17 +67,18 @@ pub(crate) fn list(pids: &[Pid]) -> String {
     pids.iter().map(Pid::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// Identifies one process of a server. After a restart, the server keeps its [`Pid`] and gets a new incarnation.
+/// Identifies one process of a server. After a restart, the server keeps its [`Pid`] and gets a new
+/// incarnation.
 ///
 /// [`Server::incarnation`](crate::Server::incarnation) returns the incarnation of this process.
-/// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations are unordered, and the
-/// number that `Display` shows is opaque.
+/// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations are
+/// unordered, and the number that `Display` shows is opaque.
 ///
 /// A [`reply`](crate::Envelope::reply) goes only to the process that asked, and
-/// [`for_incarnation`](crate::Envelope::for_incarnation) does the same for any envelope. If the peer
-/// has restarted in the meantime, such an envelope returns. The events about a process name its
-/// incarnation too, and [`Event`](crate::Event#events-and-envelopes) shows how to combine the two
-/// channels safely.
+/// [`for_incarnation`](crate::Envelope::for_incarnation) does the same for any envelope. If the
+/// peer has restarted in the meantime, such an envelope returns. The events about a process name
+/// its incarnation too, and [`Event`](crate::Event#events-and-envelopes) shows how to combine the
+/// two channels safely.
 ///
 /// ```
 /// use std::collections::HashMap;
@@ -110,14 +111,14 @@ impl fmt::Display for Incarnation {
     }
 }
 
-/// The number of an [`Incarnation`], as frames carry it. It is never 0, and it is ordered: a later process of the same
-/// server gets a greater number, unless the clock of its machine was set back.
+/// The number of an [`Incarnation`], as frames carry it. It is never 0, and it is ordered: a later
+/// process of the same server gets a greater number, unless the clock of its machine was set back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct IncarnationNumber(NonZeroU64);
 
 impl IncarnationNumber {
-    /// Draws a new number: the time of day in nanoseconds. It is greater than all numbers that this process drew
-    /// before.
+    /// Draws a new number: the time of day in nanoseconds. It is greater than all numbers that this
+    /// process drew before.
     #[expect(
         clippy::disallowed_methods,
         reason = "read once per server, and the order is only a hint"

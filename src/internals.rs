@@ -39,8 +39,8 @@ impl Frame {
     }
 }
 
-/// Splits the plaintext of a TLS connection, which arrives in these pieces. Calls `handle` with the header
-/// and the body of each frame.
+/// Splits the plaintext of a TLS connection, which arrives in these pieces. Calls `handle` with the
+/// header and the body of each frame.
 ///
 /// # Errors
 ///

@@ -205,7 +205,8 @@ fn check_permissions(file: &File, path: &Path) -> Result<(), KeyFileError> {
     Ok(())
 }
 
-/// Returns the permission bits that are forbidden on a file with this owner when this user reads it.
+/// Returns the permission bits that are forbidden on a file with this owner when this user reads
+/// it.
 ///
 /// Kubernetes mounts secrets as files of root. Another user can read them only as a member of their
 /// group.

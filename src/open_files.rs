@@ -2,7 +2,8 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The limit for tests. It is the most that macOS grants, and suffices for about a hundred clusters of three.
+/// The limit for tests. It is the most that macOS grants, and suffices for about a hundred clusters
+/// of three.
 const FOR_TESTS: u64 = 10_240;
 
 /// Returns how many file descriptors the process may open.

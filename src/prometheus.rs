@@ -3,7 +3,8 @@
 //! [`serve`] starts a small HTTP server for them.
 //!
 //! An application that already serves metrics of its own adds a [`Collector`] to its registry of
-//! [`prometheus_client`]. Each time the registry is encoded, the collector reads the current statistics:
+//! [`prometheus_client`]. Each time the registry is encoded, the collector reads the current
+//! statistics:
 //!
 //! ```
 //! use raft_cluster::prometheus::Collector;
@@ -21,10 +22,10 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label `peer`, its pid, and
-//! disappear when the peer is removed from the configuration. The series of a time (`last_heard`, `rtt`) is absent
-//! until that time is known. `messaging/monitoring.md` in the book lists the metrics, along with alert
-//! rules.
+//! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label
+//! `peer`, its pid, and disappear when the peer is removed from the configuration. The series of a
+//! time (`last_heard`, `rtt`) is absent until that time is known. `messaging/monitoring.md` in the
+//! book lists the metrics, along with alert rules.
 
 // The Prometheus project maintains this crate itself. Its collectors read numbers that are counted
 // elsewhere, and it needs no global registry.

@@ -5,14 +5,14 @@
 //!
 //! - The network loses, repeats, delays and reorders frames. It is cut in one or both directions.
 //!   Connections stall, break or get stuck.
-//! - Processes are killed, paused or replaced. They stop cleanly and restart, and remove their peers
-//!   for a while.
+//! - Processes are killed, paused or replaced. They stop cleanly and restart, and remove their
+//!   peers for a while.
 //! - The input thread reports to the output thread in the middle of that thread's turn.
 //! - Applications stop reading, flood their outboxes, drop their inboxes and shut down. Some ask
 //!   each other questions.
 //!
-//! The [`audit`] tracks every envelope and every question, and checks each step. After the last fault, the servers must
-//! settle within a bounded time and a bounded number of frames.
+//! The [`audit`] tracks every envelope and every question, and checks each step. After the last
+//! fault, the servers must settle within a bounded time and a bounded number of frames.
 //!
 //! Each run depends only on its seed. The tests print the seeds that fail. `SIMULATION_SEED=<seed>`
 //! runs a single seed, and `SIMULATION_TRACE=1` prints all its frames.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::event::Rejection;
 use crate::id::{Incarnation, Pid};
 
-/// The counters of a server since its start. [`Server::stats`](crate::Server::stats) returns a snapshot.
+/// The counters of a server since its start. [`Server::stats`](crate::Server::stats) returns a
+/// snapshot.
 ///
 /// A broadcast to four peers counts as four messages. The totals include peers that were removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,8 +15,9 @@ use crate::id::{Incarnation, Pid};
 pub struct Stats {
     /// Messages passed to the network. Resent messages count once.
     pub messages_sent: u64,
-    /// Messages received for the inbox. A batch of messages is counted before it enters the inbox. If the inbox ends in
-    /// the middle of a batch, this therefore includes some messages that never entered it.
+    /// Messages received for the inbox. A batch of messages is counted before it enters the inbox.
+    /// If the inbox ends in the middle of a batch, this therefore includes some messages that never
+    /// entered it.
     pub messages_received: u64,
     /// Messages to a pid that is not a peer of this server.
     pub no_such_peer: u64,
@@ -32,11 +34,13 @@ pub struct Stats {
     /// Events that were dropped because the application did not read them: see
     /// [`Event`](crate::Event#unread-events).
     pub events_missed: u64,
-    /// Messages that wait in the inbox. If the number grows, the application reads too slowly. It is updated at least
-    /// once per [heartbeat](crate::Builder::heartbeat) interval, and is 0 after the inbox ends.
+    /// Messages that wait in the inbox. If the number grows, the application reads too slowly. It
+    /// is updated at least once per [heartbeat](crate::Builder::heartbeat) interval, and is 0 after
+    /// the inbox ends.
     pub inbox_messages: u64,
-    /// The total time that received messages spent waiting because the inbox was full. If it grows, the application
-    /// reads its inbox too slowly. The senders must wait too, once their [windows](crate::Builder::window) are full.
+    /// The total time that received messages spent waiting because the inbox was full. If it grows,
+    /// the application reads its inbox too slowly. The senders must wait too, once their
+    /// [windows](crate::Builder::window) are full.
     pub inbox_blocked: Duration,
     /// The total time that the input thread was ready but did not run, not counting delays below 50
     /// ms. Typical causes are a stopped process, a suspended or overloaded machine, and an
@@ -72,7 +76,8 @@ pub struct PeerStats {
     /// The smoothed round-trip time: from sending a frame until its acknowledgement arrives. Each
     /// sample has a weight of 1/8, as in TCP (RFC 6298). Resent frames are not measured.
     ///
-    /// The peer acknowledges messages when they enter its inbox, so this time also grows if that inbox is full.
+    /// The peer acknowledges messages when they enter its inbox, so this time also grows if that
+    /// inbox is full.
     ///
     /// There is at least one sample per [heartbeat](crate::Builder::heartbeat) interval while
     /// messages are sent. Without messages, the value stays the same. It is `None` before the first
@@ -90,12 +95,13 @@ pub struct PeerStats {
     /// The bytes that are queued or in flight in the fullest [stream](crate::Server#streams) to the
     /// peer. Each batch of small messages and each large message counts 128 bytes more.
     pub window_bytes: u64,
-    /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the stream block. This is
-    /// the [window](crate::Builder::window). While the peer is up, it can be less: what the peer acknowledges within
-    /// some milliseconds, but at least the [minimum](crate::Builder::min_window).
+    /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the
+    /// stream block. This is the [window](crate::Builder::window). While the peer is up, it can be
+    /// less: what the peer acknowledges within some milliseconds, but at least the
+    /// [minimum](crate::Builder::min_window).
     ///
-    /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size, and
-    /// the stream to a peer that is away accepts the message that crosses the limit.
+    /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size,
+    /// and the stream to a peer that is away accepts the message that crosses the limit.
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
@@ -182,8 +188,8 @@ pub struct Rejections {
     pub other_security: u64,
     /// Connections to a peer that proved its identity, and then rejected the key of this server.
     pub wrong_server_key: u64,
-    /// Connections that failed the handshake of TLS or libzmq, or were closed because too many other handshakes were in
-    /// progress.
+    /// Connections that failed the handshake of TLS or libzmq, or were closed because too many
+    /// other handshakes were in progress.
     pub handshake: u64,
 }
 
@@ -232,8 +238,8 @@ pub struct ConnectionFailures {
     /// There was no answer. The peer's machine is off or unreachable, or a process accepted the
     /// connection and sent nothing.
     pub unanswered: u64,
-    /// The system reported another error. There may be no route to the peer, a firewall may forbid the connection, or
-    /// this process may be out of file descriptors. The log names the error.
+    /// The system reported another error. There may be no route to the peer, a firewall may forbid
+    /// the connection, or this process may be out of file descriptors. The log names the error.
     pub unreachable: u64,
     /// The other side closed the connection during the handshake. It is another program, or a
     /// server that does not accept the key of this server.
@@ -312,8 +318,8 @@ pub(crate) enum ConnectionFailure {
 }
 
 impl ConnectionFailure {
-    /// Returns whether the peer's machine answered, but did not accept the connection: either nothing listens at the
-    /// address, or the handshake with the listener failed.
+    /// Returns whether the peer's machine answered, but did not accept the connection: either
+    /// nothing listens at the address, or the handshake with the listener failed.
     pub(crate) fn is_refusal(self) -> bool {
         matches!(self, Self::Refused | Self::Handshake | Self::OwnKeyRejected)
     }

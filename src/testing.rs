@@ -133,7 +133,8 @@
 //! # Limits
 //!
 //! - Nothing is encrypted. Keys are compared with the configuration at the start, and then ignored.
-//! - Host names are not resolved. A server is found by its url exactly as it appears in the configuration.
+//! - Host names are not resolved. A server is found by its url exactly as it appears in the
+//!   configuration.
 //! - The bandwidth is unlimited: a large message takes no longer than a small one.
 
 use std::fmt;
@@ -148,8 +149,9 @@ use crate::transport::memory::network::{self, Faults, Route};
 
 /// A simulated network for tests. See the [module documentation](self).
 ///
-/// Clones refer to the same network, which ends once all of them and all its servers are dropped. Several clusters can
-/// share a network, as long as their urls differ. A fault between two pids affects all clusters that use these pids.
+/// Clones refer to the same network, which ends once all of them and all its servers are dropped.
+/// Several clusters can share a network, as long as their urls differ. A fault between two pids
+/// affects all clusters that use these pids.
 #[derive(Clone)]
 pub struct Network {
     seed: u64,
@@ -224,8 +226,8 @@ impl Network {
         self.change(&both_ways(a, b), move |faults| faults.loss = share);
     }
 
-    /// Ends all faults. The servers connect again within about a second. Frames that are still delayed
-    /// are lost.
+    /// Ends all faults. The servers connect again within about a second. Frames that are still
+    /// delayed are lost.
     pub fn heal(&self) {
         self.driver.with(network::Network::heal);
     }
@@ -240,8 +242,9 @@ impl Network {
 }
 
 impl Builder<'_> {
-    /// Starts the server on a simulated network, without sockets and ports. A test can cause faults on this network.
-    /// Requires the feature `testing`, whose [module](crate::testing) shows an example.
+    /// Starts the server on a simulated network, without sockets and ports. A test can cause faults
+    /// on this network. Requires the feature `testing`, whose [module](crate::testing) shows an
+    /// example.
     pub fn network(self, network: &Network) -> Self {
         self.simulated(network.driver.clone())
     }

@@ -1,11 +1,11 @@
 //! The two threads of a server, and the channels between them.
 //!
-//! The [output] thread moves envelopes from the outboxes to the peers. The [input] thread moves envelopes from the
-//! peers to the inbox, and passes [feedback] to the output thread.
+//! The [output] thread moves envelopes from the outboxes to the peers. The [input] thread moves
+//! envelopes from the peers to the inbox, and passes [feedback] to the output thread.
 //!
-//! Each thread runs a loop, and one iteration of that loop is called a *turn*. A turn does all the work that is due and
-//! never blocks. Because the threads wait only between turns, the simulation can run the same turns in virtual time,
-//! without real threads.
+//! Each thread runs a loop, and one iteration of that loop is called a *turn*. A turn does all the
+//! work that is due and never blocks. Because the threads wait only between turns, the simulation
+//! can run the same turns in virtual time, without real threads.
 
 mod back_off;
 pub(crate) mod busy_poll;

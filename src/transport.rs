@@ -4,12 +4,12 @@
 //! [`Outlet`] to each peer. The input thread receives through one [`Inlet`]. The output thread
 //! wakes the input thread through a [`Waker`].
 //!
-//! There are three transports. Between machines, a cluster without keys uses `zmq`, and a cluster with keys uses
-//! `sockets`, which speaks TLS. [`memory`] carries frames between servers of one process, and simulates the faults of a
-//! network.
+//! There are three transports. Between machines, a cluster without keys uses `zmq`, and a cluster
+//! with keys uses `sockets`, which speaks TLS. [`memory`] carries frames between servers of one
+//! process, and simulates the faults of a network.
 //!
-//! A transport may lose, duplicate and reorder frames. The link layer above it repairs these faults. Of the methods in
-//! this interface, only [`Inlet::wait`] may block.
+//! A transport may lose, duplicate and reorder frames. The link layer above it repairs these
+//! faults. Of the methods in this interface, only [`Inlet::wait`] may block.
 
 mod allocator;
 mod connector;
@@ -42,35 +42,36 @@ use crate::link::frame::Frame;
 use crate::link::wire::DecodeError;
 use crate::stats::ConnectionFailure;
 
-/// The handles that a transport returns once it listens on a server's url. The server's threads send and receive
-/// through them.
+/// The handles that a transport returns once it listens on a server's url. The server's threads
+/// send and receive through them.
 pub(crate) struct Binding {
     pub(crate) dialer: Box<dyn Dialer>,
     pub(crate) inlet: Box<dyn Inlet>,
     /// Wakes the input thread while it waits on `inlet`.
     pub(crate) waker: Box<dyn Waker>,
-    /// Receives a signal when an outlet needs to be polled, for example because a connection attempt has finished. The
-    /// output thread waits on this channel.
+    /// Receives a signal when an outlet needs to be polled, for example because a connection
+    /// attempt has finished. The output thread waits on this channel.
     pub(crate) notified: Receiver<()>,
 }
 
 /// Creates the outlet for each peer, when the server starts and when its configuration changes.
 pub(crate) trait Dialer: Send + Sync {
-    /// Returns an outlet to the peer at `url`. The outlet does not connect until its `connect` method is called.
+    /// Returns an outlet to the peer at `url`. The outlet does not connect until its `connect`
+    /// method is called.
     fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet>;
 }
 
 /// Connects to one peer, and sends frames to it. The [`Connector`] decides when to connect.
 pub(crate) trait Outlet: Send {
-    /// Closes the current connection, if there is one, and starts a new connection attempt. [`poll`](Self::poll) later
-    /// returns the result of the attempt.
+    /// Closes the current connection, if there is one, and starts a new connection attempt.
+    /// [`poll`](Self::poll) later returns the result of the attempt.
     fn connect(&mut self, timeouts: Timeouts);
 
     /// Returns the next change in the state of the connection, if there is one.
     fn poll(&mut self, now: Duration) -> Option<ConnectionEvent>;
 
-    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the outlet needs to be polled
-    /// earlier, the transport wakes the output thread.
+    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the outlet
+    /// needs to be polled earlier, the transport wakes the output thread.
     fn poll_timeout(&self) -> Option<Duration> {
         None
     }
@@ -78,17 +79,20 @@ pub(crate) trait Outlet: Send {
     /// Sends a frame, without any guarantee of delivery. Fails if there is no working connection.
     fn send(&mut self, frame: Frame) -> io::Result<()>;
 
-    /// Records that the last connection was established but never reached the peer, for example because another program
-    /// listens at that address. If the peer has several addresses, the next attempt begins with another one.
+    /// Records that the last connection was established but never reached the peer, for example
+    /// because another program listens at that address. If the peer has several addresses, the next
+    /// attempt begins with another one.
     fn skip_address(&mut self) {}
 
-    /// Replaces the keys of the cluster. Returns whether the caller must reconnect in order to use the new keys.
+    /// Replaces the keys of the cluster. Returns whether the caller must reconnect in order to use
+    /// the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) -> bool {
         false
     }
 
-    /// Returns how long the operating system may need to repair a stalled connection, for example by switching to
-    /// smaller packets. The connector waits at least this long before it replaces a silent connection.
+    /// Returns how long the operating system may need to repair a stalled connection, for example
+    /// by switching to smaller packets. The connector waits at least this long before it replaces a
+    /// silent connection.
     fn repair_time(&self) -> Duration {
         Duration::ZERO
     }
@@ -108,7 +112,8 @@ pub(crate) enum ConnectionEvent {
     Failed(ConnectionFailure),
 }
 
-/// Receives the frames of all peers. Every error is fatal: the inlet cannot receive anything afterwards.
+/// Receives the frames of all peers. Every error is fatal: the inlet cannot receive anything
+/// afterwards.
 pub(crate) trait Inlet: Send {
     /// Returns the next frame, or `None` if none is waiting.
     fn receive(&mut self) -> io::Result<Option<Received>>;
@@ -123,17 +128,18 @@ pub(crate) trait Inlet: Send {
         None
     }
 
-    /// Blocks until a frame or a new connection arrives, the [`Waker`] wakes the thread, or `timeout` is over. Call it
-    /// only after [`receive`](Self::receive) and [`poll_rejection`](Self::poll_rejection) have returned `None`.
+    /// Blocks until a frame or a new connection arrives, the [`Waker`] wakes the thread, or
+    /// `timeout` is over. Call it only after [`receive`](Self::receive) and
+    /// [`poll_rejection`](Self::poll_rejection) have returned `None`.
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()>;
 
-    /// Replaces the keys of the cluster. From now on, the inlet returns only frames from connections that were
-    /// authenticated with one of the new keys.
+    /// Replaces the keys of the cluster. From now on, the inlet returns only frames from
+    /// connections that were authenticated with one of the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) {}
 
-    /// Checks for socket events, or arranges for the next turn to do so, without blocking. After each turn of its loop,
-    /// the input thread must call either this method or [`wait`](Self::wait). If it called neither, the inlet would
-    /// miss the events of its sockets.
+    /// Checks for socket events, or arranges for the next turn to do so, without blocking. After
+    /// each turn of its loop, the input thread must call either this method or
+    /// [`wait`](Self::wait). If it called neither, the inlet would miss the events of its sockets.
     fn rearm(&mut self) -> io::Result<()> {
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Tests that use `Config::local` run in parallel. This is a program of its own, because it lowers the limit of open
-//! files for its whole process.
+//! Tests that use `Config::local` run in parallel. This is a program of its own, because it lowers
+//! the limit of open files for its whole process.
 
 use std::sync::Barrier;
 use std::thread;

@@ -1,7 +1,8 @@
-//! Tests the tools that read a backup. The first byte of the input chooses how much a restore keeps. Each part of the rest
-//! is the value of a record, which gets a correct checksum.
+//! Tests the tools that read a backup. The first byte of the input chooses how much a restore
+//! keeps. Each part of the rest is the value of a record, which gets a correct checksum.
 //!
-//! All tools must accept the same backups. A restored directory must contain exactly the commands that the restore kept.
+//! All tools must accept the same backups. A restored directory must contain exactly the commands
+//! that the restore kept.
 
 #![no_main]
 
@@ -46,7 +47,8 @@ fn check(backup: &[u8], extent: u8) {
     let mut found = Vec::new();
     match list(&second, &mut found) {
         Ok(()) => assert_eq!(found, kept),
-        // A restore raises the term, the index and the fencing tokens, which may have been at their limits.
+        // A restore raises the term, the index and the fencing tokens, which may have been at their
+        // limits.
         Err(BackupError::Invalid(reason)) if reason.ends_with("too large") => return,
         Err(error) => panic!("the backup of a restored directory is refused: {error}"),
     }

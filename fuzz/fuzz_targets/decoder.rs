@@ -1,7 +1,7 @@
 //! Tests the frame decoder. The first bytes of the input are the header, the rest is the body.
 //!
-//! The decoder must neither panic nor allocate. A frame that decodes must encode to the same bytes, and contain as many
-//! envelopes as its header promises.
+//! The decoder must neither panic nor allocate. A frame that decodes must encode to the same bytes,
+//! and contain as many envelopes as its header promises.
 
 #![no_main]
 
@@ -80,7 +80,8 @@ fn check(header: &[u8], body: &[u8]) {
     assert!(is_whole || announced == 0, "messages of {lengths:?} in {} bytes", body.len());
 }
 
-/// Returns the header with the true length and number of envelopes. Random inputs rarely get them right.
+/// Returns the header with the true length and number of envelopes. Random inputs rarely get them
+/// right.
 fn with_true_count(header: &[u8], body: &[u8]) -> Vec<u8> {
     let count = slots(body).filter(|head| *head != PLACEHOLDER).count() as u32;
     let mut header = header.to_vec();

@@ -1,4 +1,5 @@
-//! Splits an input into parts. Unlike a length, a separator stays correct when the fuzzer inserts or removes bytes.
+//! Splits an input into parts. Unlike a length, a separator stays correct when the fuzzer inserts
+//! or removes bytes.
 
 const SEPARATOR: &[u8] = b"\n--\n";
 

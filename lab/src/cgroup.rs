@@ -9,7 +9,8 @@ use nix::sys::stat::{major, minor};
 
 const ROOT: &str = "/sys/fs/cgroup";
 
-/// A process that used up its CPU time waits for the rest of this period. A short one resembles a slow core.
+/// A process that used up its CPU time waits for the rest of this period. A short one resembles a
+/// slow core.
 const CPU_PERIOD_MICROS: f64 = 20_000.0;
 
 #[derive(Clone, Copy)]
@@ -49,7 +50,8 @@ impl Cgroup {
         Ok(cgroup)
     }
 
-    /// Returns a command that runs another one in this cgroup. The program ends with the calling thread at the latest.
+    /// Returns a command that runs another one in this cgroup. The program ends with the calling
+    /// thread at the latest.
     pub fn wrap(&self, original: &Command) -> Command {
         let mut command = Command::new("sh");
         command.args(["-ec", r#"echo $$ >"$0"; exec setpriv --pdeathsig KILL "$@""#]);
@@ -75,7 +77,8 @@ impl Limit {
         }
     }
 
-    /// Returns file names and their values. A high CPU weight keeps other processes from taking the allowed time.
+    /// Returns file names and their values. A high CPU weight keeps other processes from taking the
+    /// allowed time.
     fn settings_v1(self) -> Vec<(&'static str, String)> {
         match self {
             Self::Memory { bytes } => vec![("memory.limit_in_bytes", bytes.to_string())],

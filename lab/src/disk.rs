@@ -29,7 +29,8 @@ pub fn evict(path: &Path) -> Result<()> {
     Ok(posix_fadvise(File::open(path)?, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?)
 }
 
-/// The file system of a disk. When a bit flips, ext4 returns the wrong bytes, and btrfs an I/O error.
+/// The file system of a disk. When a bit flips, ext4 returns the wrong bytes, and btrfs an I/O
+/// error.
 #[derive(Clone, Copy, Debug)]
 pub enum FileSystem {
     Ext4,
@@ -40,7 +41,8 @@ pub enum FileSystem {
 pub struct Disk(TempDir);
 
 impl Disk {
-    /// Mounts an empty disk with ext4. Call [`isolate_mounts`](crate::process::isolate_mounts) first.
+    /// Mounts an empty disk with ext4. Call [`isolate_mounts`](crate::process::isolate_mounts)
+    /// first.
     pub fn new() -> Result<Self> {
         let disk = Self::with(FileSystem::Ext4)?;
         // The space is then free as soon as the mount ends, even if this process is killed.

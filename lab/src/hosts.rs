@@ -7,7 +7,8 @@ use tempfile::TempDir;
 
 use crate::process::{isolate_mounts, run, shell};
 
-/// Replaces the resolver's files for the calling thread, and for the threads and processes it starts.
+/// Replaces the resolver's files for the calling thread, and for the threads and processes it
+/// starts.
 ///
 /// Unlisted names go to a DNS server on loopback, which does not exist.
 pub struct Hosts(TempDir);

@@ -1,4 +1,5 @@
-//! A job queue with defects, for the test of the runbook. Each program whose name begins with `jobs` serves a release.
+//! A job queue with defects, for the test of the runbook. Each program whose name begins with
+//! `jobs` serves a release.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

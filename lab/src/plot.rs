@@ -9,7 +9,8 @@ const FONT: (&str, u32) = ("sans-serif", 17);
 const FASTER: RGBColor = RGBColor(0x1f, 0x6f, 0xb4);
 const SLOWER: RGBColor = RGBColor(0xd9, 0x6a, 0x1c);
 
-/// Writes an SVG file. The bars start at 1 on a logarithmic axis, so a loss looks as large as a win.
+/// Writes an SVG file. The bars start at 1 on a logarithmic axis, so a loss looks as large as a
+/// win.
 pub fn draw_ratios(path: &Path, title: &str, ratios: &[(&str, f64)]) -> Result<()> {
     let rows = u32::try_from(ratios.len())?;
     let extent = ratios.iter().map(|(_, ratio)| ratio.log2().abs()).fold(1.0, f64::max) * 1.25;

@@ -29,12 +29,14 @@ pub fn programs() -> Result<PathBuf> {
     build("-p raft-kv -p raftctl")
 }
 
-/// Builds the example `bookings` of `raft-service`, and returns its path. With `PROGRAMS`, it is in `examples/` there.
+/// Builds the example `bookings` of `raft-service`, and returns its path. With `PROGRAMS`, it is in
+/// `examples/` there.
 pub fn bookings() -> Result<PathBuf> {
     Ok(build("-p raft-service --example bookings")?.join("examples/bookings"))
 }
 
-/// Builds the example `documents` of `raft-service` as [`bookings`] does, and `raftctl` beside it. Returns their directory.
+/// Builds the example `documents` of `raft-service` as [`bookings`] does, and `raftctl` beside it.
+/// Returns their directory.
 pub fn documents_and_raftctl() -> Result<PathBuf> {
     build(
         "--features raft-service/openapi -p raft-service --example documents -p raftctl --bin raftctl",

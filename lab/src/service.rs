@@ -1,4 +1,5 @@
-//! Clusters of three servers, whose processes are [workers](crate::worker) with a role that calls `raft_service::run`.
+//! Clusters of three servers, whose processes are [workers](crate::worker) with a role that calls
+//! `raft_service::run`.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -34,7 +35,8 @@ pub fn with_request_log(role: &impl Serialize, format: &'static str) -> Result<C
     })
 }
 
-/// Starts the servers on these machines. Call this, and use the cluster, in a namespace that reaches them.
+/// Starts the servers on these machines. Call this, and use the cluster, in a namespace that
+/// reaches them.
 pub fn on_machines(role: &impl Serialize, machines: &[Machine; 3]) -> Result<Cluster> {
     let peers = machines.each_ref().map(Machine::url);
     let clients = machines.each_ref().map(|machine| SocketAddr::from((machine.address, 8080)));

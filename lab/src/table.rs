@@ -74,7 +74,8 @@ impl Table {
         self.samples.is_empty()
     }
 
-    /// Replaces the candidates with one column, which gets the samples of the candidate with the best median in each row.
+    /// Replaces the candidates with one column, which gets the samples of the candidate with the
+    /// best median in each row.
     pub fn keep_fastest(&mut self, candidates: &[&str], column: &str) {
         let mut fastest = HashMap::new();
         for row in self.rows() {
@@ -96,7 +97,8 @@ impl Table {
         Some(column)
     }
 
-    /// Returns for each row how many times as fast as the baseline the first column is, in the median round.
+    /// Returns for each row how many times as fast as the baseline the first column is, in the
+    /// median round.
     pub fn ratios(&self) -> Vec<(&str, f64)> {
         let median = |row| Some((row, self.ratio(row, self.columns()[0])?.median));
         self.rows().into_iter().filter_map(median).collect()
@@ -135,7 +137,8 @@ impl Table {
     }
 }
 
-/// Prints the median of each cell. A comparison adds the ratio to the baseline, and quartiles. Other tables add the range.
+/// Prints the median of each cell. A comparison adds the ratio to the baseline, and quartiles.
+/// Other tables add the range.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let columns = self.columns();

@@ -25,7 +25,8 @@ use socket2::SockRef;
 /// The environment variable that has the role of a worker, as JSON.
 pub const ROLE: &str = "LAB_WORKER_ROLE";
 
-/// The parent's handle of a worker. Dropping it kills the worker and handles its last notifications.
+/// The parent's handle of a worker. Dropping it kills the worker and handles its last
+/// notifications.
 pub struct Worker {
     process: Process,
     socket: BufReader<UnixStream>,

@@ -1,7 +1,7 @@
 //! Runs the example `documents` on real file systems whose devices flip bits.
 //!
-//! Each test mounts its own disk, so it needs root. It builds the programs, unless `PROGRAMS` is a directory that
-//! contains them.
+//! Each test mounts its own disk, so it needs root. It builds the programs, unless `PROGRAMS` is a
+//! directory that contains them.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -107,7 +107,8 @@ impl Documents {
         serde_json::from_str(&response.body_mut().read_to_string().ok()?).ok()
     }
 
-    /// Flips a bit within a document, in the file of server 1 that has this extension. Returns the file.
+    /// Flips a bit within a document, in the file of server 1 that has this extension. Returns the
+    /// file.
     fn flip_bit(&self, extension: &str, key: u32) -> Result<PathBuf> {
         let word = word(key);
         let has_word = |block: &&[u8]| block.windows(word.len()).any(|it| it == word.as_bytes());

@@ -1,6 +1,8 @@
-//! Servers on x86-64 and on aarch64 form one cluster, take over each other's data directories, and restore each other's backups.
+//! Servers on x86-64 and on aarch64 form one cluster, take over each other's data directories, and
+//! restore each other's backups.
 //!
-//! `platforms/run` builds the programs for aarch64, names their directory in `ARM_PROGRAMS`, and lets them run under QEMU.
+//! `platforms/run` builds the programs for aarch64, names their directory in `ARM_PROGRAMS`, and
+//! lets them run under QEMU.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -82,7 +84,8 @@ impl Mixed {
         run(raftctl.arg("-d").arg(self.cluster.folder(pid)).args(arguments.split(' ')))
     }
 
-    /// Writes documents through all servers, and checks that each server has every document that was ever written.
+    /// Writes documents through all servers, and checks that each server has every document that
+    /// was ever written.
     fn write_and_check(&mut self, native: &Path, step: &str) -> Result<()> {
         let urls = self.cluster.urls();
         for (number, url) in urls.iter().cycle().take(12).enumerate() {

@@ -1,7 +1,7 @@
 //! Sends the same random requests to `raft-kv` and to `redis-server` 7, and compares the replies.
 //!
-//! Three clients take turns, each at another server of `raft-kv`. `SEED=N` repeats a run. The test builds `raft-kv`,
-//! unless `PROGRAMS` is a directory that contains it.
+//! Three clients take turns, each at another server of `raft-kv`. `SEED=N` repeats a run. The test
+//! builds `raft-kv`, unless `PROGRAMS` is a directory that contains it.
 
 use std::collections::BTreeSet;
 use std::env;
@@ -164,7 +164,8 @@ fn expand(template: &str, random: &mut Rng) -> Vec<String> {
             "if" => "NX|XX|GT|LT",
             "span" => "long|long|long|long|long|0|-5|x|9223372036854775807",
             "time" => "late|late|late|late|0|x|-5",
-            // No key expires during the test, and the times are too far apart to depend on the clock.
+            // No key expires during the test, and the times are too far apart to depend on the
+            // clock.
             "long" => return vec![(random.u64(10..1_000_000) * 10_000_000).to_string()],
             "late" => return vec![(random.u64(1..10) * 20_000_000_000_000).to_string()],
             _ => return vec![word.to_owned()],

@@ -4,7 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// The longest path of a Unix socket on Linux, in bytes. `sun_path` holds one more byte, the final NUL.
+/// The longest path of a Unix socket on Linux, in bytes. `sun_path` holds one more byte, the final
+/// NUL.
 const MAX_PATH_BYTES: usize = 107;
 
 /// The address of a server. Two spellings of the same address yield the same `url`.

@@ -26,9 +26,9 @@ pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
 
 /// Returns where a server with this url listens.
 ///
-/// A host name does not say which addresses belong to the machine. It may stand for 127.0.1.1 on the machine itself
-/// (Debian), for the address of a router, or for an address that changes. The server therefore listens on all
-/// addresses, except that `localhost` is for this machine only.
+/// A host name does not say which addresses belong to the machine. It may stand for 127.0.1.1 on
+/// the machine itself (Debian), for the address of a router, or for an address that changes. The
+/// server therefore listens on all addresses, except that `localhost` is for this machine only.
 pub(super) fn of_url(url: &str) -> String {
     let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
     match authority {

@@ -10,8 +10,8 @@ const FIRST: u16 = 1_024;
 
 /// Returns this many different ports of `127.0.0.1` that are free, as far as the system knows.
 ///
-/// Keeps each port open until all are found, so that the system does not name a port twice. If the process runs out of
-/// sockets, it closes them and continues.
+/// Keeps each port open until all are found, so that the system does not name a port twice. If the
+/// process runs out of sockets, it closes them and continues.
 pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     let mut kept = Vec::new();
     let mut ports = BTreeSet::new();
@@ -37,8 +37,9 @@ pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
 
 /// Keeps the system from choosing the port of this listener for another socket after it is closed.
 ///
-/// The side that closes a connection first stays in the state `TIME_WAIT` for about a minute. Meanwhile,
-/// the system does not choose its port, but a server can still bind it with `SO_REUSEADDR`.
+/// The side that closes a connection first stays in the state `TIME_WAIT` for about a minute.
+/// Meanwhile, the system does not choose its port, but a server can still bind it with
+/// `SO_REUSEADDR`.
 fn reserve(listener: &TcpListener) -> io::Result<()> {
     let client = TcpStream::connect(listener.local_addr()?)?;
     let (accepted, _) = listener.accept()?;

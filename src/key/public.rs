@@ -37,7 +37,8 @@ impl PublicKey {
         &self.0
     }
 
-    /// Decodes a `SubjectPublicKeyInfo` (RFC 8410, §4). Returns `None` unless it contains an Ed25519 key.
+    /// Decodes a `SubjectPublicKeyInfo` (RFC 8410, §4). Returns `None` unless it contains an
+    /// Ed25519 key.
     #[cfg(feature = "tls")]
     pub(crate) fn from_spki(der: &[u8]) -> Option<Self> {
         const PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-/// How many bytes of the window each frame is charged in addition to its payload. Without this charge, the window would
-/// not limit the number of tiny frames.
+/// How many bytes of the window each frame is charged in addition to its payload. Without this
+/// charge, the window would not limit the number of tiny frames.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
-/// The size in bytes above which payloads are sent one at a time (see [`Limits::large_message`]). The value is part of
-/// the protocol, because sender and receiver must agree on it.
+/// The size in bytes above which payloads are sent one at a time (see [`Limits::large_message`]).
+/// The value is part of the protocol, because sender and receiver must agree on it.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
 /// What an outbox does when the [window](crate::Builder::window) of a peer is full because that
@@ -28,15 +28,16 @@ pub enum OnOutage {
 pub(crate) struct Limits {
     /// How many unacknowledged bytes a stream may hold.
     pub(crate) window: usize,
-    /// The minimum number of unacknowledged bytes that a stream to a live peer may hold before the application has to
-    /// wait. That limit normally follows the congestion window, and this value keeps it from becoming too small.
+    /// The minimum number of unacknowledged bytes that a stream to a live peer may hold before the
+    /// application has to wait. That limit normally follows the congestion window, and this value
+    /// keeps it from becoming too small.
     pub(crate) min_window: usize,
     pub(crate) on_outage: OnOutage,
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
     pub(crate) max_message: u32,
-    /// Payloads above this size, in bytes, are sent one at a time, even on different streams, so that the peer never
-    /// needs to hold two. Both servers must use the same value.
+    /// Payloads above this size, in bytes, are sent one at a time, even on different streams, so
+    /// that the peer never needs to hold two. Both servers must use the same value.
     pub(crate) large_message: usize,
     /// How long a link may be quiet before a heartbeat is sent.
     pub(crate) heartbeat: Duration,
@@ -54,8 +55,8 @@ impl Limits {
     }
 }
 
-/// The bounds, in bytes, within which congestion control chooses the maximum size of a frame's payload. It chooses
-/// `min` on the slowest links, and `max` on the fastest.
+/// The bounds, in bytes, within which congestion control chooses the maximum size of a frame's
+/// payload. It chooses `min` on the slowest links, and `max` on the fastest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct FrameSizes {
     pub(crate) min: usize,
@@ -63,7 +64,7 @@ pub(crate) struct FrameSizes {
 }
 
 impl FrameSizes {
-    /// A slow modem sends a frame of `min` bytes in a few seconds, and a fast network sends a frame of `max` bytes in a
-    /// few milliseconds.
+    /// A slow modem sends a frame of `min` bytes in a few seconds, and a fast network sends a frame
+    /// of `max` bytes in a few milliseconds.
     pub(crate) const DEFAULT: Self = Self { min: 16 << 10, max: 1 << 20 };
 }

@@ -5,22 +5,23 @@ use std::time::Duration;
 use crate::id::IncarnationNumber;
 use crate::link::frame::Acknowledgement;
 
-/// A report about one peer, which the input thread sends to the output thread. The sending half of the link relies on
-/// it, because only the input thread sees the peer's frames.
+/// A report about one peer, which the input thread sends to the output thread. The sending half of
+/// the link relies on it, because only the input thread sees the peer's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PeerStatus {
     /// The peer's current process, if the peer was ever heard.
     pub(crate) incarnation: Option<IncarnationNumber>,
     pub(crate) presence: Presence,
-    /// Whether the peer came up since the previous status. Comparing `presence` with its previous value would not
-    /// always show this, because a peer can leave and come back between two statuses.
+    /// Whether the peer came up since the previous status. Comparing `presence` with its previous
+    /// value would not always show this, because a peer can leave and come back between two
+    /// statuses.
     pub(crate) came_up: bool,
     /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
-    /// The acknowledgement to send to the peer. Its field `silence` is left unset, because the sending half computes it
-    /// at the moment it sends a frame.
+    /// The acknowledgement to send to the peer. Its field `silence` is left unset, because the
+    /// sending half computes it at the moment it sends a frame.
     pub(crate) ack_to_send: Acknowledgement,
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.
@@ -57,14 +58,14 @@ pub(crate) enum Presence {
     Down,
     /// The peer has said goodbye, but its frames are still arriving.
     Left,
-    /// The peer has said goodbye and then fallen silent. The application gets no event for the change from `Left` to
-    /// `Gone`.
+    /// The peer has said goodbye and then fallen silent. The application gets no event for the
+    /// change from `Left` to `Gone`.
     Gone,
 }
 
 impl Presence {
-    /// Returns whether frames from the peer are currently arriving. While they are not, this server sends the peer only
-    /// heartbeats.
+    /// Returns whether frames from the peer are currently arriving. While they are not, this server
+    /// sends the peer only heartbeats.
     pub(crate) fn listens(self) -> bool {
         matches!(self, Self::Up | Self::Left)
     }

@@ -56,8 +56,8 @@ impl Role {
     }
 }
 
-/// The delivery options of an envelope: three bits, in the same places as in a batch. They are all clear in a received
-/// envelope.
+/// The delivery options of an envelope: three bits, in the same places as in a batch. They are all
+/// clear in a received envelope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Delivery(u8);
 

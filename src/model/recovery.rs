@@ -69,8 +69,8 @@ impl Recovery {
         self.running().count() < 2 || Side::BOTH.into_iter().all(|side| self.hears_peer(side))
     }
 
-    /// Whether two running servers end soon after their applications drop their outboxes. Each application must learn
-    /// that its peer left, unless a linger time ran out first.
+    /// Whether two running servers end soon after their applications drop their outboxes. Each
+    /// application must learn that its peer left, unless a linger time ran out first.
     fn shuts_down(&mut self) -> bool {
         if self.running().count() < 2 {
             return true;

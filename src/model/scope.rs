@@ -37,7 +37,8 @@ pub(super) struct Scope {
 pub(super) enum Faults {
     /// Each server restarts at most once.
     Restarts,
-    /// Each server suffers at most one fault: it hears nothing for the peer timeout, or its connection is replaced.
+    /// Each server suffers at most one fault: it hears nothing for the peer timeout, or its
+    /// connection is replaced.
     Partitions,
     /// The sender leaves or is shut down. The receiver restarts at most once.
     Leaving,

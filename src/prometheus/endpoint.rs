@@ -43,14 +43,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// Serves the statistics of a server to Prometheus, at `http://ADDRESS/metrics`, until the returned
 /// [`Endpoint`] is dropped.
 ///
-/// A dedicated thread answers the requests, even after the server ends. With port 0 the system picks a free port, which
-/// [`Endpoint::address`] returns.
+/// A dedicated thread answers the requests, even after the server ends. With port 0 the system
+/// picks a free port, which [`Endpoint::address`] returns.
 ///
-/// The path `/live` is for liveness checks. It responds with 200 at once, without collecting any metrics.
+/// The path `/live` is for liveness checks. It responds with 200 at once, without collecting any
+/// metrics.
 ///
-/// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A connection lasts ten
-/// seconds at most. If more than 64 are open, the endpoint closes the oldest one of the address with the most
-/// connections.
+/// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A
+/// connection lasts ten seconds at most. If more than 64 are open, the endpoint closes the oldest
+/// one of the address with the most connections.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
@@ -73,7 +74,8 @@ pub fn serve(address: impl ToSocketAddrs, monitor: Monitor) -> io::Result<Endpoi
     serve_registry(address, registry)
 }
 
-/// Serves all metrics of a registry, like [`serve`]. Use this if the application exports metrics of its own.
+/// Serves all metrics of a registry, like [`serve`]. Use this if the application exports metrics of
+/// its own.
 ///
 /// # Errors
 ///
@@ -82,8 +84,8 @@ pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Re
     serve_with_liveness(address, registry, || true)
 }
 
-/// Works like [`serve_registry`], but `/live` responds with 503 while `is_live` returns false. `is_live` must not
-/// block, because it runs on the thread that serves all connections.
+/// Works like [`serve_registry`], but `/live` responds with 503 while `is_live` returns false.
+/// `is_live` must not block, because it runs on the thread that serves all connections.
 ///
 /// # Errors
 ///
@@ -94,7 +96,8 @@ pub fn serve_with_liveness(
     is_live: impl Fn() -> bool + Send + 'static,
 ) -> io::Result<Endpoint> {
     let listener = TcpListener::bind(address)?;
-    // A client may disconnect between `poll` and `accept`, and `accept` must not block in that case.
+    // A client may disconnect between `poll` and `accept`, and `accept` must not block in that
+    // case.
     listener.set_nonblocking(true)?;
     SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
     let address = listener.local_addr()?;
@@ -166,7 +169,8 @@ impl Service {
                 Ok(ready) if ready.is_stopped => return,
                 Ok(ready) => {
                     if ready.has_metrics {
-                        // After the panic of a collector, the closed port fails scrapes and liveness checks alike.
+                        // After the panic of a collector, the closed port fails scrapes and
+                        // liveness checks alike.
                         let Some(response) = self.worker.take_response() else { return };
                         self.share(&response);
                     }
@@ -241,8 +245,8 @@ impl Service {
         };
         self.connections.push(Connection::new(socket, address.ip(), now)?);
         if self.connections.len() > self.max_connections {
-            // Waiting scrapes count separately. Otherwise a flood of them could displace a liveness check from the
-            // same address, and a flood of idle connections could displace a scrape.
+            // Waiting scrapes count separately. Otherwise a flood of them could displace a liveness
+            // check from the same address, and a flood of idle connections could displace a scrape.
             let group =
                 |connection: &Connection| (connection.address(), connection.awaits_metrics());
             let groups: Vec<_> = self.connections.iter().map(group).collect();
@@ -399,8 +403,9 @@ mod tests {
     #[test]
     fn a_client_that_does_not_read_delays_no_other() {
         let mut registry = Registry::default();
-        // The name appears three times, so the response does not fit into the buffers of a socket. A long help text would
-        // do too, but scanning it takes an unoptimized build so long that the connection could time out.
+        // The name appears three times, so the response does not fit into the buffers of a socket.
+        // A long help text would do too, but scanning it takes an unoptimized build so long that
+        // the connection could time out.
         let name = "x".repeat(4 << 20);
         registry.register(name, "", Counter::<u64>::default());
         let endpoint = serve_registry("127.0.0.1:0", registry).unwrap();

@@ -63,8 +63,8 @@ fn of(peer: &PeerStats) -> Labels {
     vec![("peer", peer.pid.to_string())]
 }
 
-/// All metrics except the pid and the version of the server. Sums over the peers are not among them,
-/// since Prometheus can add.
+/// All metrics except the pid and the version of the server. Sums over the peers are not among
+/// them, since Prometheus can add.
 pub(super) const METRICS: &[Metric] = &[
     counter("no_such_peer_messages", "Messages to a pid that is not a peer.", |stats| {
         one(stats.no_such_peer as f64)

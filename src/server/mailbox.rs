@@ -7,10 +7,10 @@ use crate::message::Envelope;
 /// The two channels between an application and its server. The application sends through the outbox
 /// and receives from the inbox.
 ///
-/// Both ends can be moved, cloned and dropped independently, so many threads can fill one outbox, or
-/// share the work of one inbox. When every outbox sender is dropped,
-/// the server sends all queued messages and leaves the cluster. When the inbox is dropped, the messages
-/// in it are lost. The peers keep further ones for the next process of this server, up to their
+/// Both ends can be moved, cloned and dropped independently, so many threads can fill one outbox,
+/// or share the work of one inbox. When every outbox sender is dropped, the server sends all queued
+/// messages and leaves the cluster. When the inbox is dropped, the messages in it are lost. The
+/// peers keep further ones for the next process of this server, up to their
 /// [window](crate::Builder::window).
 ///
 /// A server that only reads must keep its outbox, too. A closure that uses only `mailbox.inbox`
@@ -39,25 +39,29 @@ use crate::message::Envelope;
 ///
 /// # Backpressure
 ///
-/// The [window](crate::Builder::window) limits how many bytes a peer may leave unacknowledged. If a message does not fit into
-/// the window of a live peer, the message waits, and **so do all messages behind it in the same outbox**. This means
-/// that a broadcast is only as fast as the slowest living peer, and a message to a stuck peer delays the messages to
-/// all others. [`Event::Stalled`](crate::Event::Stalled) reports a peer that blocks an outbox for longer than a heartbeat interval.
-/// [`PeerStats::blocked`](crate::PeerStats::blocked) is the total time.
+/// The [window](crate::Builder::window) limits how many bytes a peer may leave unacknowledged. If a
+/// message does not fit into the window of a live peer, the message waits, and **so do all messages
+/// behind it in the same outbox**. This means that a broadcast is only as fast as the slowest
+/// living peer, and a message to a stuck peer delays the messages to all others.
+/// [`Event::Stalled`](crate::Event::Stalled) reports a peer that blocks an outbox for longer than a
+/// heartbeat interval. [`PeerStats::blocked`](crate::PeerStats::blocked) is the total time.
 ///
-/// By default, a peer blocks no outbox when it has stopped or closed its inbox, when it is [down](crate::Event::Down), or when
-/// it [does not hear](crate::Event::OneWay) this server. Then messages that exceed its window are returned. A peer
-/// that has not started yet can block an outbox until it counts as [absent](crate::Event::Absent).
-/// With [`OnOutage::Wait`](crate::OnOutage::Wait), all of these peers block an outbox until they are back.
+/// By default, a peer blocks no outbox when it has stopped or closed its inbox, when it is
+/// [down](crate::Event::Down), or when it [does not hear](crate::Event::OneWay) this server. Then
+/// messages that exceed its window are returned. A peer that has not started yet can block an
+/// outbox until it counts as [absent](crate::Event::Absent). With
+/// [`OnOutage::Wait`](crate::OnOutage::Wait), all of these peers block an outbox until they are
+/// back.
 ///
 /// An outbox is bounded in messages, not in bytes, so a slow peer can fill the memory with large
 /// messages: see [`Builder::outbox_capacity`](crate::Builder::outbox_capacity).
 ///
 /// There are two ways to avoid blocking:
 ///
-/// - Send with [`Envelope::or_return`]. If there is no space, or the peer is not up, the message is returned at once.
-///   An outbox that contains only such messages never blocks.
-/// - Open another outbox for one peer with [`Server::outbox_to`](crate::Server::outbox_to). Only that peer can block it.
+/// - Send with [`Envelope::or_return`]. If there is no space, or the peer is not up, the message is
+///   returned at once. An outbox that contains only such messages never blocks.
+/// - Open another outbox for one peer with [`Server::outbox_to`](crate::Server::outbox_to). Only
+///   that peer can block it.
 ///
 /// ## Deadlocks
 ///
@@ -76,10 +80,12 @@ use crate::message::Envelope;
 ///
 /// Choose one of these solutions:
 ///
-/// - Ask and answer with an [`Asker`](crate::Asker). Its answers never block, and each question has a deadline.
-/// - Open an [outbox for each peer](crate::Server::outbox_to), and send the answers with `try_send`.
-/// - Send everything in the shared outbox with [`or_return`](Envelope::or_return), and resend the questions that are
-///   returned.
+/// - Ask and answer with an [`Asker`](crate::Asker). Its answers never block, and each question has
+///   a deadline.
+/// - Open an [outbox for each peer](crate::Server::outbox_to), and send the answers with
+///   `try_send`.
+/// - Send everything in the shared outbox with [`or_return`](Envelope::or_return), and resend the
+///   questions that are returned.
 /// - Send the answers from a thread that does not read the inbox.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -90,11 +96,13 @@ pub struct Mailbox {
     /// Receives envelopes from the peers.
     ///
     /// After every outbox of this server is dropped, the inbox ends as soon as all peers have left.
-    /// It also ends then if no envelope arrives for the [idle timeout](crate::Builder::idle_timeout).
+    /// It also ends then if no envelope arrives for the [idle
+    /// timeout](crate::Builder::idle_timeout).
     ///
-    /// If you drop the inbox, the server notices that at the next envelope, and tells its peers. There is one
-    /// exception. If the inbox was left unread until it held two [windows](crate::Builder::window) of large messages,
-    /// the server puts no further envelope into it, and so cannot notice the drop. The peers then stay blocked until
-    /// you end the server.
+    /// If you drop the inbox, the server notices that at the next envelope, and tells its peers.
+    /// There is one exception. If the inbox was left unread until it held two
+    /// [windows](crate::Builder::window) of large messages, the server puts no further envelope
+    /// into it, and so cannot notice the drop. The peers then stay blocked until you end the
+    /// server.
     pub inbox: Receiver<Envelope>,
 }

@@ -28,7 +28,8 @@ pub struct PeerChanges {
     pub added: Vec<Pid>,
     /// The servers that are no longer peers.
     pub removed: Vec<Pid>,
-    /// The peers with another url or other keys. It contains this server too, if its own url or keys changed.
+    /// The peers with another url or other keys. It contains this server too, if its own url or
+    /// keys changed.
     pub changed: Vec<Pid>,
 }
 
@@ -172,8 +173,8 @@ impl Membership {
         let before = old.peers_of(self.own);
         let after = new.peers_of(self.own);
         let counters = &self.shared.counters;
-        // New peers need counters before their first frame arrives. Removed ones need them until the threads remove
-        // them.
+        // New peers need counters before their first frame arrives. Removed ones need them until
+        // the threads remove them.
         let gone = changes.removed.iter().copied();
         let all: Vec<_> = after.iter().copied().chain(gone).collect();
         counters.list(&all);

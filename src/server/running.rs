@@ -18,7 +18,8 @@ use crate::trace::{Scope, log};
 pub(super) struct Threads {
     output: JoinHandle<Vec<PeerReport>>,
     input: JoinHandle<io::Result<ShutdownCause>>,
-    /// The process that started them. A child process that it forks inherits a copy of the handle, but not the threads.
+    /// The process that started them. A child process that it forks inherits a copy of the handle,
+    /// but not the threads.
     process: u32,
 }
 

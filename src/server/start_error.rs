@@ -19,7 +19,8 @@ pub enum StartError {
          add this server to the configuration",
         list(.listed)
     )]
-    // `raft-replica` constructs this variant before it touches the disk, so it cannot be `non_exhaustive`.
+    // `raft-replica` constructs this variant before it touches the disk, so it cannot be
+    // `non_exhaustive`.
     NotListed {
         /// The pid that is missing.
         pid: Pid,
@@ -76,7 +77,8 @@ pub enum StartError {
         /// The largest possible capacity, in envelopes.
         most: usize,
     },
-    /// The configuration lists public keys, but the server got no [secret key](crate::Builder::secret_key).
+    /// The configuration lists public keys, but the server got no [secret
+    /// key](crate::Builder::secret_key).
     #[error(
         "server {pid} needs the secret key that belongs to its public key in the configuration"
     )]
@@ -119,8 +121,8 @@ pub enum StartError {
          every server a key, or build this program with that feature"
     )]
     NoZmq,
-    /// The configuration lists no keys, and the bundled libzmq was compiled in a way that would crash
-    /// it: with AVX, but without the flags that align its memory.
+    /// The configuration lists no keys, and the bundled libzmq was compiled in a way that would
+    /// crash it: with AVX, but without the flags that align its memory.
     #[error(
         "the bundled libzmq would crash, because the C++ compiler was allowed to use AVX: add \
          `-DHAVE_POSIX_MEMALIGN -DZMQ_CACHELINE_SIZE=64` to the variable CXXFLAGS and build again, \
@@ -136,8 +138,8 @@ pub enum StartError {
     },
 }
 
-/// An unknown owner does not prove that the key is unlisted. A replica, for example, starts with a configuration that
-/// contains only its own entry.
+/// An unknown owner does not prove that the key is unlisted. A replica, for example, starts with a
+/// configuration that contains only its own entry.
 fn listed_for(owner: &Option<Pid>) -> String {
     match owner {
         Some(owner) => format!(", which is listed for server {owner}"),

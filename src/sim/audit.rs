@@ -117,8 +117,8 @@ impl Audit {
         self.links.get(&(from, to)).map_or(0, |link| link.pending.len())
     }
 
-    /// Checks that a process received everything that it acknowledged. This holds after it reads its whole inbox, or
-    /// dies.
+    /// Checks that a process received everything that it acknowledged. This holds after it reads
+    /// its whole inbox, or dies.
     pub(super) fn check_acknowledged(&self, by: ProcessId) {
         let entries = self.links.values().flat_map(|link| &link.entries);
         for entry in entries.filter(|entry| entry.outcome == Outcome::Acknowledged { by }) {
@@ -130,8 +130,9 @@ impl Audit {
         }
     }
 
-    /// Checks that no envelope entered two inboxes, or both entered one and returned, and that no gap
-    /// was reported twice. This holds if all processes stopped cleanly, over a network that worked.
+    /// Checks that no envelope entered two inboxes, or both entered one and returned, and that no
+    /// gap was reported twice. This holds if all processes stopped cleanly, over a network that
+    /// worked.
     pub(super) fn check_no_doubles(&self) {
         for link in self.links.values() {
             let missed = link.entries.iter().filter(|entry| entry.outcome == Outcome::Missed);
@@ -243,8 +244,8 @@ impl Link {
         self.entries[index].outcome = outcome;
     }
 
-    /// Records that the last acknowledgement of a process that closed its inbox is on its way to the
-    /// sender's output thread.
+    /// Records that the last acknowledgement of a process that closed its inbox is on its way to
+    /// the sender's output thread.
     pub(super) fn note_clean_stop(&mut self, process: ProcessId) {
         self.clean_stops.entry(process).or_default();
     }
@@ -274,8 +275,8 @@ impl Link {
         self.is_removed_by_peer = false;
     }
 
-    /// Records that the sender removed the peer. Unacknowledged envelopes return, and the peer may never learn of
-    /// earlier gaps.
+    /// Records that the sender removed the peer. Unacknowledged envelopes return, and the peer may
+    /// never learn of earlier gaps.
     pub(super) fn remove_peer(&mut self) {
         for index in std::mem::take(&mut self.pending) {
             self.entries[index].outcome = Outcome::Returned;

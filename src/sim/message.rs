@@ -107,7 +107,8 @@ impl Mode {
     }
 }
 
-/// Draws an envelope of a server. A few exceed `max_message`, the limit of the sender. A few are for an unknown pid.
+/// Draws an envelope of a server. A few exceed `max_message`, the limit of the sender. A few are
+/// for an unknown pid.
 pub(super) fn draw(
     rng: &mut Rng,
     record: Record,

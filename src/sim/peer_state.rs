@@ -38,7 +38,8 @@ struct Peer {
     /// The application's next envelope when the peer last came up, and the time.
     came_up: Option<(Record, Duration)>,
     up: bool,
-    /// Whether the peer was removed for a while, in which case one of its processes may be known from before.
+    /// Whether the peer was removed for a while, in which case one of its processes may be known
+    /// from before.
     was_removed: bool,
     /// Whether the application knows that the peer blocks an outbox.
     stalled: bool,
@@ -79,8 +80,9 @@ impl PeerStates {
         self.peers.get_mut(&pid).expect("a peer")
     }
 
-    /// Records a turn of the input thread, which had planned to wait for `planned`. If it is more than a
-    /// heartbeat interval late, the process was paused, and the delay does not count as silence of the peers.
+    /// Records a turn of the input thread, which had planned to wait for `planned`. If it is more
+    /// than a heartbeat interval late, the process was paused, and the delay does not count as
+    /// silence of the peers.
     pub(super) fn wake(&mut self, planned: Duration, now: Duration) {
         let elapsed = now - self.ran_at;
         self.ran_at = now;
@@ -160,7 +162,8 @@ impl PeerStates {
         assert!(self.peers[&pid].accepted.contains(&writer), "{writer} was never accepted");
     }
 
-    /// Checks that an envelope for this process did not return as too late while it was the current one.
+    /// Checks that an envelope for this process did not return as too late while it was the current
+    /// one.
     pub(super) fn check_is_not_current(&self, pid: Pid, process: ProcessId) {
         let peer = &self.peers[&pid];
         let is_current = peer.process == Some(process) && !peer.replaced.contains(&process);
@@ -186,8 +189,8 @@ impl PeerStates {
         );
     }
 
-    /// Records an event about a peer, and checks that it is plausible. `refusing` returns whether the address of a peer
-    /// was without a listener for the grace period.
+    /// Records an event about a peer, and checks that it is plausible. `refusing` returns whether
+    /// the address of a peer was without a listener for the grace period.
     pub(super) fn check_event(&mut self, event: &Event, mut refusing: impl FnMut(Pid) -> bool) {
         let (pid, incarnation, next) = match *event {
             Event::Up { peer, incarnation } => (peer, incarnation, State::Up),

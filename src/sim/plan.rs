@@ -42,7 +42,8 @@ pub(super) struct Plan {
     pub(super) fault_interval: Duration,
     /// The longest that a fault lasts, and that a server takes to start.
     pub(super) longest_fault: Duration,
-    /// The faults that can happen. Each seed enables only some of them, so that each also occurs without the others.
+    /// The faults that can happen. Each seed enables only some of them, so that each also occurs
+    /// without the others.
     pub(super) faults: Vec<Fault>,
     /// Whether the wall clock can be set back, which gives a new process a smaller incarnation.
     pub(super) clock_jumps: bool,
@@ -56,8 +57,8 @@ pub(super) struct Plan {
     pub(super) delay: Duration,
     /// The longest that an application ignores its channels.
     pub(super) think_time: Duration,
-    /// The window of all servers, in bytes. Without it, each server draws its own, and a sender that exceeds the window
-    /// of its peer must resend.
+    /// The window of all servers, in bytes. Without it, each server draws its own, and a sender
+    /// that exceeds the window of its peer must resend.
     pub(super) window: Option<usize>,
     /// The option of all servers. Without it, each process draws its own.
     pub(super) on_outage: Option<OnOutage>,
@@ -187,7 +188,8 @@ impl Plan {
         }
     }
 
-    /// Two servers remove each other for moments. A removal then often meets a half-delivered payload.
+    /// Two servers remove each other for moments. A removal then often meets a half-delivered
+    /// payload.
     pub(super) fn with_short_removals(self, _rng: &mut Rng) -> Self {
         Self {
             servers: 2,

@@ -1,4 +1,5 @@
-//! The seeds and the trace of this simulation. [`harness::seeds`] lists the variables that select them.
+//! The seeds and the trace of this simulation. [`harness::seeds`] lists the variables that select
+//! them.
 
 use std::fmt;
 use std::time::Duration;

@@ -138,8 +138,9 @@ impl World {
         }
     }
 
-    /// After the faults, no server restarts, so an outbox that waits for one would wait for ever. The
-    /// same goes for a peer that has removed this server unnoticed. The application therefore removes that peer, as the documentation of `OnOutage` advises.
+    /// After the faults, no server restarts, so an outbox that waits for one would wait for ever.
+    /// The same goes for a peer that has removed this server unnoticed. The application therefore
+    /// removes that peer, as the documentation of `OnOutage` advises.
     fn release_outboxes(&mut self) {
         for at in 0..self.processes.len() {
             for peer in self.processes[at].waits_for(self.now) {

@@ -6,12 +6,14 @@ use std::time::{Duration, Instant};
 /// The longest that a thread backs off.
 const BACK_OFF: Duration = Duration::from_micros(100);
 
-/// Yields the processor repeatedly, to give the thread at the other end of a channel time to catch up. The closure
-/// `done` reports that thread's progress, as the number of envelopes that it has added or removed. The wait ends when
-/// the progress reaches `enough`, when the other thread turns out to be slow, or after `BACK_OFF`.
+/// Yields the processor repeatedly, to give the thread at the other end of a channel time to catch
+/// up. The closure `done` reports that thread's progress, as the number of envelopes that it has
+/// added or removed. The wait ends when the progress reaches `enough`, when the other thread turns
+/// out to be slow, or after `BACK_OFF`.
 ///
-/// When two threads on different cores work on neighbouring slots of a channel, every envelope moves a cache line from
-/// one core to the other, which makes the channel several times slower. Backing off keeps the two threads apart.
+/// When two threads on different cores work on neighbouring slots of a channel, every envelope
+/// moves a cache line from one core to the other, which makes the channel several times slower.
+/// Backing off keeps the two threads apart.
 pub(crate) fn back_off(done: impl Fn() -> usize, enough: usize) {
     let start = Instant::now();
     let before = done();
@@ -22,8 +24,9 @@ pub(crate) fn back_off(done: impl Fn() -> usize, enough: usize) {
     }
 }
 
-/// Returns whether to keep backing off, given that the other thread has handled `done` envelopes in the time `elapsed`.
-/// Waiting pays off only while that thread handles at least one envelope per microsecond.
+/// Returns whether to keep backing off, given that the other thread has handled `done` envelopes in
+/// the time `elapsed`. Waiting pays off only while that thread handles at least one envelope per
+/// microsecond.
 fn is_fast(done: usize, elapsed: Duration) -> bool {
     done as u128 >= elapsed.as_micros() && elapsed < BACK_OFF
 }

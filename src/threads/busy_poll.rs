@@ -26,16 +26,16 @@ const SLOW_YIELD: Duration = Duration::from_micros(150);
 /// How long polling stays disabled after a slow yield has shown that the machine is busy.
 const COOLDOWN: Duration = Duration::from_millis(500);
 
-/// Decides whether the idle output thread polls for work or goes to sleep. While the thread polls, it yields the
-/// processor after each attempt, so that other threads can run.
+/// Decides whether the idle output thread polls for work or goes to sleep. While the thread polls,
+/// it yields the processor after each attempt, so that other threads can run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Poller {
     mode: BusyPoll,
     /// When the thread ran out of work.
     since: Option<Duration>,
     yielded_at: Option<Duration>,
-    /// Whether work arrived within `POLL_TIME` the last time the thread was idle. If it did, polling is likely to pay
-    /// off again.
+    /// Whether work arrived within `POLL_TIME` the last time the thread was idle. If it did,
+    /// polling is likely to pay off again.
     is_worthwhile: bool,
     cooldown_until: Duration,
 }
@@ -59,8 +59,9 @@ impl Poller {
         }
     }
 
-    /// Decides what the thread does when it has found no work. If the thread should keep polling, this method yields
-    /// the processor and returns `true`. If the thread should sleep, it returns `false`.
+    /// Decides what the thread does when it has found no work. If the thread should keep polling,
+    /// this method yields the processor and returns `true`. If the thread should sleep, it returns
+    /// `false`.
     pub(crate) fn stays_awake(&mut self, now: Duration) -> bool {
         let awake = match self.mode {
             BusyPoll::Adaptive => self.should_poll(now),

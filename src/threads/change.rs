@@ -12,8 +12,9 @@ use crate::transport::Outlet;
 
 /// A change of the configuration at run time.
 ///
-/// The output thread applies its part first, and then passes the change to the input thread. This order ensures that
-/// the output thread already knows a new peer by the time the input thread sends feedback about that peer.
+/// The output thread applies its part first, and then passes the change to the input thread. This
+/// order ensures that the output thread already knows a new peer by the time the input thread sends
+/// feedback about that peer.
 pub(crate) struct Change {
     pub(crate) removed: Vec<Pid>,
     /// The output thread's state for each added peer.

@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-/// A duration that stands for "no limit". It is longer than any server runs, but unlike `Duration::MAX`, it can be
-/// added to a time without overflow.
+/// A duration that stands for "no limit". It is longer than any server runs, but unlike
+/// `Duration::MAX`, it can be added to a time without overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 /// Measures the time since the server started.

@@ -27,8 +27,8 @@ pub(crate) struct Refusal {
     pub(crate) refuses_for: Duration,
 }
 
-/// How many `Refusal` reports may be queued for the input thread. Further reports are dropped. This is harmless,
-/// because the next failed connection attempt produces a new report.
+/// How many `Refusal` reports may be queued for the input thread. Further reports are dropped. This
+/// is harmless, because the next failed connection attempt produces a new report.
 pub(crate) const REFUSALS: usize = 64;
 
 /// Creates the channel for this number of peers.

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use self::run_delay::{OF_THIS_THREAD, RunDelay};
 
-/// Detects when a thread runs later than it was due, because the process was stopped or the machine was busy. Cassandra
-/// calls this a local pause. A paused thread cannot receive anything, so healthy peers appear silent. The input and
-/// output threads therefore extend their timeouts by the length of the pause, to avoid declaring those peers down.
+/// Detects when a thread runs later than it was due, because the process was stopped or the machine
+/// was busy. Cassandra calls this a local pause. A paused thread cannot receive anything, so
+/// healthy peers appear silent. The input and output threads therefore extend their timeouts by the
+/// length of the pause, to avoid declaring those peers down.
 #[derive(Debug)]
 pub(crate) struct PauseDetector {
     /// When the thread was due to run again, or `None` if it sleeps without a deadline.
@@ -18,15 +19,15 @@ pub(crate) struct PauseDetector {
     tolerance: Duration,
     /// The total time that the thread was due but did not run.
     lost: Duration,
-    /// The operating system's measurement of how long the thread has waited for a processor. Comparing the clock with
-    /// `due` can miss such a wait: if a frame makes the thread runnable long before `due`, the thread can wait for a
-    /// processor and still run before `due`.
+    /// The operating system's measurement of how long the thread has waited for a processor.
+    /// Comparing the clock with `due` can miss such a wait: if a frame makes the thread runnable
+    /// long before `due`, the thread can wait for a processor and still run before `due`.
     run_delay: Option<RunDelay>,
 }
 
-/// Only delays longer than this count as lost time. The threshold separates ordinary scheduling delays, which are
-/// shorter, from CPU throttling. A process that has used up its CPU quota must wait until Linux renews the quota, which
-/// happens only every 100 ms.
+/// Only delays longer than this count as lost time. The threshold separates ordinary scheduling
+/// delays, which are shorter, from CPU throttling. A process that has used up its CPU quota must
+/// wait until Linux renews the quota, which happens only every 100 ms.
 const MIN_LOST: Duration = Duration::from_millis(50);
 
 impl PauseDetector {
@@ -34,18 +35,21 @@ impl PauseDetector {
         Self { due: Some(now), tolerance, lost: Duration::ZERO, run_delay: None }
     }
 
-    /// Makes the detector use the operating system's scheduling statistics in addition to the clock. The statistics are
-    /// kept per thread, so this method must be called on the thread that the detector watches.
+    /// Makes the detector use the operating system's scheduling statistics in addition to the
+    /// clock. The statistics are kept per thread, so this method must be called on the thread that
+    /// the detector watches.
     pub(crate) fn watch_this_thread(&mut self, now: Duration) {
         self.run_delay = RunDelay::open(Path::new(OF_THIS_THREAD), now);
     }
 
-    /// Records the time at which the thread plans to wake up. `None` means that the thread sleeps without a deadline.
+    /// Records the time at which the thread plans to wake up. `None` means that the thread sleeps
+    /// without a deadline.
     pub(crate) fn sleep(&mut self, until: Option<Duration>) {
         self.due = until;
     }
 
-    /// Records that the thread is running again. If the thread is late by more than the tolerance, returns the delay.
+    /// Records that the thread is running again. If the thread is late by more than the tolerance,
+    /// returns the delay.
     pub(crate) fn wake(&mut self, now: Duration) -> Option<Duration> {
         let pause = now.saturating_sub(self.due.unwrap_or(now));
         self.due = Some(now);
@@ -60,8 +64,9 @@ impl PauseDetector {
         (pause > self.tolerance).then_some(pause)
     }
 
-    /// Returns the total time for which the thread was due but did not run. The total includes every delay above
-    /// `MIN_LOST`, even a delay that was too short for `wake` to report it as a pause.
+    /// Returns the total time for which the thread was due but did not run. The total includes
+    /// every delay above `MIN_LOST`, even a delay that was too short for `wake` to report it as a
+    /// pause.
     pub(crate) fn lost(&self) -> Duration {
         self.lost
     }

@@ -1,4 +1,5 @@
-//! The list of peers that each thread keeps, with the time at which the thread must next serve each peer.
+//! The list of peers that each thread keeps, with the time at which the thread must next serve each
+//! peer.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, Index, IndexMut};
@@ -16,20 +17,22 @@ pub(crate) trait Peer {
 
     fn pid(&self) -> Pid;
 
-    /// Resumes the old link of a peer that was removed and is now added again. A new link would restart its sequence
-    /// numbers, while the peer's process may still be running and expect the old numbers to continue.
+    /// Resumes the old link of a peer that was removed and is now added again. A new link would
+    /// restart its sequence numbers, while the peer's process may still be running and expect the
+    /// old numbers to continue.
     fn revive(&mut self, link: Self::Link, now: Duration);
 }
 
 /// All peers, in the order they were added.
 ///
-/// In each turn, a thread serves only the peers that are *due*, so idle peers cost almost nothing. A peer becomes due
-/// when its next timeout is reached. It also becomes due whenever the thread borrows it mutably through indexing,
-/// `get_mut` or `iter_mut`, because the change may have created work.
+/// In each turn, a thread serves only the peers that are *due*, so idle peers cost almost nothing.
+/// A peer becomes due when its next timeout is reached. It also becomes due whenever the thread
+/// borrows it mutably through indexing, `get_mut` or `iter_mut`, because the change may have
+/// created work.
 pub(crate) struct Peers<P: Peer> {
     peers: Vec<P>,
-    /// The time at which each peer is next due. Every turn scans all these times, so they are stored in a compact
-    /// vector of their own rather than inside the peers.
+    /// The time at which each peer is next due. Every turn scans all these times, so they are
+    /// stored in a compact vector of their own rather than inside the peers.
     due: Vec<Duration>,
     /// The index of each peer, sorted by pid.
     indices: Vec<(Pid, usize)>,
@@ -51,8 +54,8 @@ impl<P: Peer> Peers<P> {
         self.indices.sort_unstable();
     }
 
-    /// Returns the index of a peer. This runs for each envelope, and with only a few peers, a binary search is faster
-    /// than a hash map.
+    /// Returns the index of a peer. This runs for each envelope, and with only a few peers, a
+    /// binary search is faster than a hash map.
     #[inline]
     pub(crate) fn position(&self, pid: Pid) -> Option<usize> {
         let found = self.indices.binary_search_by_key(&pid, |(pid, _)| *pid).ok()?;
@@ -86,7 +89,8 @@ impl<P: Peer> Peers<P> {
         &mut self.peers[at]
     }
 
-    /// Removes a peer. The closure `retire` extracts the peer's link, which is kept in case the peer is added again.
+    /// Removes a peer. The closure `retire` extracts the peer's link, which is kept in case the
+    /// peer is added again.
     pub(crate) fn remove(&mut self, pid: Pid, retire: impl FnOnce(P) -> P::Link) {
         let Some(at) = self.position(pid) else { return };
         self.due.remove(at);
@@ -117,8 +121,8 @@ impl<P: Peer> Peers<P> {
         }
     }
 
-    /// Calls the closure `serve` for each peer that is due. The closure returns the time at which the peer is next due,
-    /// or `None` if the peer has no timer running.
+    /// Calls the closure `serve` for each peer that is due. The closure returns the time at which
+    /// the peer is next due, or `None` if the peer has no timer running.
     pub(crate) fn serve(
         &mut self,
         now: Duration,

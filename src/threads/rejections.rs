@@ -9,21 +9,24 @@ use crate::threads::counters::Counters;
 use crate::threads::events::EventSink;
 use crate::trace::{self, log};
 
-/// The time between the first and the second report of a recurring rejection. Each later interval is twice as long as
-/// the previous one.
+/// The time between the first and the second report of a recurring rejection. Each later interval
+/// is twice as long as the previous one.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The maximum time between two reports of a recurring rejection. Rejections can recur for days, for example if a
-/// server does not know that it was removed from the configuration and keeps sending.
+/// The maximum time between two reports of a recurring rejection. Rejections can recur for days,
+/// for example if a server does not know that it was removed from the configuration and keeps
+/// sending.
 const MAX_INTERVAL: Duration = Duration::from_secs(64);
 
-/// How many combinations of reason and address are tracked at a time. The limit is needed because an attacker can
-/// produce any number of combinations. Rejections beyond the limit are reported together as `Rejection::Others`.
+/// How many combinations of reason and address are tracked at a time. The limit is needed because
+/// an attacker can produce any number of combinations. Rejections beyond the limit are reported
+/// together as `Rejection::Others`.
 const MAX_RECENT: usize = 16;
 
-/// Counts rejected frames and connections, and reports them to the application. The first rejection with a given reason
-/// and address is reported at once. Repetitions are counted and reported in summaries, at intervals that double each
-/// time. The input thread and the output thread each have their own reporter.
+/// Counts rejected frames and connections, and reports them to the application. The first rejection
+/// with a given reason and address is reported at once. Repetitions are counted and reported in
+/// summaries, at intervals that double each time. The input thread and the output thread each have
+/// their own reporter.
 #[derive(Debug)]
 pub(crate) struct RejectionReporter {
     events: EventSink,
@@ -56,8 +59,8 @@ impl RejectionReporter {
         }
     }
 
-    /// Counts a rejection towards the next report. Returns `false`, without counting it, if this combination of reason
-    /// and address is new and the list of tracked combinations is full.
+    /// Counts a rejection towards the next report. Returns `false`, without counting it, if this
+    /// combination of reason and address is new and the list of tracked combinations is full.
     fn count(&mut self, reason: Rejection, address: Option<IpAddr>) -> bool {
         let is_same = |known: &&mut Recent| known.reason == reason && known.address == address;
         if let Some(known) = self.recent.iter_mut().find(is_same) {
@@ -104,9 +107,9 @@ impl RejectionReporter {
 }
 
 impl Recent {
-    /// Returns whether a rejection at `now` would belong to the current series of repeated rejections. A series ends
-    /// when a whole `interval` has passed after `due`. A rejection after that starts a new series, for which the time
-    /// between reports begins again at `INTERVAL`.
+    /// Returns whether a rejection at `now` would belong to the current series of repeated
+    /// rejections. A series ends when a whole `interval` has passed after `due`. A rejection after
+    /// that starts a new series, for which the time between reports begins again at `INTERVAL`.
     fn continues(&self, now: Duration) -> bool {
         now < self.due + self.interval
     }

@@ -30,8 +30,8 @@ pub(crate) struct Shared {
     pub(crate) plan: Plan,
     pub(crate) counters: Arc<Counters>,
     pub(crate) questions: Arc<Questions>,
-    /// The channel of events to the application. The reference is weak, so that the channel closes after both threads
-    /// end.
+    /// The channel of events to the application. The reference is weak, so that the channel closes
+    /// after both threads end.
     pub(crate) events: Weak<EventChannel>,
 }
 
@@ -41,14 +41,14 @@ impl Shared {
         Ends { cluster, own, peer, incarnation }
     }
 
-    /// Returns the counters of a peer. A peer that is not in the current list gets detached counters, which appear in
-    /// no statistics.
+    /// Returns the counters of a peer. A peer that is not in the current list gets detached
+    /// counters, which appear in no statistics.
     pub(super) fn peer_counters(&self, peer: Pid) -> Arc<PeerCounters> {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }
 
-    /// Creates a sink for events. If both threads have already exited, the event channel no longer exists, and the
-    /// returned sink discards all events.
+    /// Creates a sink for events. If both threads have already exited, the event channel no longer
+    /// exists, and the returned sink discards all events.
     pub(super) fn sink(&self, quota: Quota) -> EventSink {
         if let Some(channel) = self.events.upgrade() {
             return channel.sink(quota);

@@ -4,20 +4,21 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::hint::black_box;
 use std::sync::Once;
 
-/// The size in bytes of the block that `keep_freed_memory` allocates and frees. Afterwards, glibc keeps freed blocks up
-/// to this size for reuse.
+/// The size in bytes of the block that `keep_freed_memory` allocates and frees. Afterwards, glibc
+/// keeps freed blocks up to this size for reuse.
 const LARGE: usize = 4 * 1024 * 1024;
 
 /// Raises glibc's limits for returning memory to the system.
 ///
-/// A link constantly frees frame buffers, and allocates new ones a moment later. By default, glibc returns a freed
-/// block of more than 128 KiB to the system, and does the same with a large free area at the end of a heap. The next
-/// allocation is then slow, because the kernel has to zero every page again.
+/// A link constantly frees frame buffers, and allocates new ones a moment later. By default, glibc
+/// returns a freed block of more than 128 KiB to the system, and does the same with a large free
+/// area at the end of a heap. The next allocation is then slow, because the kernel has to zero
+/// every page again.
 ///
-/// glibc adjusts both limits dynamically (see `M_MMAP_THRESHOLD` in mallopt(3)). Once the process has freed a large
-/// block, glibc keeps all smaller blocks, and keeps up to twice that block's size at the end of each heap. So this
-/// function allocates and frees one large block. The function has no effect if the application has set the limits
-/// explicitly.
+/// glibc adjusts both limits dynamically (see `M_MMAP_THRESHOLD` in mallopt(3)). Once the process
+/// has freed a large block, glibc keeps all smaller blocks, and keeps up to twice that block's size
+/// at the end of each heap. So this function allocates and frees one large block. The function has
+/// no effect if the application has set the limits explicitly.
 pub(crate) fn keep_freed_memory() {
     static ONCE: Once = Once::new();
     if cfg!(target_env = "gnu") {
@@ -25,8 +26,8 @@ pub(crate) fn keep_freed_memory() {
     }
 }
 
-/// Allocates and frees one block with `malloc` and `free`. This bypasses Rust's global allocator, because libzmq uses
-/// `malloc` even if the program has replaced the global allocator.
+/// Allocates and frees one block with `malloc` and `free`. This bypasses Rust's global allocator,
+/// because libzmq uses `malloc` even if the program has replaced the global allocator.
 #[allow(unsafe_code, reason = "safe code can call only the global allocator")]
 fn free_large_block() {
     let layout = Layout::new::<[u8; LARGE]>();

@@ -10,14 +10,15 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
-/// The initial backoff between two connection attempts, before jitter is applied. Each failure doubles the backoff.
+/// The initial backoff between two connection attempts, before jitter is applied. Each failure
+/// doubles the backoff.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The upper limit of the backoff between two connection attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The maximum number of times that the silence timeout is doubled. The limit ensures that a permanently broken
-/// connection is still replaced fairly soon.
+/// The maximum number of times that the silence timeout is doubled. The limit ensures that a
+/// permanently broken connection is still replaced fairly soon.
 const MAX_DOUBLINGS: u32 = 2;
 
 /// Keeps a connection to one peer.
@@ -31,27 +32,30 @@ const MAX_DOUBLINGS: u32 = 2;
 pub(crate) struct Connector {
     outlet: Box<dyn Outlet>,
     state: State,
-    /// How long a connection may be silent before it is replaced. A connection is silent while there is no sign that
-    /// this server's frames reach the peer.
+    /// How long a connection may be silent before it is replaced. A connection is silent while
+    /// there is no sign that this server's frames reach the peer.
     silence_timeout: Duration,
-    /// How long it took to establish the current connection. The silence timeout starts this much later, because the
-    /// peer sends its acknowledgements over a connection of its own, which may take just as long to establish.
+    /// How long it took to establish the current connection. The silence timeout starts this much
+    /// later, because the peer sends its acknowledgements over a connection of its own, which may
+    /// take just as long to establish.
     setup_time: Duration,
     reconnect_grace: Duration,
-    /// The number of consecutive attempts and connections that failed to reach the peer. It determines the backoff.
+    /// The number of consecutive attempts and connections that failed to reach the peer. It
+    /// determines the backoff.
     failures: u32,
-    /// The number of consecutive connections that timed out without any acknowledgement from the peer. Each of them
-    /// doubles the silence timeout. This is because the network may just be slow, in which case reconnecting does not
-    /// help and only causes the same frames to be sent again.
+    /// The number of consecutive connections that timed out without any acknowledgement from the
+    /// peer. Each of them doubles the silence timeout. This is because the network may just be
+    /// slow, in which case reconnecting does not help and only causes the same frames to be sent
+    /// again.
     silent: u32,
-    /// The time limits for the next attempt. They double after each attempt that times out, and are reset once a
-    /// connection is confirmed to reach the peer.
+    /// The time limits for the next attempt. They double after each attempt that times out, and are
+    /// reset once a connection is confirmed to reach the peer.
     timeouts: Timeouts,
-    /// Whether the other side closed the last connection. A closed connection followed by refused attempts indicates
-    /// that the peer has crashed. Refused attempts alone do not.
+    /// Whether the other side closed the last connection. A closed connection followed by refused
+    /// attempts indicates that the peer has crashed. Refused attempts alone do not.
     was_closed: bool,
-    /// The time since which the peer has been refusing connections. This is tracked only after the other side has
-    /// closed a connection (see `was_closed`).
+    /// The time since which the peer has been refusing connections. This is tracked only after the
+    /// other side has closed a connection (see `was_closed`).
     refuses_since: Option<Duration>,
     /// The state of the random number generator that adds jitter to the backoff.
     random: u64,
@@ -73,8 +77,9 @@ enum State {
 }
 
 impl Connector {
-    /// Creates a connector that makes its first attempt as soon as it is [polled](Self::poll). `seed` determines the
-    /// jitter of the backoff, which keeps servers that fail at the same time from retrying in lockstep.
+    /// Creates a connector that makes its first attempt as soon as it is [polled](Self::poll).
+    /// `seed` determines the jitter of the backoff, which keeps servers that fail at the same time
+    /// from retrying in lockstep.
     pub(crate) fn new(outlet: Box<dyn Outlet>, limits: &Limits, seed: u64, now: Duration) -> Self {
         let silence_timeout = (limits.heartbeat * 3).max(limits.peer_timeout * 3 / 5);
         Self {
@@ -96,10 +101,12 @@ impl Connector {
         matches!(self.state, State::Connected { .. })
     }
 
-    /// Starts a connection attempt if one is due, and returns the next change in the state of the connection.
+    /// Starts a connection attempt if one is due, and returns the next change in the state of the
+    /// connection.
     ///
-    /// `confirmed_at` is the latest time at which there was evidence that the peer is reachable: either the peer
-    /// received a frame from this server, or this server started to receive frames from the peer.
+    /// `confirmed_at` is the latest time at which there was evidence that the peer is reachable:
+    /// either the peer received a frame from this server, or this server started to receive frames
+    /// from the peer.
     pub(crate) fn poll(
         &mut self,
         confirmed_at: Duration,
@@ -107,9 +114,10 @@ impl Connector {
     ) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
-            // The peer has shown a sign of life since the last attempt began, so it is probably reachable now. Start a
-            // new attempt at once, even if the last one is still running, because that one may be stuck waiting for
-            // DNS. Use the shortest timeouts: the peer may have moved, and the attempt tries its old address first.
+            // The peer has shown a sign of life since the last attempt began, so it is probably
+            // reachable now. Start a new attempt at once, even if the last one is still running,
+            // because that one may be stuck waiting for DNS. Use the shortest timeouts: the peer
+            // may have moved, and the attempt tries its old address first.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {
@@ -148,15 +156,17 @@ impl Connector {
             }
             (ConnectionEvent::Lost, State::Connected { since }) => {
                 self.was_closed = true;
-                // The connection was closed before the peer confirmed anything. An unrelated program may have accepted
-                // and closed it, so count this as a failed attempt, and try another address.
+                // The connection was closed before the peer confirmed anything. An unrelated
+                // program may have accepted and closed it, so count this as a failed attempt, and
+                // try another address.
                 if confirmed_at <= since {
                     self.outlet.skip_address();
                     return Some(self.fail(ConnectionFailure::Handshake, since, now));
                 }
                 self.state = State::Waiting { tried: now, until: now };
             }
-            // This event belongs to an earlier connection. Ignore it, and check for a further event.
+            // This event belongs to an earlier connection. Ignore it, and check for a further
+            // event.
             _ => return self.poll(confirmed_at, now),
         }
         Some(event)
@@ -170,8 +180,8 @@ impl Connector {
         self.state = State::Trying { since: now };
     }
 
-    /// Records a failure, schedules the next attempt, and returns the event to report. The backoff is measured from
-    /// `since`, the time at which the failed attempt or connection began.
+    /// Records a failure, schedules the next attempt, and returns the event to report. The backoff
+    /// is measured from `since`, the time at which the failed attempt or connection began.
     fn fail(
         &mut self,
         cause: ConnectionFailure,
@@ -181,8 +191,8 @@ impl Connector {
         if cause == ConnectionFailure::Unanswered {
             self.timeouts = self.timeouts.doubled();
         }
-        // Only an unbroken series of refusals indicates a crash. Any other failure, such as a timeout, does not show
-        // whether the peer is running, so restart the measurement.
+        // Only an unbroken series of refusals indicates a crash. Any other failure, such as a
+        // timeout, does not show whether the peer is running, so restart the measurement.
         if self.refuses_since.is_some() && !cause.is_refusal() {
             self.refuses_since = Some(now);
         }
@@ -201,8 +211,9 @@ impl Connector {
     fn next_backoff(&mut self) -> Duration {
         let doubled = MIN_BACKOFF.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
-        // This is the linear congruential generator of Knuth's MMIX. Its high bits are the most random, so the top
-        // three are used to scale the backoff by a factor between 8/16 and 15/16.
+        // This is the linear congruential generator of Knuth's MMIX. Its high bits are the most
+        // random, so the top three are used to scale the backoff by a factor between 8/16 and
+        // 15/16.
         self.random = self
             .random
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -210,15 +221,16 @@ impl Connector {
         doubled.min(MAX_BACKOFF) * (8 + (self.random >> 61) as u32) / 16
     }
 
-    /// Returns the time at which the connection that was established at `since` counts as silent and is replaced,
-    /// assuming that no confirmation newer than `confirmed_at` arrives.
+    /// Returns the time at which the connection that was established at `since` counts as silent
+    /// and is replaced, assuming that no confirmation newer than `confirmed_at` arrives.
     fn silent_at(&self, since: Duration, confirmed_at: Duration) -> Duration {
         confirmed_at.max(since + self.setup_time)
             + self.silence_timeout * (1 << self.silent.min(MAX_DOUBLINGS))
     }
 
-    /// Returns how long the peer has been refusing connections, or `None` unless the peer closed the last connection.
-    /// The failure detector uses this to recognize a crash without waiting for the peer timeout.
+    /// Returns how long the peer has been refusing connections, or `None` unless the peer closed
+    /// the last connection. The failure detector uses this to recognize a crash without waiting for
+    /// the peer timeout.
     pub(crate) fn refuses_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.refuses_since?))
     }
@@ -238,7 +250,8 @@ impl Connector {
         self.outlet.send(frame)
     }
 
-    /// Closes the current outlet and switches to `outlet`, which leads to the peer's new url. The next poll connects.
+    /// Closes the current outlet and switches to `outlet`, which leads to the peer's new url. The
+    /// next poll connects.
     pub(crate) fn reroute(&mut self, outlet: Box<dyn Outlet>, now: Duration) {
         let previous = std::mem::replace(&mut self.outlet, outlet);
         previous.close(Duration::ZERO);
@@ -260,15 +273,16 @@ impl Connector {
         self.state = State::Waiting { tried: now, until: now };
     }
 
-    /// Records that this process was suspended for `pause`. The start time of the current attempt or connection is
-    /// moved forward by that amount, so that the pause does not count as silence of the peer.
+    /// Records that this process was suspended for `pause`. The start time of the current attempt
+    /// or connection is moved forward by that amount, so that the pause does not count as silence
+    /// of the peer.
     pub(crate) fn handle_pause(&mut self, pause: Duration, now: Duration) {
         let (State::Waiting { tried: since, .. }
         | State::Trying { since }
         | State::Connected { since }) = &mut self.state;
         *since += pause;
-        // This server made no attempts during the pause, so it cannot know that the peer kept refusing connections.
-        // Restart the measurement.
+        // This server made no attempts during the pause, so it cannot know that the peer kept
+        // refusing connections. Restart the measurement.
         if self.refuses_since.is_some() {
             self.refuses_since = Some(now);
         }

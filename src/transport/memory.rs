@@ -1,8 +1,9 @@
 //! The transport within one process. Frames pass through channels.
 //!
-//! It has three kinds of users. With the feature `testing`, servers run over the simulated [`network`] in real time.
-//! The simulation runs servers over the same network in virtual time. The model checker and the unit tests use no
-//! network: they hold the other ends of the channels themselves, and decide which frames arrive.
+//! It has three kinds of users. With the feature `testing`, servers run over the simulated
+//! [`network`] in real time. The simulation runs servers over the same network in virtual time. The
+//! model checker and the unit tests use no network: they hold the other ends of the channels
+//! themselves, and decide which frames arrive.
 
 #[cfg(feature = "testing")]
 pub(crate) mod attachment;
@@ -23,19 +24,21 @@ use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Timeouts, Waker
 #[derive(Clone, Debug)]
 pub(crate) enum Sent {
     Frame(Frame),
-    /// The server asks for a new connection to the peer. Frames that are still in flight on the old connection may be
-    /// lost.
+    /// The server asks for a new connection to the peer. Frames that are still in flight on the old
+    /// connection may be lost.
     Connect,
 }
 
 /// Sends frames to one peer.
 pub(crate) struct MemoryOutlet {
-    /// Passes a frame or a connection request to the network. Returns an error if the network no longer exists.
+    /// Passes a frame or a connection request to the network. Returns an error if the network no
+    /// longer exists.
     send: Box<dyn FnMut(Sent) -> io::Result<()> + Send>,
     events: Receiver<ConnectionEvent>,
 }
 
-/// The handle through which the network reports connection events to the outlet that owns the connection.
+/// The handle through which the network reports connection events to the outlet that owns the
+/// connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     events: Sender<ConnectionEvent>,
@@ -63,8 +66,8 @@ impl MemoryOutlet {
         (Self::over(send, events), departures)
     }
 
-    /// Creates an outlet that sends into a channel. The simulation decides whether connection attempts succeed and when
-    /// connections break, and reports this through `events`.
+    /// Creates an outlet that sends into a channel. The simulation decides whether connection
+    /// attempts succeed and when connections break, and reports this through `events`.
     #[cfg(test)]
     pub(crate) fn simulated(events: Receiver<ConnectionEvent>) -> (Self, Departures) {
         let (sender, departures) = unbounded();
@@ -81,14 +84,15 @@ impl MemoryOutlet {
 }
 
 impl Owner {
-    /// Creates the handle, together with the channel on which the outlet receives the reported events. `notify` wakes
-    /// the output thread after each event.
+    /// Creates the handle, together with the channel on which the outlet receives the reported
+    /// events. `notify` wakes the output thread after each event.
     pub(crate) fn new(notify: Sender<()>) -> (Self, Receiver<ConnectionEvent>) {
         let (events, receiver) = unbounded();
         (Self { events, notify }, receiver)
     }
 
-    /// Reports a connection event to the outlet, and wakes the output thread. Does nothing if the server has stopped.
+    /// Reports a connection event to the outlet, and wakes the output thread. Does nothing if the
+    /// server has stopped.
     pub(crate) fn report(&self, event: ConnectionEvent) {
         let _ = self.events.send(event);
         let _ = self.notify.try_send(());
@@ -100,7 +104,8 @@ impl Outlet for MemoryOutlet {
     fn connect(&mut self, _timeouts: Timeouts) {
         // Discard the pending events, which belong to the previous connection.
         while self.events.try_recv().is_ok() {}
-        // Sending fails only if the network no longer exists, in which case there is nothing to connect to.
+        // Sending fails only if the network no longer exists, in which case there is nothing to
+        // connect to.
         let _ = (self.send)(Sent::Connect);
     }
 
@@ -108,8 +113,8 @@ impl Outlet for MemoryOutlet {
         self.events.try_recv().ok()
     }
 
-    /// Passes the frame to the network. The frame is first encoded and decoded again, so that tests also exercise the
-    /// wire format.
+    /// Passes the frame to the network. The frame is first encoded and decoded again, so that tests
+    /// also exercise the wire format.
     fn send(&mut self, frame: Frame) -> io::Result<()> {
         let header = wire::encode_header(&frame.header, &frame.payload);
         let frame = wire::decode(&header, frame.payload.body).map_err(io::Error::other)?;
@@ -152,8 +157,8 @@ impl MemoryInlet {
         (inlet, MemoryWaker(waker), network)
     }
 
-    /// Stores `address`, a guard that keeps the server's address registered in the network. The address is released
-    /// when the inlet is dropped.
+    /// Stores `address`, a guard that keeps the server's address registered in the network. The
+    /// address is released when the inlet is dropped.
     #[cfg(feature = "testing")]
     pub(crate) fn listening_at(self, address: impl Send + 'static) -> Self {
         Self { _address: Some(Box::new(address)), ..self }
@@ -178,7 +183,8 @@ impl Arrivals {
         let _ = self.wake_ups.try_recv();
     }
 
-    /// Returns whether `Inlet::wait` would return at once, because a frame or a wake-up signal is pending.
+    /// Returns whether `Inlet::wait` would return at once, because a frame or a wake-up signal is
+    /// pending.
     #[cfg(test)]
     pub(crate) fn is_ready(&self) -> bool {
         !self.frames.is_empty() || !self.wake_ups.is_empty()

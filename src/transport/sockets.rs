@@ -1,11 +1,11 @@
 //! The transport of a cluster with keys: [TLS](super::tls) on plain TCP and Unix sockets.
 //!
-//! Each connection carries frames in one direction only. The output thread encrypts and writes. The input thread
-//! accepts, reads and decrypts. The output thread cannot wait for socket events, so the input thread also
-//! [watches](watcher) the outgoing sockets on its behalf.
+//! Each connection carries frames in one direction only. The output thread encrypts and writes. The
+//! input thread accepts, reads and decrypts. The output thread cannot wait for socket events, so
+//! the input thread also [watches](watcher) the outgoing sockets on its behalf.
 //!
-//! This module only moves bytes. The [`Acceptor`] decides which incoming connections are kept open, and which one is
-//! read next.
+//! This module only moves bytes. The [`Acceptor`] decides which incoming connections are kept open,
+//! and which one is read next.
 
 mod connection;
 mod inlet;
@@ -35,13 +35,14 @@ use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::tls::{Acceptor, PeerAddresses};
 use crate::transport::{Binding, Dialer, Outlet, Waker};
 
-/// How many incoming handshakes may be in progress, in addition to one for each peer. The limit applies separately to
-/// two pools: connections from known addresses of peers, and connections from anywhere else. `listen` lowers this
-/// number if it exceeds an eighth of the process's limit on open files.
+/// How many incoming handshakes may be in progress, in addition to one for each peer. The limit
+/// applies separately to two pools: connections from known addresses of peers, and connections from
+/// anywhere else. `listen` lowers this number if it exceeds an eighth of the process's limit on
+/// open files.
 const SPARE_SLOTS: usize = 256;
 
-/// Listens on `endpoint`. The inlet accepts a connection only if the client authenticates with a peer's key from
-/// `keys`.
+/// Listens on `endpoint`. The inlet accepts a connection only if the client authenticates with a
+/// peer's key from `keys`.
 pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io::Result<Binding> {
     let poll = Poll::new()?;
     let (notify, notified) = bounded(1);

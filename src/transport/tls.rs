@@ -1,8 +1,9 @@
 //! Mutual TLS 1.3 between servers, without sockets, clock or threads.
 //!
-//! 1. A [`Client`] and an [`Acceptor`] complete a handshake with raw public keys (RFC 7250). Each side
-//!    accepts only keys that the configuration lists.
-//! 2. The acceptor sends [`CONFIRMATION`]. TLS itself does not tell a client that its key was accepted.
+//! 1. A [`Client`] and an [`Acceptor`] complete a handshake with raw public keys (RFC 7250). Each
+//!    side accepts only keys that the configuration lists.
+//! 2. The acceptor sends [`CONFIRMATION`]. TLS itself does not tell a client that its key was
+//!    accepted.
 //! 3. The client sends [frames](framing). The acceptor sends nothing more.
 
 mod acceptor;
@@ -25,15 +26,16 @@ use rustls::{CommonState, ConnectionCommon};
 
 use crate::key::PublicKey;
 
-/// The byte with which the acceptor tells a client that the client's key was accepted. The acceptor sends no other
-/// application data.
+/// The byte with which the acceptor tells a client that the client's key was accepted. The acceptor
+/// sends no other application data.
 const CONFIRMATION: u8 = b'+';
 
-/// Passes as many of `bytes` to rustls as it accepts in one read, and lets rustls process them. Advances `bytes` past
-/// the consumed part.
+/// Passes as many of `bytes` to rustls as it accepts in one read, and lets rustls process them.
+/// Advances `bytes` past the consumed part.
 fn feed<Side>(tls: &mut ConnectionCommon<Side>, bytes: &mut &[u8]) -> io::Result<()> {
     if tls.read_tls(bytes)? == 0 {
-        // rustls accepts no more bytes once the other side has closed the TLS session with `close_notify`.
+        // rustls accepts no more bytes once the other side has closed the TLS session with
+        // `close_notify`.
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     tls.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -67,14 +69,14 @@ fn take_output<Side>(tls: &mut ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
     while tls.wants_write() {
         tls.write_tls(&mut bytes)?;
     }
-    // The result may be queued, and the queue's memory limit counts only the vector's length. Free the spare capacity,
-    // which would go uncounted.
+    // The result may be queued, and the queue's memory limit counts only the vector's length. Free
+    // the spare capacity, which would go uncounted.
     bytes.shrink_to_fit();
     Ok(bytes)
 }
 
-/// Returns the public key of the other side. Returns `None` until the handshake is complete, because only a complete
-/// handshake proves that the other side holds the matching secret key.
+/// Returns the public key of the other side. Returns `None` until the handshake is complete,
+/// because only a complete handshake proves that the other side holds the matching secret key.
 fn proven_key(tls: &CommonState) -> Option<PublicKey> {
     if tls.is_handshaking() {
         return None;

@@ -30,8 +30,9 @@ use crate::link::Limits;
 use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::{Binding, Dialer, Outlet};
 
-/// How many peers share one context of libzmq. A context is limited to 1,023 sockets, and the crate `zmq` cannot change
-/// that. Each peer needs one socket, and a few more while its connection is replaced.
+/// How many peers share one context of libzmq. A context is limited to 1,023 sockets, and the crate
+/// `zmq` cannot change that. Each peer needs one socket, and a few more while its connection is
+/// replaced.
 const PEERS_PER_CONTEXT: usize = 256;
 
 /// Listens on `endpoint`.
@@ -51,16 +52,16 @@ pub(crate) fn listen(endpoint: &str, limits: Limits) -> io::Result<Binding> {
 }
 
 struct ZmqDialer {
-    /// The libzmq contexts that have been created so far. Each peer's outlet holds a reference to its context, so the
-    /// reference count shows roughly how many peers use a context.
+    /// The libzmq contexts that have been created so far. Each peer's outlet holds a reference to
+    /// its context, so the reference count shows roughly how many peers use a context.
     contexts: Mutex<Vec<Arc<zmq::Context>>>,
     launcher: Launcher,
     max_held: usize,
 }
 
 impl ZmqDialer {
-    /// Returns a context that has capacity for the sockets of one more peer. Creates a new context if all existing ones
-    /// are full.
+    /// Returns a context that has capacity for the sockets of one more peer. Creates a new context
+    /// if all existing ones are full.
     fn context(&self) -> Arc<zmq::Context> {
         let mut contexts = self.contexts.lock().unwrap_or_else(PoisonError::into_inner);
         let free = contexts.iter().find(|context| Arc::strong_count(context) <= PEERS_PER_CONTEXT);
@@ -134,7 +135,8 @@ mod tests {
         // A label may contain at most 63 letters, so this lookup fails without a query.
         let name = format!("tcp://{}.invalid:80", "a".repeat(64));
         assert_eq!(result(&name), failed(ConnectionFailure::Name));
-        // The port of a closed listener would not do: another test may start a program that inherits a copy.
+        // The port of a closed listener would not do: another test may start a program that
+        // inherits a copy.
         assert_eq!(result("tcp://127.0.0.1:1"), failed(ConnectionFailure::Refused));
         assert_eq!(result("ipc:///nowhere/1"), failed(ConnectionFailure::Refused));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

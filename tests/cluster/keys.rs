@@ -1,4 +1,5 @@
-//! Servers with keys. Only listed servers can send and read messages, and none can use another's pid.
+//! Servers with keys. Only listed servers can send and read messages, and none can use another's
+//! pid.
 
 use std::thread;
 use std::time::Duration;
@@ -43,7 +44,8 @@ fn assert_delivers(from: &Mailbox, to: &Mailbox) {
     assert_eq!(receive(to).msg, CONFIDENTIAL);
 }
 
-/// Runs an action while messages flow in both directions. Checks that they arrive once and in order.
+/// Runs an action while messages flow in both directions. Checks that they arrive once and in
+/// order.
 fn under_load(mailboxes: [&Mailbox; 2], action: impl FnOnce() + Send) {
     const BURST: i64 = 500;
     let mut next = 0;

@@ -103,7 +103,8 @@ fn a_link_is_not_blamed_for_a_suspended_server() {
     assert_culprit(&[THREE_RUNS, THREE_IS_UP, one_burst], None);
 }
 
-/// Checks the labels of the only culprit after two minutes. Server 2 always runs and hears server 1.
+/// Checks the labels of the only culprit after two minutes. Server 2 always runs and hears
+/// server 1.
 fn assert_culprit(series: &[Series], culprit: Option<&str>) {
     let healthy = [
         (2, "server_info", "pid='2'", CONSTANT),

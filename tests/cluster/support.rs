@@ -160,8 +160,8 @@ pub fn free_url() -> String {
     format!("tcp://{}", free_address())
 }
 
-/// Logs to the output of the test, which is shown if the test fails. This applies to all servers that this thread
-/// starts. Returns `None` if the test installed its own subscriber.
+/// Logs to the output of the test, which is shown if the test fails. This applies to all servers
+/// that this thread starts. Returns `None` if the test installed its own subscriber.
 fn log_to_test() -> Option<DefaultGuard> {
     if !tracing::dispatcher::get_default(Dispatch::is::<NoSubscriber>) {
         return None;

@@ -5,7 +5,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
-/// A full socket, like that of a log collector that hangs. Each write to it blocks until this is dropped.
+/// A full socket, like that of a log collector that hangs. Each write to it blocks until this is
+/// dropped.
 pub struct BlockedOutput {
     writer: UnixStream,
     _reader: UnixStream,

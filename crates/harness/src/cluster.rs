@@ -21,8 +21,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The servers of a program that is built with `raft-service`, each in a process of its own.
 ///
-/// The configuration of the [`Site`] says which servers there are, and where they listen. A closure supplies the command of
-/// each server, so a test can put it into a namespace or a cgroup with [`wrap`](crate::wrap), or redirect its output.
+/// The configuration of the [`Site`] says which servers there are, and where they listen. A closure
+/// supplies the command of each server, so a test can put it into a namespace or a cgroup with
+/// [`wrap`](crate::wrap), or redirect its output.
 ///
 /// The methods return errors instead of panicking, because soaks and benchmarks use them too.
 ///
@@ -49,7 +50,8 @@ type ServerCommand = dyn Fn(&Site, u32) -> Command + Send + Sync;
 
 #[expect(clippy::missing_errors_doc, reason = "any error fails the test, and explains itself")]
 impl Cluster {
-    /// Returns a cluster in which no server runs yet. `command` gets the pid of a server at each of its starts.
+    /// Returns a cluster in which no server runs yet. `command` gets the pid of a server at each of
+    /// its starts.
     pub fn new(
         site: Site,
         command: impl Fn(&Site, u32) -> Command + Send + Sync + 'static,
@@ -58,7 +60,8 @@ impl Cluster {
         Self { running: BTreeMap::new(), command, scheme: "http", bound: BOUND, site }
     }
 
-    /// Says that the servers have a certificate. Unless they have an address for `metrics`, [trust](crate::http::trust) it.
+    /// Says that the servers have a certificate. Unless they have an address for `metrics`,
+    /// [trust](crate::http::trust) it.
     pub fn with_https(self) -> Self {
         Self { scheme: "https", ..self }
     }
@@ -207,7 +210,8 @@ impl Cluster {
         })
     }
 
-    /// Returns the body of a successful response. This prefers the address for metrics, which needs neither TLS nor a token.
+    /// Returns the body of a successful response. This prefers the address for metrics, which needs
+    /// neither TLS nor a token.
     fn fetch(&self, pid: u32, path: &str) -> Result<String> {
         let url = match self.site.info(pid, "metrics") {
             Some(address) => format!("http://{address}"),

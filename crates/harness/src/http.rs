@@ -1,4 +1,5 @@
-//! An HTTP/1.1 client for services. It writes plain bytes, so a test can also send partial or malformed requests.
+//! An HTTP/1.1 client for services. It writes plain bytes, so a test can also send partial or
+//! malformed requests.
 
 use std::collections::HashMap;
 use std::fmt::{self, Debug, Display};
@@ -146,7 +147,8 @@ impl Response {
         self.json()
     }
 
-    /// Returns the status, the code, and for a command whether it was applied, such as "410 expired unknown".
+    /// Returns the status, the code, and for a command whether it was applied, such as "410 expired
+    /// unknown".
     #[track_caller]
     pub fn problem(&self) -> String {
         assert_eq!(self.header("content-type"), "application/problem+json", "{self:?}");

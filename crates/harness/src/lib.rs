@@ -3,14 +3,15 @@
 //! - A [`Site`] is a temporary directory with the configuration and the data of one cluster.
 //! - A [`Process`] is a child process whose output a test reads line by line.
 //! - A [`Server`] is one process of `raft-kv` or of a service, for a test of that process.
-//! - A [`Cluster`] starts and stops all servers of a service, for a test, a soak or a benchmark that injects faults.
+//! - A [`Cluster`] starts and stops all servers of a service, for a test, a soak or a benchmark
+//!   that injects faults.
 //! - A [`BlockedOutput`] and a `ThreadLimit` put a process under pressure.
 //! - [`http`] is a client for services that can also misbehave.
 //! - [`seeds`] selects and runs the seeds of the simulations.
 //! - [`wait_until`] and [`poll`] wait for a condition. Every wait in this crate ends at [`BOUND`].
 //!
-//! Most functions panic instead of returning an error, because that fails the test. Dropping a value removes its
-//! processes and files.
+//! Most functions panic instead of returning an error, because that fails the test. Dropping a
+//! value removes its processes and files.
 //!
 //! ```no_run
 //! use harness::http::{command, query};

@@ -15,7 +15,8 @@ pub fn example(name: &str) -> PathBuf {
     program
 }
 
-/// Returns a command with an empty stdin and piped outputs. It ignores the developer's settings for logs and colours.
+/// Returns a command with an empty stdin and piped outputs. It ignores the developer's settings for
+/// logs and colours.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     command.env_remove("RUST_LOG").env_remove("CLICOLOR_FORCE");
@@ -23,15 +24,16 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Returns a [`command`] that runs a line of shell, such as `ulimit -n 200`, and then becomes the original command.
+/// Returns a [`command`] that runs a line of shell, such as `ulimit -n 200`, and then becomes the
+/// original command.
 pub fn in_shell(setup: &str, original: &Command) -> Command {
     let mut shell = command("sh");
     shell.arg("-c").arg(format!("{setup}\nexec \"$0\" \"$@\""));
     wrap(shell, original)
 }
 
-/// Appends a command to one that runs its arguments, such as `nsenter`. The wrapper takes over the directory and the
-/// environment of the original, but keeps its own input and outputs.
+/// Appends a command to one that runs its arguments, such as `nsenter`. The wrapper takes over the
+/// directory and the environment of the original, but keeps its own input and outputs.
 pub fn wrap(mut wrapper: Command, original: &Command) -> Command {
     wrapper.arg(original.get_program()).args(original.get_args());
     if let Some(directory) = original.get_current_dir() {

@@ -16,7 +16,8 @@ use std::{env, thread};
 /// A thread gives up after this many failed seeds, because further ones rarely show anything new.
 const MAX_FAILURES: usize = 10;
 
-/// Returns how many seeds the environment asks for, or `default` if it names neither a number nor a seed.
+/// Returns how many seeds the environment asks for, or `default` if it names neither a number nor a
+/// seed.
 pub fn seed_count(default: u64) -> u64 {
     match (setting("SIMULATION_SEEDS"), setting("SIMULATION_SEED")) {
         (Some(count), _) => count,
@@ -35,7 +36,8 @@ pub fn run_seeds(count: u64, run: impl Fn(u64) + RefUnwindSafe + Sync) {
     assert!(failed.is_empty(), "these seeds fail: {failed:?}. Replay one with SIMULATION_SEED");
 }
 
-/// Runs exactly these cases, whichever seeds the environment asks for, and panics if any of them does.
+/// Runs exactly these cases, whichever seeds the environment asks for, and panics if any of them
+/// does.
 ///
 /// ```
 /// let check = || harness::seeds::run_all(0..100, |case| assert!(case != 7 && case != 42));

@@ -16,7 +16,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Runs a command from [`Site::server_command`](crate::Site::server_command), and waits until it listens.
+    /// Runs a command from [`Site::server_command`](crate::Site::server_command), and waits until
+    /// it listens.
     #[track_caller]
     pub fn start(mut command: Command) -> Self {
         let process = Process::spawn(&mut command);
@@ -24,7 +25,8 @@ impl Server {
         Self { process, url, command }
     }
 
-    /// Kills the process unless it already exited, starts a new one, and waits until the new one listens.
+    /// Kills the process unless it already exited, starts a new one, and waits until the new one
+    /// listens.
     #[track_caller]
     pub fn restart(&mut self) {
         self.process.kill();

@@ -15,7 +15,8 @@ use crate::server::Server;
 
 const CONFIG: &str = "config.json";
 
-/// A temporary directory with the files of a cluster. Create it before its servers, so that it is dropped after them.
+/// A temporary directory with the files of a cluster. Create it before its servers, so that it is
+/// dropped after them.
 ///
 /// | name | content |
 /// |---|---|
@@ -39,7 +40,8 @@ impl Site {
         site
     }
 
-    /// Configures servers 1 to `total` for `raft-kv` or a service. Each keeps its address for clients when it restarts.
+    /// Configures servers 1 to `total` for `raft-kv` or a service. Each keeps its address for
+    /// clients when it restarts.
     pub fn with_clients(total: u32) -> Self {
         let pids: Vec<_> = (1..=total).collect();
         let site = Self::of(&pids);
@@ -146,14 +148,16 @@ impl Site {
         path
     }
 
-    /// Returns a [`command`] that runs in the directory, so that its arguments can be plain file names.
+    /// Returns a [`command`] that runs in the directory, so that its arguments can be plain file
+    /// names.
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = command(program);
         command.current_dir(self.directory());
         command
     }
 
-    /// Returns the command for one server of `raft-kv` or of a service, including its key if there is one.
+    /// Returns the command for one server of `raft-kv` or of a service, including its key if there
+    /// is one.
     pub fn server_command(
         &self,
         program: impl AsRef<OsStr>,

@@ -9,8 +9,8 @@ use crate::wait::wait_until;
 
 /// Makes the start of a thread fail, as the controller `pids` of a cgroup does.
 ///
-/// This preloads a library, because a cgroup needs root, and `RLIMIT_NPROC` does not bind root and counts all processes
-/// of any other user.
+/// This preloads a library, because a cgroup needs root, and `RLIMIT_NPROC` does not bind root and
+/// counts all processes of any other user.
 pub struct ThreadLimit(Site);
 
 impl ThreadLimit {
@@ -33,15 +33,18 @@ impl ThreadLimit {
         command.env("THREAD_LIMIT", self.0.path("limit"));
     }
 
-    /// Sets how many threads a process may run in addition to its main thread. Threads that run already continue.
+    /// Sets how many threads a process may run in addition to its main thread. Threads that run
+    /// already continue.
     pub fn set(&self, threads: usize) {
         let new = self.0.write("limit.new", threads.to_string());
         fs::rename(new, self.0.path("limit")).unwrap();
     }
 
-    /// Runs a command with a limit of 0, 1, 2 and more threads, until it prints `started` on stdout.
+    /// Runs a command with a limit of 0, 1, 2 and more threads, until it prints `started` on
+    /// stdout.
     ///
-    /// Each earlier process must end with this exit code and with an error about threads, and must not panic.
+    /// Each earlier process must end with this exit code and with an error about threads, and must
+    /// not panic.
     #[track_caller]
     pub fn assert_clean_failures(&self, mut command: Command, started: &str, code: i32) {
         self.apply(&mut command);

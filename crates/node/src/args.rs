@@ -13,9 +13,9 @@ use raft_config_edit::Keygen;
 
 /// Runs the servers of a cluster, and shows the messages that arrive.
 ///
-/// At a terminal, each line that you type is broadcast, and `@3 text` goes to server 3 only. The end of the input
-/// (Ctrl-D) shuts the program down. `--stdin` does the same with a pipe or a file. Otherwise, a server broadcasts its
-/// `--message` and ends when its peers have left.
+/// At a terminal, each line that you type is broadcast, and `@3 text` goes to server 3 only. The
+/// end of the input (Ctrl-D) shuts the program down. `--stdin` does the same with a pipe or a file.
+/// Otherwise, a server broadcasts its `--message` and ends when its peers have left.
 ///
 /// SIGHUP makes a server read its configuration and its secret key again. The server reports the
 /// changes. If either file is invalid, it reports the error and changes nothing.
@@ -41,7 +41,8 @@ pub struct Args {
     #[arg(long, value_name = "ADDR", conflicts_with = "all")]
     pub listen: Option<String>,
 
-    /// The secret key of the server, or the directory with its `server-N.key`. `--all` needs the directory.
+    /// The secret key of the server, or the directory with its `server-N.key`. `--all` needs the
+    /// directory.
     #[arg(long, value_name = "FILE")]
     pub secret_key: Option<PathBuf>,
 
@@ -64,8 +65,8 @@ pub struct Args {
     #[arg(value_parser = parse_seconds)]
     pub linger: Duration,
 
-    /// Keep running when the peers leave or the input ends, and stop only at a signal. Use this under a supervisor such
-    /// as systemd.
+    /// Keep running when the peers leave or the input ends, and stop only at a signal. Use this
+    /// under a supervisor such as systemd.
     #[arg(long, conflicts_with = "idle_timeout")]
     pub stay: bool,
 
@@ -81,8 +82,9 @@ pub struct Args {
     #[arg(long)]
     pub json: bool,
 
-    /// Log to stderr in this format. The variable `RUST_LOG` sets the filter, such as `info,raft_cluster=debug`; the default
-    /// is `info`. Setting `RUST_LOG` switches the log on even without this option.
+    /// Log to stderr in this format. The variable `RUST_LOG` sets the filter, such as
+    /// `info,raft_cluster=debug`; the default is `info`. Setting `RUST_LOG` switches the log on
+    /// even without this option.
     #[arg(long, value_name = "FORMAT")]
     pub log: Option<LogFormat>,
 
@@ -153,8 +155,8 @@ impl Args {
     }
 }
 
-/// Turns `-pid=1` into `--pid=1`. Programs in Go spell their options with one dash, and scripts that
-/// start such a program should keep working.
+/// Turns `-pid=1` into `--pid=1`. Programs in Go spell their options with one dash, and scripts
+/// that start such a program should keep working.
 fn with_two_dashes(argument: OsString) -> OsString {
     match argument.to_str() {
         Some(text) if text == "-pid" || text.starts_with("-pid=") => format!("-{text}").into(),

@@ -43,8 +43,8 @@ impl Trigger {
 
 /// Starts the thread that handles signals.
 ///
-/// The main thread may block on a full pipe. The program therefore ends without it at the second interrupt, or when the
-/// shutdown takes much longer than `linger`.
+/// The main thread may block on a full pipe. The program therefore ends without it at the second
+/// interrupt, or when the shutdown takes much longer than `linger`.
 pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<()> {
     let is_leaving = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {

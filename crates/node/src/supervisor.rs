@@ -80,8 +80,8 @@ struct Supervisor<'a> {
 }
 
 impl Supervisor<'_> {
-    /// Returns the exit status of a child. If it did not shut down cleanly, this shuts the others down, since they
-    /// would wait for it.
+    /// Returns the exit status of a child. If it did not shut down cleanly, this shuts the others
+    /// down, since they would wait for it.
     fn reap(&mut self, pid: Pid) -> Result<Exit> {
         let status = self.children.remove(&pid).context("an unknown child has exited")?.wait()?;
         Ok(match status.code() {

@@ -7,8 +7,8 @@ use raft_cluster::Pid;
 
 /// Generates keys for one server, or for a whole cluster.
 ///
-/// A secret key is written to a file that only its owner can read. Its public key goes into the field `public_key` of
-/// that server's entry, in the configuration file of every server.
+/// A secret key is written to a file that only its owner can read. Its public key goes into the
+/// field `public_key` of that server's entry, in the configuration file of every server.
 #[derive(Debug, Args)]
 pub struct Keygen {
     #[command(flatten)]

@@ -1,7 +1,7 @@
 //! Changes servers in the text of a configuration, and keeps all other bytes.
 //!
-//! Each function returns `None` if the text is not a configuration with these servers. Keys and the names of fields
-//! contain no characters that JSON escapes.
+//! Each function returns `None` if the text is not a configuration with these servers. Keys and the
+//! names of fields contain no characters that JSON escapes.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -132,7 +132,8 @@ fn replaced(text: &str, range: Range<usize>, by: &str) -> String {
     text
 }
 
-/// Returns the space before a further element: a line break and an indentation, if they precede the first element.
+/// Returns the space before a further element: a line break and an indentation, if they precede the
+/// first element.
 fn separator(elements: &str) -> &str {
     let length = elements.len() - elements.trim_start().len();
     let space = &elements[..length];

@@ -11,7 +11,8 @@ use tempfile::NamedTempFile;
 
 use crate::edit;
 
-/// A configuration file, with edits that reach the disk at [`save`](Self::save). They keep all other bytes.
+/// A configuration file, with edits that reach the disk at [`save`](Self::save). They keep all
+/// other bytes.
 #[derive(Debug)]
 pub struct ConfigFile<'a> {
     path: &'a Path,
@@ -24,7 +25,8 @@ pub struct ConfigFile<'a> {
 impl<'a> ConfigFile<'a> {
     /// Reads a file, which must be a valid configuration.
     pub fn read(path: &'a Path) -> Result<Self> {
-        // The errors of `load` name the file. The configuration must come from the text, since the file may change.
+        // The errors of `load` name the file. The configuration must come from the text, since the
+        // file may change.
         Config::load(path)?;
         let text = read_text(path)?;
         let config = text.parse()?;
@@ -51,7 +53,8 @@ impl<'a> ConfigFile<'a> {
         self.edit(pid, |text| edit::with_field(text, pid, name, json))
     }
 
-    /// Adds a server whose only field is its pid. The text must still be valid JSON after the earlier edits.
+    /// Adds a server whose only field is its pid. The text must still be valid JSON after the
+    /// earlier edits.
     pub fn add_server(&mut self, pid: Pid) -> Result<()> {
         self.edit(pid, |text| edit::with_server(text, pid))
     }
@@ -67,7 +70,8 @@ impl<'a> ConfigFile<'a> {
         config.with_context(|| format!("{} would be invalid", self.path.display()))
     }
 
-    /// Replaces the file atomically, if the result is valid and the file is unchanged since it was read.
+    /// Replaces the file atomically, if the result is valid and the file is unchanged since it was
+    /// read.
     pub fn save(self) -> Result<()> {
         self.edited_config()?;
         if self.text == self.original {

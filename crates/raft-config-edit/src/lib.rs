@@ -1,4 +1,5 @@
-//! The command `keygen` of `node` and `raftctl`: generates keys for one server or for a whole configuration.
+//! The command `keygen` of `node` and `raftctl`: generates keys for one server or for a whole
+//! configuration.
 //!
 //! A key is rotated in two steps. Between them, all servers get the configuration with both keys.
 //!
@@ -50,8 +51,8 @@ pub struct OutputError(io::Error);
 ///
 /// # Errors
 ///
-/// If a file cannot be read or written, or if the keys in the configuration do not allow the command. No new key stays
-/// behind, unless the configuration lists it.
+/// If a file cannot be read or written, or if the keys in the configuration do not allow the
+/// command. No new key stays behind, unless the configuration lists it.
 pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
     let Keygen { config, out_dir, .. } = keygen;
     let mut unlisted = NewKeys::default();

@@ -2,9 +2,11 @@
 //!
 //! # Invariants
 //!
-//! - Each client gets [`OWN_BYTES`] for itself, so a client with small replies never waits for another client.
+//! - Each client gets [`OWN_BYTES`] for itself, so a client with small replies never waits for
+//!   another client.
 //! - Beyond that, all clients together hold at most [`SHARED_BYTES`].
-//! - Clients get shared memory in the order of their arrival, so small reservations cannot starve a large one.
+//! - Clients get shared memory in the order of their arrival, so small reservations cannot starve a
+//!   large one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,7 +51,8 @@ impl<'a> Account<'a> {
 
     /// Blocks until the client may hold this much more memory.
     pub fn reserve(&'a self, bytes: usize) -> Reservation<'a> {
-        // The reply to a transaction of very many errors can exceed the limit. It then takes all that a client may hold.
+        // The reply to a transaction of very many errors can exceed the limit. It then takes all
+        // that a client may hold.
         let bytes = bytes.min(MAX_CLIENT_BYTES);
         let mut shared = self.budget.0.lock();
         // A client at its own limit does not join the queue, because memory that other clients free

@@ -61,7 +61,8 @@ impl Clients {
         Self { replica, passwords, budget: Arc::default(), limit, open, ended }
     }
 
-    /// Serves a client in the background. Disconnects it if there are too many, or if the server stops.
+    /// Serves a client in the background. Disconnects it if there are too many, or if the server
+    /// stops.
     pub fn admit(&self, stream: TcpStream) -> io::Result<()> {
         let mut open = self.open.lock();
         let Some(open) = &mut *open else { return Ok(()) };
@@ -107,7 +108,8 @@ impl Clients {
 }
 
 impl Open {
-    /// Frees a slot, so that idle connections without a password cannot lock out the clients that know it.
+    /// Frees a slot, so that idle connections without a password cannot lock out the clients that
+    /// know it.
     fn disconnect_oldest_unauthenticated(&mut self) {
         for (position, client) in self.clients.iter().enumerate() {
             let Some(client) = client.upgrade() else { continue };

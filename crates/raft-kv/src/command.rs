@@ -8,10 +8,10 @@ use crate::reply::{MAX_REPLY_BYTES, Reply};
 
 /// A command with a limit for its cost: the bytes of stored values that it returns or copies.
 ///
-/// A short command can cause a high cost, which each server pays in `apply`. The cost depends on the state, so the
-/// proposer cannot know it. It first proposes the command as a small one, which has no effect if it exceeds the limit.
-/// The proposer then reserves memory and proposes it again as a large one. This way, only a few large commands are in
-/// flight at a time.
+/// A short command can cause a high cost, which each server pays in `apply`. The cost depends on
+/// the state, so the proposer cannot know it. It first proposes the command as a small one, which
+/// has no effect if it exceeds the limit. The proposer then reserves memory and proposes it again
+/// as a large one. This way, only a few large commands are in flight at a time.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Proposal {
     Small(Command),
@@ -151,7 +151,8 @@ impl Command {
         }
     }
 
-    /// Returns whether the command only deletes or reads. Such a command works while the disks are full.
+    /// Returns whether the command only deletes or reads. Such a command works while the disks are
+    /// full.
     pub fn frees_space(&self) -> bool {
         match self {
             Self::Single(operation) => operation.frees_space(),

@@ -27,7 +27,8 @@ const READ_BYTES: usize = 64 << 10;
 const MAX_IN_FLIGHT: usize = 512;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A client must authenticate within this many requests. This also limits the replies that it can leave unread.
+/// A client must authenticate within this many requests. This also limits the replies that it can
+/// leave unread.
 const MAX_UNAUTHENTICATED_REQUESTS: usize = 32;
 
 pub struct Connection<'a> {
@@ -37,7 +38,8 @@ pub struct Connection<'a> {
     output: Output<'a>,
     transaction: Transaction,
     in_flight: VecDeque<InFlight>,
-    /// The result of a linearizable read. It serves all reads that had arrived before it, up to the next write.
+    /// The result of a linearizable read. It serves all reads that had arrived before it, up to the
+    /// next write.
     view: Option<Result<Store, Error>>,
     is_closing: bool,
 }
@@ -155,7 +157,8 @@ impl<'a> Connection<'a> {
     }
 
     fn handle_local(&mut self, request: Local) -> io::Result<()> {
-        // Earlier replies keep their protocol. If the client disconnected, this also ends its pipeline of slow scans.
+        // Earlier replies keep their protocol. If the client disconnected, this also ends its
+        // pipeline of slow scans.
         self.await_in_flight(0)?;
         self.flush()?;
         let reply = match request {
@@ -199,14 +202,15 @@ impl<'a> Connection<'a> {
             return self.submit_costly(command);
         }
         let submitted = InFlight::submit(&Proposal::Small(command), self.replica);
-        // If the replica is busy, the next command can be accepted only after the earlier ones complete.
+        // If the replica is busy, the next command can be accepted only after the earlier ones
+        // complete.
         let limit = if submitted.pending.is_ok() { MAX_IN_FLIGHT - 1 } else { 0 };
         self.in_flight.push_back(submitted);
         self.await_in_flight(limit)
     }
 
-    /// Proposes a command as a small one, and then as a large one if necessary. No later request may overtake the
-    /// second attempt, so this waits for the reply.
+    /// Proposes a command as a small one, and then as a large one if necessary. No later request
+    /// may overtake the second attempt, so this waits for the reply.
     fn submit_costly(&mut self, command: Command) -> io::Result<()> {
         let small = InFlight::submit(&Proposal::Small(command.clone()), self.replica);
         self.await_in_flight(0)?;

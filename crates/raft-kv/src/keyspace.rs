@@ -13,7 +13,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 /// Absent keys share this many versions.
 const BUCKETS: u64 = 1 << 16;
 
-/// A copy of a shorter value takes less memory than the rest of its entry, so sharing it is not worth a lookup.
+/// A copy of a shorter value takes less memory than the rest of its entry, so sharing it is not
+/// worth a lookup.
 const MIN_SHARED_BYTES: usize = 64;
 
 /// The values by the hash of their key, and the key.
@@ -30,16 +31,16 @@ pub struct Keyspace {
     expiring: OrdSet<(Timestamp, Bytes)>,
     /// Counts the insertions.
     revision: u64,
-    /// The last revision that created a key in each bucket. This shows in bounded memory that a watched key may have
-    /// been created and deleted again.
+    /// The last revision that created a key in each bucket. This shows in bounded memory that a
+    /// watched key may have been created and deleted again.
     created: OrdMap<u64, u64>,
 }
 
 /// A keyspace as a snapshot contains it.
 ///
-/// Loading a snapshot must not take more memory than the server used when it wrote it, or no server could restart. The
-/// loaded keyspace therefore shares memory wherever the original could: between the values that `COPY` duplicated, and
-/// between the two occurrences of a key that expires.
+/// Loading a snapshot must not take more memory than the server used when it wrote it, or no server
+/// could restart. The loaded keyspace therefore shares memory wherever the original could: between
+/// the values that `COPY` duplicated, and between the two occurrences of a key that expires.
 #[derive(Deserialize)]
 struct StoredKeyspace {
     #[serde(deserialize_with = "share_equal_values")]
@@ -121,7 +122,8 @@ impl Keyspace {
         }
     }
 
-    /// Returns the keys from a cursor on, each with its own cursor. Several keys can share a cursor.
+    /// Returns the keys from a cursor on, each with its own cursor. Several keys can share a
+    /// cursor.
     pub fn keys_from(&self, cursor: u64) -> impl Iterator<Item = (u64, &Bytes)> {
         self.values.range((cursor, Bytes::new())..).map(|((hash, key), _)| (*hash, key))
     }

@@ -1,8 +1,8 @@
 //! A replicated store of strings for Redis clients.
 //!
-//! A `connection` decodes `resp` into a `request`. It answers a read from this server's `store`, and proposes a write
-//! as a `command`. Each server applies that command to its store, which returns the `reply`. The `output` sends
-//! it, within a `budget` of memory that all clients share.
+//! A `connection` decodes `resp` into a `request`. It answers a read from this server's `store`,
+//! and proposes a write as a `command`. Each server applies that command to its store, which
+//! returns the `reply`. The `output` sends it, within a `budget` of memory that all clients share.
 
 mod budget;
 mod clients;
@@ -31,7 +31,8 @@ use crate::server::ClientOptions;
 
 /// A replicated store of strings for Redis clients.
 ///
-/// Each server accepts reads and writes. A reply to a write means that a majority of the servers has it on disk.
+/// Each server accepts reads and writes. A reply to a write means that a majority of the servers
+/// has it on disk.
 #[derive(Debug, Parser)]
 #[command(
     version,

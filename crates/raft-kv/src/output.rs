@@ -16,7 +16,8 @@ use crate::budget::{Account, Reservation};
 use crate::reply::Reply;
 use crate::resp::Protocol;
 
-/// Replies go to the sending thread when they reach this size, or when no further request is waiting.
+/// Replies go to the sending thread when they reach this size, or when no further request is
+/// waiting.
 const BATCH_BYTES: usize = 32 << 10;
 
 /// The memory that a batch takes in addition to its replies.
@@ -47,7 +48,8 @@ struct ReplyBatch<'a> {
 }
 
 impl<'a> Output<'a> {
-    /// Starts the sending thread. After the output is dropped, that thread sends the rest of the queue, and ends.
+    /// Starts the sending thread. After the output is dropped, that thread sends the rest of the
+    /// queue, and ends.
     pub fn start<'scope>(
         scope: &'scope Scope<'scope, '_>,
         stream: &'a TcpStream,
@@ -61,7 +63,8 @@ impl<'a> Output<'a> {
         thread::Builder::new().spawn_scoped(scope, move || {
             let mut writer = BufWriter::with_capacity(BATCH_BYTES, Socket { stream, account });
             if send_all(batches, &mut writer).is_err() {
-                // This wakes the thread that reads. It fails only if the connection is already closed.
+                // This wakes the thread that reads. It fails only if the connection is already
+                // closed.
                 let _ = stream.shutdown(Shutdown::Both);
             }
         })?;
@@ -100,7 +103,8 @@ impl<'a> Output<'a> {
         self.flush_with(reservation)
     }
 
-    /// Reserves part of the budget for a reply that does not exist yet, and blocks until that is possible.
+    /// Reserves part of the budget for a reply that does not exist yet, and blocks until that is
+    /// possible.
     pub fn reserve(&self, bytes: usize) -> Reservation<'a> {
         self.account.reserve(bytes)
     }

@@ -45,7 +45,8 @@ impl Pattern {
     /// Returns whether the whole key matches. Fails if that takes more steps than are left.
     pub fn matches(&self, key: &[u8], steps_left: &mut usize) -> Result<bool, Error> {
         let mut at = Position { token: 0, byte: 0 };
-        // After a mismatch, the latest `*` takes one more byte. Earlier ones never need to take more.
+        // After a mismatch, the latest `*` takes one more byte. Earlier ones never need to take
+        // more.
         let mut after_star = None;
         loop {
             *steps_left = steps_left.checked_sub(1).ok_or(Error::PatternTooCostly)?;
@@ -88,7 +89,8 @@ impl Token {
     }
 }
 
-/// Parses the text after a `[`, and also returns the rest. As in Redis, the end of the pattern closes a set too.
+/// Parses the text after a `[`, and also returns the rest. As in Redis, the end of the pattern
+/// closes a set too.
 fn parse_set(mut text: &[u8]) -> (Token, &[u8]) {
     let is_negated = text.starts_with(b"^");
     if is_negated {

@@ -27,7 +27,8 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
 }
 
-/// An error reply. An error that also exists in Redis uses the same text, because clients match on it.
+/// An error reply. An error that also exists in Redis uses the same text, because clients match on
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Error {
     #[error("ERR unknown command '{name}', with args beginning with: {args}")]

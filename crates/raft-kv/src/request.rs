@@ -25,7 +25,8 @@ pub enum Request {
     Quit,
 }
 
-/// A request that cannot be part of a transaction. It concerns only this server, or would hold up the log.
+/// A request that cannot be part of a transaction. It concerns only this server, or would hold up
+/// the log.
 pub enum Local {
     Auth(Credentials),
     Hello(Hello),
@@ -42,8 +43,9 @@ pub struct Hello {
 }
 
 impl Request {
-    /// Fails for an unknown name or a wrong number of arguments. As in Redis, only these errors abort a transaction.
-    /// A request with any other error becomes an operation that replies with it.
+    /// Fails for an unknown name or a wrong number of arguments. As in Redis, only these errors
+    /// abort a transaction. A request with any other error becomes an operation that replies with
+    /// it.
     pub fn parse(name: &[u8], args: &[Bytes]) -> Result<Self, Error> {
         let command = keyword(name);
         let arity = arity(&command).ok_or_else(|| unknown_command(name, args))?;
@@ -54,8 +56,8 @@ impl Request {
         Ok(request.unwrap_or_else(|error| Self::constant(error.into())))
     }
 
-    /// Returns whether only an authenticated client may send a request with this name. The name alone decides, so
-    /// other clients cannot make the server parse their arguments.
+    /// Returns whether only an authenticated client may send a request with this name. The name
+    /// alone decides, so other clients cannot make the server parse their arguments.
     pub fn needs_authentication(name: &[u8]) -> bool {
         !matches!(&*keyword(name), "auth" | "hello" | "quit")
     }

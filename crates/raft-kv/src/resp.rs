@@ -1,6 +1,7 @@
 //! RESP, the protocol of Redis.
 //!
-//! The decoder checks each announced length before the data arrives, and the encoder copies no value.
+//! The decoder checks each announced length before the data arrives, and the encoder copies no
+//! value.
 
 use std::io::{self, Write};
 use std::mem;
@@ -53,7 +54,8 @@ impl Limits {
     }
 }
 
-/// Splits the bytes from a client into requests. A request consists of words: a name and its arguments.
+/// Splits the bytes from a client into requests. A request consists of words: a name and its
+/// arguments.
 #[derive(Default)]
 pub struct Decoder {
     input: BytesMut,
@@ -68,7 +70,8 @@ impl Decoder {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Returns the next complete request, which may be empty. After an error, the connection must end.
+    /// Returns the next complete request, which may be empty. After an error, the connection must
+    /// end.
     pub fn next_request(&mut self, limits: Limits) -> Result<Option<Vec<Bytes>>, Error> {
         if self.input.is_empty() {
             // An idle client must not keep the buffer of its largest request.

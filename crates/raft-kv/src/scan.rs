@@ -4,8 +4,8 @@ use crate::keyspace::Keyspace;
 use crate::pattern::Pattern;
 use crate::reply::{Error, MAX_REPLY_BYTES, Reply};
 
-/// The steps of a [`Pattern`] that one request may take. A page ends after half of them, which leaves the other half
-/// for its last key.
+/// The steps of a [`Pattern`] that one request may take. A page ends after half of them, which
+/// leaves the other half for its last key.
 const MAX_STEPS: usize = 1 << 26;
 
 /// The visit of a key costs about as much as this many steps of a pattern.

@@ -28,8 +28,8 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 #[derive(Debug, clap::Args)]
 pub struct ClientOptions {
-    /// A file with the password that clients must send. Each further line is another valid password.
-    /// Changes need no restart
+    /// A file with the password that clients must send. Each further line is another valid
+    /// password. Changes need no restart
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
     /// Accept clients from other machines without a password

@@ -91,8 +91,8 @@ impl Store {
         }
     }
 
-    /// Executes a transaction. As in Redis, an operation that fails does not affect the others. But a transaction that
-    /// exceeds its allowance has no effect at all.
+    /// Executes a transaction. As in Redis, an operation that fails does not affect the others. But
+    /// a transaction that exceeds its allowance has no effect at all.
     fn execute_all(
         &mut self,
         operations: Vec<Operation>,
@@ -267,7 +267,8 @@ impl Store {
         }
         // Snapshots and replies share the old value, so this must copy all of it.
         allowance.pay(length)?;
-        // `vec![0; length]` would get untouched pages, which take no memory until a server loads them from a snapshot.
+        // `vec![0; length]` would get untouched pages, which take no memory until a server loads
+        // them from a snapshot.
         let mut new = Vec::with_capacity(length);
         if let Some(old) = self.data(&key) {
             new.extend_from_slice(old);
@@ -298,7 +299,8 @@ impl Store {
     /// Returns whether the source exists.
     fn copy(&mut self, transfer: Transfer, allowance: &mut Allowance) -> Result<bool, Error> {
         let Some(value) = self.keys.get(&transfer.from) else { return Ok(false) };
-        // The two keys share the memory, also after a restart, but a snapshot stores the value twice.
+        // The two keys share the memory, also after a restart, but a snapshot stores the value
+        // twice.
         allowance.pay(value.data.len())?;
         self.keys.insert(transfer.to, value.data.clone(), value.expires);
         Ok(true)
@@ -337,7 +339,8 @@ impl Store {
         Ok(sum)
     }
 
-    /// All servers get the same text: IEEE 754 defines the sum, and Rust formats it without the platform's C library.
+    /// All servers get the same text: IEEE 754 defines the sum, and Rust formats it without the
+    /// platform's C library.
     fn increment_float(&mut self, key: Bytes, amount: f64) -> Result<Bytes, Error> {
         let number = match self.data(&key) {
             Some(old) => float(old)?,

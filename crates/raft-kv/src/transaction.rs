@@ -1,4 +1,5 @@
-//! Collects a client's requests from `WATCH` and `MULTI` up to `EXEC`, and makes one command of them.
+//! Collects a client's requests from `WATCH` and `MULTI` up to `EXEC`, and makes one command of
+//! them.
 
 use std::mem;
 

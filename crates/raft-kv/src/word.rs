@@ -32,7 +32,8 @@ pub fn integer(word: &[u8]) -> Result<i64, Error> {
     }
 }
 
-/// Parses a decimal number, or an infinity. The result is correctly rounded, so it is the same on all platforms.
+/// Parses a decimal number, or an infinity. The result is correctly rounded, so it is the same on
+/// all platforms.
 pub fn float(word: &[u8]) -> Result<f64, Error> {
     /// Any `f64` is shorter, even without an exponent.
     const MAX_BYTES: usize = 512;

@@ -33,8 +33,9 @@ pub(crate) fn require_keys(config: &Config, pid: Pid) -> Result<(), MissingKeys>
     Ok(())
 }
 
-/// Returns whether only this machine can reach a server at `url`. No DNS lookup is needed, because a server whose url
-/// has any host name other than `localhost` listens on all addresses, wherever that name points.
+/// Returns whether only this machine can reach a server at `url`. No DNS lookup is needed, because
+/// a server whose url has any host name other than `localhost` listens on all addresses, wherever
+/// that name points.
 fn is_local_url(url: &str) -> bool {
     match url.strip_prefix("tcp://") {
         Some(address) => {

@@ -1,10 +1,13 @@
-//! Code that the server programs of this project share, so that they behave alike under a supervisor.
+//! Code that the server programs of this project share, so that they behave alike under a
+//! supervisor.
 //!
-//! This package is a part of `raft-service`, `raft-kv` and `node`. Its API may change in any version.
+//! This package is a part of `raft-service`, `raft-kv` and `node`. Its API may change in any
+//! version.
 //!
-//! - [`main`] frames a program. It prints the log, panics and the last error through [`STDOUT`] and [`STDERR`], which
-//!   never block.
-//! - [`ServerOptions`] and [`LogOptions`] are the common part of a replicated server's command line.
+//! - [`main`] frames a program. It prints the log, panics and the last error through [`STDOUT`] and
+//!   [`STDERR`], which never block.
+//! - [`ServerOptions`] and [`LogOptions`] are the common part of a replicated server's command
+//!   line.
 //! - A [`Reloader`] keeps a [`Reloadable`] value, such as a certificate, up to date with its files.
 //! - [`secrets`] defines the rules for files with tokens or passwords.
 

@@ -1,4 +1,5 @@
-//! The options that select a server of a replicated cluster, and the settings that follow from them.
+//! The options that select a server of a replicated cluster, and the settings that follow from
+//! them.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,8 +13,8 @@ use crate::keys::{MissingKeys, require_keys};
 /// The options common to all servers with a replica. A program flattens them into its own parser.
 #[derive(Clone, Debug, clap::Args)]
 #[command(about = None, long_about = None)]
-// Set the id explicitly. By default, clap names the argument group after the struct, which would collide with a user's
-// struct that is also called `ServerOptions`.
+// Set the id explicitly. By default, clap names the argument group after the struct, which would
+// collide with a user's struct that is also called `ServerOptions`.
 #[group(id = "raft-process")]
 pub struct ServerOptions {
     /// The server to run: its `mypid` in the configuration
@@ -22,19 +23,21 @@ pub struct ServerOptions {
     /// The configuration of the cluster
     ///
     /// Each server needs an `info` with its address for clients and its data directory:
-    /// `{"clients": "127.0.0.1:8081", "folder": "/var/lib/NAME/data"}`. An optional `metrics` is a second address for
-    /// monitoring, and an optional `leader_priority` from 0 to 255 makes the server a preferred leader. An optional
+    /// `{"clients": "127.0.0.1:8081", "folder":
+    /// "/var/lib/NAME/data"}`. An optional `metrics` is a second address for monitoring, and an
+    /// optional `leader_priority` from 0 to 255 makes the server a preferred leader. An optional
     /// `election_timeout_ms` replaces the default of 500, and should be the same on all servers.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
-    /// Only join an existing cluster, and never bootstrap a new one. Use this for a server that you add
+    /// Only join an existing cluster, and never bootstrap a new one. Use this for a server that you
+    /// add
     #[arg(long)]
     join_only: bool,
     /// The secret key of this server, if the configuration has public keys
     #[arg(long, value_name = "FILE")]
     secret_key: Option<PathBuf>,
-    /// Allow a `url` that other machines can reach, even without keys. Anyone who reaches it can read and change the
-    /// state
+    /// Allow a `url` that other machines can reach, even without keys. Anyone who reaches it can
+    /// read and change the state
     #[arg(long)]
     insecure_peers: bool,
 }
@@ -46,14 +49,16 @@ pub struct ServerSettings {
     pub replica: ReplicaSettings,
     /// Where the program listens.
     pub addresses: Addresses,
-    /// The names of any further fields in the server's `info`. The program decides whether they are mistakes.
+    /// The names of any further fields in the server's `info`. The program decides whether they are
+    /// mistakes.
     pub other_fields: Vec<String>,
 }
 
 /// The arguments for the builder of a replica.
 ///
-/// This package cannot call that builder, because `node` must build without `raft-replica`. Each program destructures
-/// this struct instead, so that the compiler reports a setting that it does not pass on.
+/// This package cannot call that builder, because `node` must build without `raft-replica`. Each
+/// program destructures this struct instead, so that the compiler reports a setting that it does
+/// not pass on.
 #[derive(Debug)]
 pub struct ReplicaSettings {
     /// The configuration of the cluster.
@@ -72,7 +77,8 @@ pub struct ReplicaSettings {
     pub secret_key: Option<SecretKey>,
 }
 
-/// The addresses in a server's `info`, such as `localhost:8081`. They are neither resolved nor checked.
+/// The addresses in a server's `info`, such as `localhost:8081`. They are neither resolved nor
+/// checked.
 #[derive(Debug)]
 pub struct Addresses {
     /// The address for clients.
@@ -118,8 +124,8 @@ impl ServerOptions {
     ///
     /// # Errors
     ///
-    /// If a file or the server's `info` is unusable, or if other machines can reach the port for peers without keys
-    /// and `--insecure-peers` does not allow that.
+    /// If a file or the server's `info` is unusable, or if other machines can reach the port for
+    /// peers without keys and `--insecure-peers` does not allow that.
     pub fn load(&self) -> Result<ServerSettings, SettingsError> {
         let pid = self.pid;
         let config = Config::load(&self.config)?;

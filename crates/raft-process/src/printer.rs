@@ -1,5 +1,5 @@
-//! Writes to stdout and stderr from dedicated threads. A write to a full pipe blocks until the other end reads from it,
-//! and that must not stall the threads of a server.
+//! Writes to stdout and stderr from dedicated threads. A write to a full pipe blocks until the
+//! other end reads from it, and that must not stall the threads of a server.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -13,16 +13,16 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 /// How many lines can be queued for one stream. While the queue is full, new lines are dropped.
 const CAPACITY: usize = 4_096;
 
-/// The queue length from which lines at the levels `DEBUG` and `TRACE` are dropped. It is below `CAPACITY`, so that
-/// verbose output, such as a line for each request, leaves space for warnings.
+/// The queue length from which lines at the levels `DEBUG` and `TRACE` are dropped. It is below
+/// `CAPACITY`, so that verbose output, such as a line for each request, leaves space for warnings.
 const DETAIL_CAPACITY: usize = 3_072;
 
-/// The maximum size of a batch of lines, which is the most that a pipe writes atomically. A larger write could be
-/// interleaved with the output of another process.
+/// The maximum size of a batch of lines, which is the most that a pipe writes atomically. A larger
+/// write could be interleaved with the output of another process.
 const BATCH_BYTES: usize = 4_096;
 
-/// How long the thread sleeps after a write, so that new lines accumulate into a batch. Otherwise each line of a busy
-/// log would cost a wake-up and a system call.
+/// How long the thread sleeps after a write, so that new lines accumulate into a batch. Otherwise
+/// each line of a busy log would cost a wake-up and a system call.
 const BATCH_TIME: Duration = Duration::from_millis(20);
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,14 +30,14 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The standard output of the process.
 pub static STDOUT: Printer = Printer::new("stdout", |bytes| io::stdout().write_all(bytes));
 
-/// The standard error of the process. It is written by a separate thread, so that errors appear while stdout is
-/// blocked.
+/// The standard error of the process. It is written by a separate thread, so that errors appear
+/// while stdout is blocked.
 pub static STDERR: Printer = Printer::new("stderr", |bytes| io::stderr().write_all(bytes));
 
 /// An output stream that drops lines rather than block its callers.
 ///
-/// Until [`start`](Self::start) succeeds, it writes directly. A program can therefore report that it cannot start a
-/// thread.
+/// Until [`start`](Self::start) succeeds, it writes directly. A program can therefore report that
+/// it cannot start a thread.
 #[derive(Debug)]
 pub struct Printer {
     name: &'static str,
@@ -47,12 +47,14 @@ pub struct Printer {
     dropped: AtomicU64,
 }
 
-/// A writer for low-priority lines. If the stream is slow, these lines are dropped before ordinary ones are.
+/// A writer for low-priority lines. If the stream is slow, these lines are dropped before ordinary
+/// ones are.
 pub(crate) struct Details<'a>(&'a Printer);
 
 enum Job {
     Print(Vec<u8>),
-    /// Asks the printing thread to drop this sender once it has written all earlier lines, which wakes `drain`.
+    /// Asks the printing thread to drop this sender once it has written all earlier lines, which
+    /// wakes `drain`.
     Drain(Sender<()>),
 }
 
@@ -69,8 +71,8 @@ impl Printer {
     pub fn start(&'static self) -> io::Result<()> {
         let (queue, jobs) = bounded(CAPACITY);
         thread::Builder::new().name(self.name.to_owned()).spawn(move || self.run(&jobs))?;
-        // If the printer has already been started, `set` fails and the new sender is dropped, which ends the thread
-        // that was just spawned.
+        // If the printer has already been started, `set` fails and the new sender is dropped, which
+        // ends the thread that was just spawned.
         let _ = self.queue.set(queue);
         Ok(())
     }
@@ -95,8 +97,8 @@ impl Printer {
         }
     }
 
-    /// Queues a line, or drops it if at least `capacity` lines are already queued. If the thread has not been started,
-    /// writes the line directly.
+    /// Queues a line, or drops it if at least `capacity` lines are already queued. If the thread
+    /// has not been started, writes the line directly.
     fn submit(&self, mut line: Vec<u8>, capacity: usize) {
         let Some(queue) = self.queue.get() else { return self.write_out(&mut line) };
         if queue.len() >= capacity || queue.try_send(Job::Print(line)).is_err() {
@@ -131,14 +133,16 @@ impl Printer {
     }
 
     fn write_out(&self, lines: &mut Vec<u8>) {
-        // Ignore errors. A closed stream or a full disk must not stop a server, and there is nowhere to report them.
+        // Ignore errors. A closed stream or a full disk must not stop a server, and there is
+        // nowhere to report them.
         let _ = (self.write)(lines);
         lines.clear();
     }
 }
 
-/// Treats the bytes of each `write` call as one unit, which is either printed or dropped. Log lines are therefore never
-/// cut, because `tracing` formats a whole event before it writes the event in one call.
+/// Treats the bytes of each `write` call as one unit, which is either printed or dropped. Log lines
+/// are therefore never cut, because `tracing` formats a whole event before it writes the event in
+/// one call.
 impl Write for &Printer {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.submit(bytes.to_vec(), CAPACITY);

@@ -19,7 +19,8 @@ use crate::{BoxError, describe};
 /// The exit code for a wrong command line.
 const WRONG_USE: u8 = 2;
 
-/// Parses the command line, calls `run`, and prints its error. Returns 0, 1 after an error, or 2 for wrong use.
+/// Parses the command line, calls `run`, and prints its error. Returns 0, 1 after an error, or 2
+/// for wrong use.
 ///
 /// SIGHUP does not end the program, and a blocked stdout or stderr does not keep it from ending.
 pub fn main<A: clap::Parser, E: Into<BoxError>>(run: impl FnOnce(A) -> Result<(), E>) -> ExitCode {
@@ -31,7 +32,8 @@ pub fn main<A: clap::Parser, E: Into<BoxError>>(run: impl FnOnce(A) -> Result<()
         }
         Err(help) => help.exit(),
     });
-    // Drain the log first, so that the error is printed after it if stdout and stderr go to the same place.
+    // Drain the log first, so that the error is printed after it if stdout and stderr go to the
+    // same place.
     STDOUT.drain();
     let code = result.unwrap_or_else(|error| {
         STDERR.print(format_args!("error: {error}"));
@@ -52,8 +54,8 @@ fn prepare() -> Result<(), String> {
 
 /// Installs a panic hook that prints through [`STDERR`].
 ///
-/// The default hook blocks while stderr is full. A thread that panics, for example in `apply`, would then never unwind,
-/// and the server would neither work nor exit.
+/// The default hook blocks while stderr is full. A thread that panics, for example in `apply`,
+/// would then never unwind, and the server would neither work nor exit.
 pub fn print_panics() {
     panic::set_hook(Box::new(|panic| {
         let thread = thread::current();
@@ -64,7 +66,8 @@ pub fn print_panics() {
             report = format!("{report}\n{backtrace}");
         }
         STDERR.print(report);
-        // Wait for the report to be written, because the process may end as soon as this hook returns.
+        // Wait for the report to be written, because the process may end as soon as this hook
+        // returns.
         STDERR.drain();
     }));
 }
@@ -100,8 +103,8 @@ pub enum LogError {
 }
 
 impl LogOptions {
-    /// Logs to [`STDOUT`], with the filter in `RUST_LOG`. A subscriber that the program installed itself stays in
-    /// place.
+    /// Logs to [`STDOUT`], with the filter in `RUST_LOG`. A subscriber that the program installed
+    /// itself stays in place.
     ///
     /// # Errors
     ///
@@ -118,7 +121,8 @@ impl LogOptions {
             LogFormat::Text => layer.boxed(),
             LogFormat::Json => layer.json().flatten_event(true).with_span_list(false).boxed(),
         };
-        // This fails only if the program has already installed a subscriber, which then stays in place.
+        // This fails only if the program has already installed a subscriber, which then stays in
+        // place.
         let _ = registry().with(filter).with(layer).try_init();
         Ok(())
     }

@@ -13,15 +13,17 @@ use signal_hook::{SigId, flag};
 
 use crate::{BoxError, describe};
 
-/// How often the files are read. We poll because notifications such as inotify would miss updates by tools that replace
-/// a symbolic link or a whole volume.
+/// How often the files are read. We poll because notifications such as inotify would miss updates
+/// by tools that replace a symbolic link or a whole volume.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How many polls in a row may ignore new content because the files are still changing. The limit ensures that an
-/// update, such as the revocation of a token, takes effect even if the files never stop changing.
+/// How many polls in a row may ignore new content because the files are still changing. The limit
+/// ensures that an update, such as the revocation of a token, takes effect even if the files never
+/// stop changing.
 const MAX_SKIPPED_POLLS: u32 = 3;
 
-/// The files from which a value is loaded. `Display` names them for the log, such as `the tokens in /etc/tokens`.
+/// The files from which a value is loaded. `Display` names them for the log, such as
+/// `the tokens in /etc/tokens`.
 pub trait Source: Display {
     /// The checked content of the files.
     type Value: PartialEq;
@@ -48,8 +50,8 @@ pub trait Source: Display {
 /// The last accepted content of some files. A [`Watcher`] updates it.
 pub struct Reloadable<S: Source> {
     source: S,
-    /// The value in use. Lock poisoning can be ignored, because the lock is held only to clone or replace the `Arc`, so
-    /// it always contains a complete value.
+    /// The value in use. Lock poisoning can be ignored, because the lock is held only to clone or
+    /// replace the `Arc`, so it always contains a complete value.
     current: RwLock<Arc<S::Value>>,
 }
 
@@ -111,11 +113,13 @@ pub struct Watcher<S: Source> {
 }
 
 impl<S: Source> Watcher<S> {
-    /// Reads the files, and uses their content if it is acceptable. Otherwise the old value stays in use.
+    /// Reads the files, and uses their content if it is acceptable. Otherwise the old value stays
+    /// in use.
     ///
-    /// A poll accepts content only when it has read the same content twice in a row, so that it does not use files that
-    /// are still being written. Examples are a token whose suffix ` read` is still missing, and a new certificate whose
-    /// key has not been written yet. If the files keep changing for two seconds, the poll uses them anyway.
+    /// A poll accepts content only when it has read the same content twice in a row, so that it
+    /// does not use files that are still being written. Examples are a token whose suffix ` read`
+    /// is still missing, and a new certificate whose key has not been written yet. If the files
+    /// keep changing for two seconds, the poll uses them anyway.
     pub fn reload(&mut self, trigger: Trigger) {
         let source = &self.target.source;
         let read = source.load().map(Arc::new).map_err(describe);
@@ -127,8 +131,8 @@ impl<S: Source> Watcher<S> {
         }
         self.skipped_polls = 0;
 
-        // After a poll, log only if something has changed. After SIGHUP, always log the outcome, because the operator
-        // who sent the signal is waiting for it.
+        // After a poll, log only if something has changed. After SIGHUP, always log the outcome,
+        // because the operator who sent the signal is waiting for it.
         let is_asked = trigger == Trigger::Signal;
         let is_changed = read != Ok(self.current());
         let refusal = read.and_then(|new| self.accept(new)).err();
@@ -162,8 +166,8 @@ impl<S: Source> Watcher<S> {
     }
 }
 
-/// A thread that reloads files. Reloading has a thread of its own, because a file system can hang. Dropping this value
-/// ends the thread.
+/// A thread that reloads files. Reloading has a thread of its own, because a file system can hang.
+/// Dropping this value ends the thread.
 #[derive(Debug)]
 pub struct Reloader(SigId);
 
@@ -194,8 +198,9 @@ impl Reloader {
 
 impl Drop for Reloader {
     fn drop(&mut self) {
-        // Unregistering the handler closes its end of the socket pair, which ends the thread. It does not restore the
-        // default action of SIGHUP, so the signal still does not end the process.
+        // Unregistering the handler closes its end of the socket pair, which ends the thread. It
+        // does not restore the default action of SIGHUP, so the signal still does not end the
+        // process.
         unregister(self.0);
     }
 }
@@ -206,8 +211,8 @@ impl Drop for Reloader {
 ///
 /// If the handler cannot be installed.
 pub fn survive_sighup() -> io::Result<()> {
-    // Install a handler that sets a flag which nothing reads. Ignoring the signal would also work, but child processes
-    // would inherit that setting, whereas they do not inherit a handler.
+    // Install a handler that sets a flag which nothing reads. Ignoring the signal would also work,
+    // but child processes would inherit that setting, whereas they do not inherit a handler.
     flag::register(SIGHUP, Arc::default())?;
     Ok(())
 }

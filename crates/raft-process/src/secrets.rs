@@ -1,6 +1,8 @@
-//! The rules for a file with tokens or passwords. An error gives the number of the offending line, but never its text.
+//! The rules for a file with tokens or passwords. An error gives the number of the offending line,
+//! but never its text.
 
-/// The minimum length of a secret. Servers do not rate-limit failed attempts, so a secret must withstand many guesses.
+/// The minimum length of a secret. Servers do not rate-limit failed attempts, so a secret must
+/// withstand many guesses.
 pub const MIN_CHARS: usize = 16;
 
 /// The length of the longest secret.
@@ -8,8 +10,8 @@ pub const MAX_CHARS: usize = 512;
 
 const ADVICE: &str = "create one with `openssl rand -hex 32`";
 
-/// A line that is neither empty nor a comment. This type does not implement `Debug`, so that a secret cannot be logged
-/// by accident.
+/// A line that is neither empty nor a comment. This type does not implement `Debug`, so that a
+/// secret cannot be logged by accident.
 #[derive(Clone, Copy)]
 pub struct Line<'a> {
     /// The number of the line in its file, from 1.
@@ -45,8 +47,9 @@ pub enum SecretError {
 pub fn lines(file: &str) -> Result<Vec<Line<'_>>, SecretError> {
     let mut lines = Vec::new();
     for (number, text) in (1..).zip(file.lines()) {
-        // Strip a byte order mark from every line. Some editors put one at the start of a file, and concatenating files
-        // can move it to any line. A comment with this mark before its `#` would be taken for a secret.
+        // Strip a byte order mark from every line. Some editors put one at the start of a file, and
+        // concatenating files can move it to any line. A comment with this mark before its `#`
+        // would be taken for a secret.
         let text = text.trim_start_matches('\u{feff}').trim();
         if !text.is_empty() && !text.starts_with('#') {
             lines.push(Line { number, text });
@@ -62,9 +65,9 @@ pub fn lines(file: &str) -> Result<Vec<Line<'_>>, SecretError> {
 ///
 /// # Errors
 ///
-/// If the length of the secret is out of range, or if it contains a character that is not visible ASCII. An HTTP header
-/// cannot carry most such characters, and a line with spaces is probably prose, such as a comment that begins with
-/// `//`.
+/// If the length of the secret is out of range, or if it contains a character that is not visible
+/// ASCII. An HTTP header cannot carry most such characters, and a line with spaces is probably
+/// prose, such as a comment that begins with `//`.
 pub fn check(secret: &str, number: usize) -> Result<(), SecretError> {
     if !secret.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(SecretError::InvalidCharacter(number));

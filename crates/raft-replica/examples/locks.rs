@@ -1,6 +1,7 @@
 //! A lock service with leases, waiting and fencing tokens.
 //!
-//! Run this in three terminals, with 1, 2 and 3. Type `lock printer` in two of them, and then `unlock printer`:
+//! Run this in three terminals, with 1, 2 and 3. Type `lock printer` in two of them, and then
+//! `unlock printer`:
 //!
 //! ```sh
 //! cargo run --release -p raft-replica --example locks -- 1
@@ -18,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 const LEASE: Duration = Duration::from_secs(30);
 
-/// A fencing token. Each holder gets a higher one, so a resource can reject a former holder that is still working.
+/// A fencing token. Each holder gets a higher one, so a resource can reject a former holder that is
+/// still working.
 type Token = u64;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

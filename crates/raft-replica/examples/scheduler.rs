@@ -1,4 +1,5 @@
-//! A job scheduler with blocking workers and a recurring job. A request that a client repeats is applied once.
+//! A job scheduler with blocking workers and a recurring job. A request that a client repeats is
+//! applied once.
 //!
 //! Run this in three terminals, with 1, 2 and 3:
 //!
@@ -6,9 +7,9 @@
 //! cargo run --release -p raft-replica --example scheduler -- 1
 //! ```
 //!
-//! Type `backup` to run that job, or `report 5` to run one every five seconds. The server prints the whole request,
-//! with its new id. Paste that at another server, like a client that retries after a timeout. The job is not added
-//! again.
+//! Type `backup` to run that job, or `report 5` to run one every five seconds. The server prints
+//! the whole request, with its new id. Paste that at another server, like a client that retries
+//! after a timeout. The job is not added again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -92,7 +93,8 @@ impl StateMachine for Scheduler {
 }
 
 impl Scheduler {
-    /// Makes a job ready, and plans its next run. That counts from now, so an outage causes no burst of runs.
+    /// Makes a job ready, and plans its next run. That counts from now, so an outage causes no
+    /// burst of runs.
     fn enqueue(&mut self, job: Job, index: u64, now: SystemTime) {
         self.ready.push_back(job.name.clone());
         if let Some(seconds) = job.every_seconds {
@@ -106,7 +108,8 @@ impl Scheduler {
 fn work(replica: &Replica<Scheduler>) -> Result<(), ProposeError<Option<(TimerId, String)>>> {
     let has_job = |scheduler: &Scheduler| (!scheduler.ready.is_empty()).then_some(());
     while replica.wait_for(Duration::MAX, has_job).is_ok() {
-        // Another worker may be faster. Unlike `propose`, this waits through an outage of any length.
+        // Another worker may be faster. Unlike `propose`, this waits through an outage of any
+        // length.
         if let Some((claim, name)) = replica.submit(&Command::Claim)?.wait(Duration::MAX)? {
             println!("Running {name}.");
             replica.submit(&Command::Finish(claim))?.wait(Duration::MAX)?;

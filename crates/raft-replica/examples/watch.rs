@@ -1,13 +1,14 @@
 //! A configuration store whose watchers see every change, in order.
 //!
-//! Run this in three terminals, with 1, 2 and 3. Type `color=green` in one of them, and all three show the change:
+//! Run this in three terminals, with 1, 2 and 3. Type `color=green` in one of them, and all three
+//! show the change:
 //!
 //! ```sh
 //! cargo run --release -p raft-replica --example watch -- 1
 //! ```
 //!
-//! The recent changes are a `Feed` in the state. Notifications from `apply` would not do: a server that catches up by a
-//! snapshot never applies the commands in it.
+//! The recent changes are a `Feed` in the state. Notifications from `apply` would not do: a server
+//! that catches up by a snapshot never applies the commands in it.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -36,7 +37,8 @@ struct Set {
 #[derive(Debug, PartialEq)]
 enum Update {
     Changes(Vec<(EventId, Set)>),
-    /// The watcher is further behind than the feed reaches, or a restore undid a change that it had seen.
+    /// The watcher is further behind than the feed reaches, or a restore undid a change that it had
+    /// seen.
     Reset(BTreeMap<String, String>),
 }
 

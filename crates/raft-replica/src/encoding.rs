@@ -8,7 +8,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 thread_local! {
-    /// The buffer that this thread decodes. Serde offers no other way to pass it to [`shared::deserialize`].
+    /// The buffer that this thread decodes. Serde offers no other way to pass it to
+    /// [`shared::deserialize`].
     static SOURCE: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
 }
 
@@ -42,7 +43,8 @@ pub(crate) fn decode<T: DeserializeOwned>(buffer: &Bytes) -> Result<T, Malformed
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Slice(#[serde(with = "shared")] pub Bytes);
 
-/// Makes [`decode`] return a field as a slice of the buffer, without a copy. Use it with `#[serde(with)]`.
+/// Makes [`decode`] return a field as a slice of the buffer, without a copy. Use it with
+/// `#[serde(with)]`.
 pub(crate) mod shared {
     use bytes::Bytes;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -59,8 +61,9 @@ pub(crate) mod shared {
 
 /// Encodes a field as MessagePack with the names of its own fields. Use it with `#[serde(with)]`.
 ///
-/// Postcard identifies a field by its place, so any new field changes the format. With names, an older release skips the
-/// fields that it does not know, and a newer one fills those that are missing from their `#[serde(default)]`.
+/// Postcard identifies a field by its place, so any new field changes the format. With names, an
+/// older release skips the fields that it does not know, and a newer one fills those that are
+/// missing from their `#[serde(default)]`.
 pub(crate) mod with_names {
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};

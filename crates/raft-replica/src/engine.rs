@@ -1,21 +1,25 @@
 //! Makes all decisions of a server, without I/O, a clock or threads.
 //!
 //! A *turn* begins with [`tick`](Engine::tick), continues with any number of inputs, and ends with
-//! [`poll_output`](Engine::poll_output). The engine passes each input to the part that is responsible for it.
+//! [`poll_output`](Engine::poll_output). The engine passes each input to the part that is
+//! responsible for it.
 //!
-//! A *part* is one of the components that `Engine` has as fields, such as `Calls` or `Router`. Each part owns its
-//! state, and a method that needs another part borrows that part as an argument. No part appends to the log itself.
-//! Instead, a part returns the entries that it wants to append, and [`Engine::append`] appends them.
+//! A *part* is one of the components that `Engine` has as fields, such as `Calls` or `Router`. Each
+//! part owns its state, and a method that needs another part borrows that part as an argument. No
+//! part appends to the log itself. Instead, a part returns the entries that it wants to append, and
+//! [`Engine::append`] appends them.
 //!
 //! # Invariants
 //!
 //! Each part states its invariants, and checks them in one of three ways:
 //!
-//! - `assert!` stops the server. It protects the data from a bug in this process, and no input can make it fail.
-//! - `debug_assert!` checks bookkeeping that cannot endanger data. It is also used for rules that could fail on all
-//!   servers at once, because an `assert!` would then stop the whole cluster.
-//! - `check_invariants` checks relations between several fields or parts. Only the simulation calls it, after each
-//!   turn. `tests/audit.rs` also compares the state of the parts with the jobs and reports of all earlier turns.
+//! - `assert!` stops the server. It protects the data from a bug in this process, and no input can
+//!   make it fail.
+//! - `debug_assert!` checks bookkeeping that cannot endanger data. It is also used for rules that
+//!   could fail on all servers at once, because an `assert!` would then stop the whole cluster.
+//! - `check_invariants` checks relations between several fields or parts. Only the simulation calls
+//!   it, after each turn. `tests/audit.rs` also compares the state of the parts with the jobs and
+//!   reports of all earlier turns.
 
 mod apply_queue;
 mod calls;
@@ -87,13 +91,14 @@ use crate::status::{ClusterStatus, Condition, ConditionKind, Plan, ReconfigureEr
 use crate::storage::{Recovered, Retention};
 use crate::timestamp::Timestamp;
 
-/// How long a server that was evicted from the cluster waits for the log thread to mark the data directory as retired.
-/// The unit is election timeouts. After this time, the server stops even if the directory has not been marked.
+/// How long a server that was evicted from the cluster waits for the log thread to mark the data
+/// directory as retired. The unit is election timeouts. After this time, the server stops even if
+/// the directory has not been marked.
 const MAX_RETIREMENT: u32 = 20;
 
-/// The padding of a link test, the packet with which servers test their direct links. It makes the test larger than a
-/// jumbo frame. A link with a wrong MTU still carries small packets such as heartbeats, so only a large packet reveals
-/// the fault.
+/// The padding of a link test, the packet with which servers test their direct links. It makes the
+/// test larger than a jumbo frame. A link with a wrong MTU still carries small packets such as
+/// heartbeats, so only a large packet reveals the fault.
 const LINK_TEST_PADDING: &[u8] = &[0; 10_000];
 
 #[derive(Debug)]
@@ -118,9 +123,9 @@ pub(crate) struct Engine {
     problems: Problems,
     faults: Faults,
     inquiries: Inquiries,
-    /// Whether the state machine has applied the entry that opened this process's session. That entry was appended
-    /// after the process started. Once it is applied, the state machine has therefore caught up with everything that
-    /// was committed before the start.
+    /// Whether the state machine has applied the entry that opened this process's session. That
+    /// entry was appended after the process started. Once it is applied, the state machine has
+    /// therefore caught up with everything that was committed before the start.
     has_applied_session: bool,
     /// The leader that the last `Event::Leader` announced to the application.
     reported_leader: Option<Pid>,
@@ -132,8 +137,8 @@ pub(crate) struct Engine {
 
 /// Startup, and access to the engine's state.
 impl Engine {
-    /// Creates an engine from the recovered content of a data directory. The engine's first output tells the transport
-    /// which peers to connect to.
+    /// Creates an engine from the recovered content of a data directory. The engine's first output
+    /// tells the transport which peers to connect to.
     pub(crate) fn new(
         mut setup: Setup,
         recovered: Recovered,
@@ -227,7 +232,8 @@ impl Engine {
         self.raft.committed_membership().target.clone()
     }
 
-    /// Returns the steps that a membership change to `servers` would take. This is a dry run, which changes nothing.
+    /// Returns the steps that a membership change to `servers` would take. This is a dry run, which
+    /// changes nothing.
     pub(crate) fn plan(
         &self,
         servers: Servers,
@@ -247,8 +253,8 @@ impl Engine {
         )
     }
 
-    /// Returns a copy of the next few log entries after the index `after`. A backup calls this repeatedly to copy the
-    /// log piece by piece.
+    /// Returns a copy of the next few log entries after the index `after`. A backup calls this
+    /// repeatedly to copy the log piece by piece.
     pub(crate) fn excerpt(&self, after: Index) -> LogExcerpt {
         let snapshot = self.snapshots.compaction().latest_index();
         LogExcerpt::new(&self.raft, snapshot, after, self.settings.excerpt_entries)
@@ -264,9 +270,9 @@ impl Engine {
 
 /// The start of a turn, and the requests of the application.
 impl Engine {
-    /// Begins a turn, and advances all timers by `elapsed`, the time since the previous turn. The engine does not rely
-    /// on either argument being accurate: `wall_clock` can be set to any date, and `elapsed` comes from a monotonic
-    /// clock that can jump.
+    /// Begins a turn, and advances all timers by `elapsed`, the time since the previous turn. The
+    /// engine does not rely on either argument being accurate: `wall_clock` can be set to any date,
+    /// and `elapsed` comes from a monotonic clock that can jump.
     pub(crate) fn tick(&mut self, elapsed: Duration, wall_clock: Timestamp) {
         let reading = self.clock.tick(elapsed, wall_clock, self.raft.log());
         let reading = self.clock.announced(reading, &self.raft);
@@ -274,18 +280,21 @@ impl Engine {
         self.faults.tick(elapsed);
         self.inquiries.tick(elapsed);
 
-        // Cap the elapsed time for the remaining timers. If the process was paused for a long time, these timers would
-        // otherwise expire before the engine has handled the packets that arrived during the pause.
+        // Cap the elapsed time for the remaining timers. If the process was paused for a long time,
+        // these timers would otherwise expire before the engine has handled the packets that
+        // arrived during the pause.
         let elapsed = elapsed.min(2 * self.settings.heartbeat_interval());
         self.raft.tick(elapsed);
         self.conditions.tick(elapsed);
         self.router.tick(elapsed, reading);
-        // A server that has neither a leader nor any data forgets which cluster it belongs to, so that it can join
-        // another one. This is needed when the server that bootstrapped the cluster loses the only copy of the first
-        // log entry. That cluster cannot continue, and the servers must bootstrap a new one.
+        // A server that has neither a leader nor any data forgets which cluster it belongs to, so
+        // that it can join another one. This is needed when the server that bootstrapped the
+        // cluster loses the only copy of the first log entry. That cluster cannot continue, and the
+        // servers must bootstrap a new one.
         //
-        // The start of a turn is a safe moment for this, because Raft has no pending output that could be sent to the
-        // next cluster by mistake. Raft keeps its term and its vote, in case the old cluster continues after all.
+        // The start of a turn is a safe moment for this, because Raft has no pending output that
+        // could be sent to the next cluster by mistake. Raft keeps its term and its vote, in case
+        // the old cluster continues after all.
         if self.raft.leader().is_none() {
             self.router.leave_if_empty();
         }
@@ -314,27 +323,27 @@ impl Engine {
         self.proposer.push(batch);
     }
 
-    /// Begins a linearizable read, and returns its number. The read may run once [`Output::ready_reads`] reaches that
-    /// number.
+    /// Begins a linearizable read, and returns its number. The read may run once
+    /// [`Output::ready_reads`] reaches that number.
     pub(crate) fn read(&mut self) -> ReadNumber {
         self.raft.read_index()
     }
 
-    /// Begins an operator's call, such as a membership change. A later turn returns the result in [`Output::replies`],
-    /// unless the engine stops first.
+    /// Begins an operator's call, such as a membership change. A later turn returns the result in
+    /// [`Output::replies`], unless the engine stops first.
     pub(crate) fn call(&mut self, call: Call, timeout: Duration) -> CallId {
         let read = self.raft.read_index();
         self.calls.begin(call, timeout, read)
     }
 
-    /// Starts an inquiry, which asks all members for their status. Returns the id under which the result will appear in
-    /// [`Output::answers`].
+    /// Starts an inquiry, which asks all members for their status. Returns the id under which the
+    /// result will appear in [`Output::answers`].
     pub(crate) fn inquire(&mut self, question: Question, timeout: Duration) -> InquiryId {
         self.inquiries.begin(question, timeout)
     }
 
-    /// Requests a snapshot, and returns the current commit index, which the snapshot will include. Returns `None` if
-    /// nothing is committed yet.
+    /// Requests a snapshot, and returns the current commit index, which the snapshot will include.
+    /// Returns `None` if nothing is committed yet.
     pub(crate) fn snapshot(&mut self) -> Option<Index> {
         let commit = self.raft.commit();
         if commit == Index::ZERO {
@@ -360,8 +369,8 @@ impl Engine {
             self.space.handle_link_up();
         }
         self.faults.handle_link(pid, link);
-        // Ignore a server that is no longer a peer. The transport may have reported this event before the peer was
-        // removed.
+        // Ignore a server that is no longer a peer. The transport may have reported this event
+        // before the peer was removed.
         if self.members.addresses().keys(pid).is_none() {
             return;
         }
@@ -372,9 +381,9 @@ impl Engine {
         }
     }
 
-    /// Records that the direct link to a peer is down. If another server can still relay packets to that peer, Raft is
-    /// told only that some packets may have been lost, not that the peer is down. This keeps a follower from
-    /// campaigning against a leader that it can still reach.
+    /// Records that the direct link to a peer is down. If another server can still relay packets to
+    /// that peer, Raft is told only that some packets may have been lost, not that the peer is
+    /// down. This keeps a follower from campaigning against a leader that it can still reach.
     fn handle_disconnected(&mut self, pid: Pid) {
         self.router.handle_disconnected(pid);
         let has_detour = self.router.reaches(pid);
@@ -398,7 +407,8 @@ impl Engine {
         self.faults.handle_transport_fault(fault);
     }
 
-    /// Handles a packet that the peer `pid` delivered. The bytes are untrusted, and may be malformed.
+    /// Handles a packet that the peer `pid` delivered. The bytes are untrusted, and may be
+    /// malformed.
     pub(crate) fn handle_packet(&mut self, pid: Pid, bytes: &Bytes) {
         if !self.lifecycle.takes_part() {
             return;
@@ -425,9 +435,10 @@ impl Engine {
         if cluster == self.router.cluster() {
             self.clock.observe(from.member, clock);
             self.flow_control.handle_progress(from.member, progress, &self.raft);
-            // Treat an unhealthy member, such as one that is about to stop, as if it had applied no entries. This has
-            // two effects: the leader does not promote that member to a voter, and this server ignores that member when
-            // it checks whether its own state machine is lagging.
+            // Treat an unhealthy member, such as one that is about to stop, as if it had applied no
+            // entries. This has two effects: the leader does not promote that member to a voter,
+            // and this server ignores that member when it checks whether its own state machine is
+            // lagging.
             let applied = if fitness.is_unhealthy() { Index::ZERO } else { applied };
             self.members.handle_applied(from.member, applied, &self.raft);
             self.problems.handle_applied_elsewhere(from.member, applied);
@@ -480,8 +491,9 @@ impl Engine {
             Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {
                 self.problems.handle_entries_dropped();
             }
-            // Ignore the leader's request to take over if this server cannot lead, because it is stopping or its log is
-            // full. The leader may have chosen this server based on outdated information, and will try another voter.
+            // Ignore the leader's request to take over if this server cannot lead, because it is
+            // stopping or its log is full. The leader may have chosen this server based on outdated
+            // information, and will try another voter.
             Body::TimeoutNow if !self.fitness().can_lead() => {}
             _ => self.raft.handle_message(from, message),
         }
@@ -495,8 +507,8 @@ impl Engine {
         self.follow_deadline(decision);
     }
 
-    /// Handles a proposal from the server `from`, or from this server if `from` is `None`. The proposal is dropped
-    /// unless this server is the leader and can accept it.
+    /// Handles a proposal from the server `from`, or from this server if `from` is `None`. The
+    /// proposal is dropped unless this server is the leader and can accept it.
     fn handle_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
         let is_accepted = match proposal {
             Proposal::OpenSession(_) => self.accepts_proposals(),
@@ -514,9 +526,9 @@ impl Engine {
         }
     }
 
-    /// Appends the parts of a proposal that are not in the log yet. If earlier commands of the same session have not
-    /// arrived, the leader cannot append the proposal, and asks the proposing server to retransmit the missing
-    /// commands.
+    /// Appends the parts of a proposal that are not in the log yet. If earlier commands of the same
+    /// session have not arrived, the leader cannot append the proposal, and asks the proposing
+    /// server to retransmit the missing commands.
     fn append_proposal(&mut self, from: Option<PeerIdentity>, proposal: Proposal) {
         let admitted = self.proposal_filter.admit(proposal, &self.raft, &self.applying);
         self.append(admitted.entries);
@@ -532,9 +544,9 @@ impl Engine {
             self.router.send(from, Content::InstallSnapshotResponse(chunk, ChunkResult::Done));
             return;
         }
-        // Accept a snapshot chunk only if it comes from the leader, and only if the state machine has finished loading
-        // the previous snapshot. Without the second condition, open snapshot files could pile up in the queue of a slow
-        // state machine.
+        // Accept a snapshot chunk only if it comes from the leader, and only if the state machine
+        // has finished loading the previous snapshot. Without the second condition, open snapshot
+        // files could pile up in the queue of a slow state machine.
         if self.raft.leader() == Some(from) && !self.applying.is_loading_snapshot() {
             self.snapshots.handle_chunk(from, chunk, data, &mut self.output);
         }
@@ -604,9 +616,9 @@ impl Engine {
         }
     }
 
-    /// Records the index of the last command that the state machine has completed. The state machine receives commands
-    /// in jobs, but this index is updated even in the middle of a job, so that the engine does not mistake a long job
-    /// for a hang.
+    /// Records the index of the last command that the state machine has completed. The state
+    /// machine receives commands in jobs, but this index is updated even in the middle of a job, so
+    /// that the engine does not mistake a long job for a hang.
     pub(crate) fn handle_progress(&mut self, index: Index) {
         self.applying.handle_progress(index);
         self.router.handle_progress(index);
@@ -657,21 +669,23 @@ impl Engine {
                 self.install(snapshot);
                 ChunkResult::Done
             }
-            // Send no response. The leader will notice that the chunk is missing, and retransmit it.
+            // Send no response. The leader will notice that the chunk is missing, and retransmit
+            // it.
             Err(_) => return,
         };
         self.router.send(from, Content::InstallSnapshotResponse(chunk, result));
     }
 
-    /// Replaces the log with a snapshot that this server has received and made durable. Does nothing if the server no
-    /// longer needs the snapshot, because its log caught up during the transfer.
+    /// Replaces the log with a snapshot that this server has received and made durable. Does
+    /// nothing if the server no longer needs the snapshot, because its log caught up during the
+    /// transfer.
     fn install(&mut self, snapshot: StoredSnapshot) {
         let last = snapshot.id.last;
         if !self.raft.needs_snapshot(last) {
             return;
         }
-        // Queue the pending writes of the old log first. The log thread runs its jobs in order, and must finish those
-        // writes before the `Compact` job below replaces the old log on disk.
+        // Queue the pending writes of the old log first. The log thread runs its jobs in order, and
+        // must finish those writes before the `Compact` job below replaces the old log on disk.
         self.flush_raft();
         self.raft.install_snapshot(snapshot.empty_log());
         self.snapshots.handle_installed();
@@ -695,9 +709,10 @@ impl Engine {
             self.output.events.push(Event::Leader(leader));
         }
         self.poll_conditions();
-        // A cluster that was restored from a backup serves no linearizable reads until a majority of the voters in its
-        // server list has joined. Until then, the servers that have not joined may still be running the old cluster.
-        // The old cluster has commands that the backup lacks, so a read from the restored cluster could be stale.
+        // A cluster that was restored from a backup serves no linearizable reads until a majority
+        // of the voters in its server list has joined. Until then, the servers that have not joined
+        // may still be running the old cluster. The old cluster has commands that the backup lacks,
+        // so a read from the restored cluster could be stale.
         if !self.raft.committed_membership().awaits_voters {
             self.output.ready_reads = self.applying.poll_reads(self.raft.confirmed_read());
         }
@@ -720,24 +735,27 @@ impl Engine {
 
     /// Lets each part act on the input of this turn. The order matters:
     ///
-    /// 1. `apply_committed` runs first, because it updates the sessions and the size of the committed entries, which
-    ///    later steps read.
-    /// 2. `poll_calls` runs before `poll_members`, because only one membership entry can be uncommitted at a time.
-    ///    Otherwise an operator's new target could have to wait behind every step towards the old target.
-    /// 3. `poll_space` runs before the log retention, the refusal of commands and the fitness are computed, because all
-    ///    three depend on the free space.
-    /// 4. `poll_gate`, which begins or ends the refusal of commands, runs before `send_proposals`, because a batch that
-    ///    was sent to the leader can no longer be refused.
-    /// 5. The state machine's deadlines are polled after the other steps that append entries. When a deadline is due,
-    ///    the leader appends an empty entry to trigger it, but that is unnecessary if an earlier step has just appended
-    ///    an entry.
-    /// 6. `poll_leadership` runs after all appends, because a leader accepts no entries once it has begun a transfer.
-    /// 7. `flush_raft` runs after all appends. It also runs after `poll_leadership`, because that step updates this
-    ///    server's fitness to lead, which every packet carries. Afterwards, `Space` subtracts the size of the new log
-    ///    write from the free disk space.
-    /// 8. `check_lifecycle` runs last. If it ran before `poll_leadership`, a leader that is shutting down would see no
-    ///    transfer in progress, conclude that it has no successor, and exit. `check_lifecycle` may also retire the
-    ///    server or discard the state machine's jobs, and no step may add a job after that.
+    /// 1. `apply_committed` runs first, because it updates the sessions and the size of the
+    ///    committed entries, which later steps read.
+    /// 2. `poll_calls` runs before `poll_members`, because only one membership entry can be
+    ///    uncommitted at a time. Otherwise an operator's new target could have to wait behind every
+    ///    step towards the old target.
+    /// 3. `poll_space` runs before the log retention, the refusal of commands and the fitness are
+    ///    computed, because all three depend on the free space.
+    /// 4. `poll_gate`, which begins or ends the refusal of commands, runs before `send_proposals`,
+    ///    because a batch that was sent to the leader can no longer be refused.
+    /// 5. The state machine's deadlines are polled after the other steps that append entries. When
+    ///    a deadline is due, the leader appends an empty entry to trigger it, but that is
+    ///    unnecessary if an earlier step has just appended an entry.
+    /// 6. `poll_leadership` runs after all appends, because a leader accepts no entries once it has
+    ///    begun a transfer.
+    /// 7. `flush_raft` runs after all appends. It also runs after `poll_leadership`, because that
+    ///    step updates this server's fitness to lead, which every packet carries. Afterwards,
+    ///    `Space` subtracts the size of the new log write from the free disk space.
+    /// 8. `check_lifecycle` runs last. If it ran before `poll_leadership`, a leader that is
+    ///    shutting down would see no transfer in progress, conclude that it has no successor, and
+    ///    exit. `check_lifecycle` may also retire the server or discard the state machine's jobs,
+    ///    and no step may add a job after that.
     fn poll_parts(&mut self) {
         self.apply_committed();
         self.poll_calls();
@@ -754,8 +772,8 @@ impl Engine {
         }
         self.poll_leadership();
 
-        // All entries of this turn have been appended by now, so they can share one disk write, and one packet to each
-        // follower.
+        // All entries of this turn have been appended by now, so they can share one disk write, and
+        // one packet to each follower.
         self.flush_raft();
         let dispatched = self.applying.dispatched();
         self.snapshots.poll(dispatched, &mut self.raft, &mut self.router, &mut self.output);
@@ -838,12 +856,13 @@ impl Engine {
     fn poll_leadership(&mut self) {
         let fitness = self.fitness();
         let has_space = !self.space.is_low_on_space();
-        // A server that is draining its clients before a shutdown announces itself as unhealthy, so that the other
-        // servers do not rely on it.
+        // A server that is draining its clients before a shutdown announces itself as unhealthy, so
+        // that the other servers do not rely on it.
         //
-        // However, a draining leader uses its real fitness below, so that it does not hand over the leadership early.
-        // The application's background workers keep running on this server until the shutdown. If a successor took over
-        // now, it would start its own workers, and both servers would do the same work.
+        // However, a draining leader uses its real fitness below, so that it does not hand over the
+        // leadership early. The application's background workers keep running on this server until
+        // the shutdown. If a successor took over now, it would start its own workers, and both
+        // servers would do the same work.
         let is_draining = self.conditions.remembered().any(|it| it.kind == ConditionKind::Stopping);
         let announced =
             if is_draining { fitness.min(Fitness::Unhealthy { has_space }) } else { fitness };
@@ -855,8 +874,9 @@ impl Engine {
         }
     }
 
-    /// Returns this server's fitness, a rating of how suitable it is as the leader. Servers announce their fitness in
-    /// every packet, and a leader uses the ratings to decide whether to hand over, and to which server.
+    /// Returns this server's fitness, a rating of how suitable it is as the leader. Servers
+    /// announce their fitness in every packet, and a leader uses the ratings to decide whether to
+    /// hand over, and to which server.
     fn fitness(&self) -> Fitness {
         let Self { raft, applying, snapshots, space, .. } = self;
         if self.lifecycle != Lifecycle::Running {
@@ -874,11 +894,12 @@ impl Engine {
         }
     }
 
-    /// Tells the log thread how many bytes of old segments to keep for lagging followers. These segments are not needed
-    /// for safety, so they are the first thing to delete when space is scarce.
+    /// Tells the log thread how many bytes of old segments to keep for lagging followers. These
+    /// segments are not needed for safety, so they are the first thing to delete when space is
+    /// scarce.
     fn poll_retention(&mut self) {
-        // Treat write errors like a full disk. This is because an exhausted disk quota does not show up in the measured
-        // free space, and can only be noticed when a write fails.
+        // Treat write errors like a full disk. This is because an exhausted disk quota does not
+        // show up in the measured free space, and can only be noticed when a write fails.
         let has_error = self.problems.has_write_error() || self.snapshots.have_write_error();
         let retention = if self.space.is_disk_almost_full() || has_error {
             Retention::NOTHING
@@ -891,7 +912,8 @@ impl Engine {
         }
     }
 
-    /// Returns why this server rejects new commands instead of proposing them, or `None` if it accepts them.
+    /// Returns why this server rejects new commands instead of proposing them, or `None` if it
+    /// accepts them.
     fn refusal(&self) -> Option<Refusal> {
         if self.applying.sessions().has_diverged(self.session()) {
             return Some(Refusal::Diverged);
@@ -911,8 +933,8 @@ impl Engine {
         }
     }
 
-    /// Appends the delayed commands that flow control now releases. Flow control makes the leader delay new commands
-    /// while the state machines of a majority of the servers lag behind the log.
+    /// Appends the delayed commands that flow control now releases. Flow control makes the leader
+    /// delay new commands while the state machines of a majority of the servers lag behind the log.
     fn poll_flow_control(&mut self) {
         self.flow_control.update(&self.raft, &self.router);
         if !self.flow_control.is_holding() || !self.accepts_commands() {
@@ -977,7 +999,8 @@ impl Engine {
         }
     }
 
-    /// Takes the pending output of Raft, and turns it into packets for the peers and a write job for the log thread.
+    /// Takes the pending output of Raft, and turns it into packets for the peers and a write job
+    /// for the log thread.
     fn flush_raft(&mut self) {
         self.router.handle_membership(self.raft.log().membership());
         let Some(cluster) = self.router.cluster() else { return };
@@ -1001,14 +1024,15 @@ impl Engine {
         if self.raft.committed_membership().removed.contains(&self.raft.id()) {
             self.retire(Eviction::Removed);
         } else if self.proposer.has_ended() {
-            // Another process has taken over this member's session, so this process must stop. Discard this turn's jobs
-            // for the state machine. They could contain the other process's commands, and the results of those commands
-            // must not be delivered to callers in this process.
+            // Another process has taken over this member's session, so this process must stop.
+            // Discard this turn's jobs for the state machine. They could contain the other
+            // process's commands, and the results of those commands must not be delivered to
+            // callers in this process.
             self.output.apply.clear();
             self.lifecycle = Lifecycle::Stopped(Stop::SessionEnded);
         } else if !self.raft.is_leader() || self.raft.accepts_proposals() {
-            // No leadership transfer is in progress. If this server is shutting down, it has therefore either handed
-            // over or found no successor, and can stop now.
+            // No leadership transfer is in progress. If this server is shutting down, it has
+            // therefore either handed over or found no successor, and can stop now.
             self.lifecycle.end_waiting();
         }
     }
@@ -1023,13 +1047,13 @@ impl Engine {
 
 /// Appending to the log as the leader.
 impl Engine {
-    /// Appends entries, and stamps them with the current time. The leader creates all its entries through this
-    /// function, except the first entry of a cluster and the first entry of each term.
+    /// Appends entries, and stamps them with the current time. The leader creates all its entries
+    /// through this function, except the first entry of a cluster and the first entry of each term.
     ///
-    /// The caller must first check that this server [accepts proposals](Raft::accepts_proposals). For example, a leader
-    /// must not append during a leadership transfer, because its successor might never catch up with a growing log.
-    /// Before appending a membership, the caller must also check that
-    /// [a change is allowed](Raft::can_change_membership).
+    /// The caller must first check that this server [accepts proposals](Raft::accepts_proposals).
+    /// For example, a leader must not append during a leadership transfer, because its successor
+    /// might never catch up with a growing log. Before appending a membership, the caller must also
+    /// check that [a change is allowed](Raft::can_change_membership).
     fn append(&mut self, entries: impl IntoIterator<Item = Payload>) {
         debug_assert!(self.raft.accepts_proposals(), "a leader appends while it hands over");
         let now = self.clock.entry_time(self.raft.log().membership());
@@ -1043,9 +1067,10 @@ impl Engine {
         }
     }
 
-    /// Returns whether this server is the leader and can append the library's own entries, such as the entry that opens
-    /// a session, or an empty entry that tests the members' disks. The application's commands need more free space than
-    /// these entries, so `accepts_commands` checks them separately.
+    /// Returns whether this server is the leader and can append the library's own entries, such as
+    /// the entry that opens a session, or an empty entry that tests the members' disks. The
+    /// application's commands need more free space than these entries, so `accepts_commands` checks
+    /// them separately.
     fn accepts_proposals(&self) -> bool {
         let awaits_voters = self.raft.log().membership().awaits_voters;
         self.raft.accepts_proposals() && !awaits_voters && self.has_space_for(Work::Bookkeeping)

@@ -15,8 +15,8 @@ use crate::id::{Index, LogId, MemberId, SessionId, Term};
 use crate::membership::{Key, Membership, Origin};
 use crate::timestamp::Timestamp;
 
-/// The bytes that an entry without commands counts for. It needs no allocation, but the log may have twice the slots that
-/// it uses. Deadlines can fill a log with such entries.
+/// The bytes that an entry without commands counts for. It needs no allocation, but the log may
+/// have twice the slots that it uses. Deadlines can fill a log with such entries.
 pub(crate) const EMPTY_ENTRY_BYTES: usize = 208;
 const _: () = assert!(2 * size_of::<LogEntry>() <= EMPTY_ENTRY_BYTES);
 
@@ -28,7 +28,8 @@ pub(crate) struct HardState {
     pub vote: Option<MemberId>,
 }
 
-/// An entry of the log. It takes one index for each of its commands, and its id names the last of them.
+/// An entry of the log. It takes one index for each of its commands, and its id names the last of
+/// them.
 ///
 /// An entry is never split, so an index in the middle of an entry is never sent, acknowledged,
 /// committed or compacted.
@@ -60,14 +61,15 @@ pub(crate) enum Payload {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct OpenSession {
     pub session: SessionId,
-    /// The current session of the member. If its session is a different one, the entry changes nothing.
+    /// The current session of the member. If its session is a different one, the entry changes
+    /// nothing.
     pub replaces: Option<SessionId>,
     /// The public key that the process uses.
     pub key: Option<Key>,
     /// The `VERSION` of its program.
     pub version: u32,
-    /// The newest version of the protocol that it speaks. A later release can tell from this when all members
-    /// understand a new kind of entry.
+    /// The newest version of the protocol that it speaks. A later release can tell from this when
+    /// all members understand a new kind of entry.
     pub protocol: u8,
 }
 
@@ -97,7 +99,8 @@ impl LogEntry {
 
     /// Returns an entry with the first commands of this batch, unless `count` is 0.
     ///
-    /// Only a restore may put the result into a log, since the logs of a running cluster must match.
+    /// Only a restore may put the result into a log, since the logs of a running cluster must
+    /// match.
     pub(crate) fn beginning(&self, count: usize) -> Option<Self> {
         let Payload::Command(command) = &self.payload else { return None };
         let positions: Vec<usize> = (0..count).collect();
@@ -111,7 +114,8 @@ impl LogEntry {
 
     /// Adds this entry to the terms of the committed log.
     ///
-    /// A restored cluster forgets the entries of its backup. A follower would take their members, addresses and keys.
+    /// A restored cluster forgets the entries of its backup. A follower would take their members,
+    /// addresses and keys.
     pub(crate) fn add_to(&self, terms: &mut Terms) {
         match self.origin() {
             Some(_) => *terms = Terms::only(self.id),
@@ -130,7 +134,8 @@ impl LogEntry {
         !matches!(&self.payload, Payload::Command(command) if command.session.member != member)
     }
 
-    /// Returns about how many bytes the entry takes in memory. The limits of logs, windows and packets count these.
+    /// Returns about how many bytes the entry takes in memory. The limits of logs, windows and
+    /// packets count these.
     pub(crate) fn size(&self) -> usize {
         match &self.payload {
             Payload::Command(command) => command.body.size(),

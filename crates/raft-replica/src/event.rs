@@ -7,27 +7,29 @@ use raft_cluster::Pid;
 use crate::position::LogPosition;
 use crate::status::{Condition, list};
 
-/// Something that happened to a replica. [`Replica::subscribe`](crate::Replica::subscribe) returns a channel
-/// of events.
+/// Something that happened to a replica. [`Replica::subscribe`](crate::Replica::subscribe) returns
+/// a channel of events.
 ///
 /// Each channel holds 1,024 events. If the application does not read it, later events are dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Event {
-    /// The leader has changed to this server id, which may be the replica's own. `None` means that the replica knows of
-    /// no leader.
+    /// The leader has changed to this server id, which may be the replica's own. `None` means that
+    /// the replica knows of no leader.
     Leader(Option<Pid>),
-    /// The voters of the cluster have changed to these servers. A new server is among them once it catches up and
-    /// becomes a voter.
+    /// The voters of the cluster have changed to these servers. A new server is among them once it
+    /// catches up and becomes a voter.
     Members(Vec<Pid>),
     /// This server wrote a snapshot that contains all entries up to this position.
     Snapshot(LogPosition),
     /// This server was far behind, and received a snapshot up to this position from the leader.
     SnapshotReceived(LogPosition),
-    /// A [condition](crate::Status::conditions) began. The server checks five times per second, so a very brief
-    /// condition may cause no event. The condition `stopped` closes the channel instead of causing an event.
+    /// A [condition](crate::Status::conditions) began. The server checks five times per second, so
+    /// a very brief condition may cause no event. The condition `stopped` closes the channel
+    /// instead of causing an event.
     ConditionRaised(Condition),
-    /// A condition ended. If only its details changed, the next event raises it again with the new details.
+    /// A condition ended. If only its details changed, the next event raises it again with the new
+    /// details.
     ConditionCleared(Condition),
 }
 

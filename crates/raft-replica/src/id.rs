@@ -30,7 +30,8 @@ pub(crate) struct SessionId {
     pub nonce: u64,
 }
 
-/// The number of an election, and of the time until the next one (Ongaro's thesis, §3.3). The first term is 1.
+/// The number of an election, and of the time until the next one (Ongaro's thesis, §3.3). The first
+/// term is 1.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct Term(pub u64);
 

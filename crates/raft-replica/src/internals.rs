@@ -18,7 +18,8 @@ const SEGMENT_BYTES: u64 = 4 << 10;
 /// A day in January 2027.
 const WALL_CLOCK: Timestamp = Timestamp(1_800_000_000_000_000);
 
-/// A simulated data directory that a restore has filled. A real one would be too slow, since it takes 16 MiB for its log.
+/// A simulated data directory that a restore has filled. A real one would be too slow, since it
+/// takes 16 MiB for its log.
 #[derive(Debug)]
 pub struct Restored {
     disk: SimulatedDisk,

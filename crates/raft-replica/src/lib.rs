@@ -1,8 +1,9 @@
-//! Replicates the state of a service across several servers with the Raft protocol. You implement one trait, and the
-//! service keeps working as long as a majority of its voting servers does.
+//! Replicates the state of a service across several servers with the Raft protocol. You implement
+//! one trait, and the service keeps working as long as a majority of its voting servers does.
 //!
-//! A [`StateMachine`] is an ordinary struct. Each server keeps a copy, and applies the same commands in the same order.
-//! The library stores the state with `serde`, and its API is blocking, so you need no async runtime.
+//! A [`StateMachine`] is an ordinary struct. Each server keeps a copy, and applies the same
+//! commands in the same order. The library stores the state with `serde`, and its API is blocking,
+//! so you need no async runtime.
 //!
 //! ```
 //! use raft_replica::{Config, Entry, Pid, Replica, StateMachine};
@@ -30,17 +31,19 @@
 //! # Ok::<(), Box<dyn std::error::Error + Send + Sync>>(())
 //! ```
 //!
-//! In a real cluster, each process [loads](Config::load) the same configuration file, but uses its own pid and data
-//! directory. [`propose`](Replica::propose) and [`read`](Replica::read) work on every server, and from any number of
-//! threads.
+//! In a real cluster, each process [loads](Config::load) the same configuration file, but uses its
+//! own pid and data directory. [`propose`](Replica::propose) and [`read`](Replica::read) work on
+//! every server, and from any number of threads.
 //!
-//! [`apply`](StateMachine::apply) must be deterministic, must change nothing but the state, and must not panic. **Never
-//! copy or restore a data directory.** A server that runs on an old copy has forgotten entries and votes that the
-//! others rely on, so the cluster could lose commands that it has already answered. Use a [`backup`] instead.
+//! [`apply`](StateMachine::apply) must be deterministic, must change nothing but the state, and
+//! must not panic. **Never copy or restore a data directory.** A server that runs on an old copy
+//! has forgotten entries and votes that the others rely on, so the cluster could lose commands that
+//! it has already answered. Use a [`backup`] instead.
 //!
 //! # Where to go next
 //!
-//! The book is in the folder `docs/` of the repository. `concepts/guarantees.md` there says what you can rely on.
+//! The book is in the folder `docs/` of the repository. `concepts/guarantees.md` there says what
+//! you can rely on.
 //!
 //! | to | use | page of the book |
 //! |---|---|---|
@@ -52,8 +55,9 @@
 //! | upgrade a running cluster | [`StateMachine::VERSION`] | `writing/changing.md` |
 //! | monitor it | [`Status`], and the features `prometheus` and `tracing` | `operating/monitoring.md` |
 //!
-//! Servers that talk to each other without keys (unauthenticated and unencrypted) need the default feature `zmq`, which
-//! compiles libzmq. Servers with keys use TLS instead, and need only the feature `tls`.
+//! Servers that talk to each other without keys (unauthenticated and unencrypted) need the default
+//! feature `zmq`, which compiles libzmq. Servers with keys use TLS instead, and need only the
+//! feature `tls`.
 //!
 //! The library is tested on Linux, is untested on macOS, and does not build on Windows.
 #![cfg_attr(docsrs, feature(doc_cfg))]

@@ -34,9 +34,9 @@ pub(crate) struct Membership {
     /// Keys that a committed change dropped. They are never accepted again.
     pub revoked: BTreeSet<Key>,
     pub origin: Origin,
-    /// The cluster was restored, and still waits for a majority of the listed voters to be promoted. Commands and
-    /// deadlines wait, since too few disks would store them. Reads wait, since the others may still run the old
-    /// cluster.
+    /// The cluster was restored, and still waits for a majority of the listed voters to be
+    /// promoted. Commands and deadlines wait, since too few disks would store them. Reads wait,
+    /// since the others may still run the old cluster.
     pub awaits_voters: bool,
 }
 
@@ -47,7 +47,8 @@ pub(crate) struct Origin {
     pub index: Index,
     /// The difference between `Entry::index` and the index in the log.
     pub offset: u64,
-    /// The greatest request id that the restore dropped. The first entry raises the floor of the ids to it.
+    /// The greatest request id that the restore dropped. The first entry raises the floor of the
+    /// ids to it.
     pub request_floor: Option<RequestId>,
 }
 
@@ -55,7 +56,8 @@ impl Origin {
     /// Leaves room for every index of a log.
     pub(crate) const MAX_OFFSET: u64 = u64::MAX / 2;
 
-    /// Returns the `Entry::index` of an index in the log. Messages to users name a command by this number.
+    /// Returns the `Entry::index` of an index in the log. Messages to users name a command by this
+    /// number.
     pub(crate) fn entry_index(self, index: Index) -> u64 {
         index.0.saturating_add(self.offset)
     }
@@ -139,8 +141,8 @@ impl Membership {
         values.get(values.len() / 2).copied().unwrap_or_default()
     }
 
-    /// Returns whether `next` adds or removes at most one voter. Then any two quorums of the two memberships
-    /// overlap (Ongaro's thesis, §4.1).
+    /// Returns whether `next` adds or removes at most one voter. Then any two quorums of the two
+    /// memberships overlap (Ongaro's thesis, §4.1).
     pub(crate) fn is_single_change_to(&self, next: &Self) -> bool {
         let added = next.voters().filter(|&id| !self.is_voter(id)).count();
         let removed = self.voters().filter(|&id| !next.is_voter(id)).count();

@@ -4,12 +4,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A position in the log of one cluster, which tells how far a server has got. A later position compares as greater, and
-/// the default one comes before the first entry.
+/// A position in the log of one cluster, which tells how far a server has got. A later position
+/// compares as greater, and the default one comes before the first entry.
 ///
-/// Positions from all servers of a cluster are comparable. For example, a server has applied a command once its
-/// [`applied_position`](crate::Replica::applied_position) reaches the position that the proposing server had when the
-/// response arrived:
+/// Positions from all servers of a cluster are comparable. For example, a server has applied a
+/// command once its [`applied_position`](crate::Replica::applied_position) reaches the position
+/// that the proposing server had when the response arrived:
 ///
 /// ```no_run
 /// # use raft_replica::{Replica, StateMachine};
@@ -22,14 +22,14 @@ use serde::{Deserialize, Serialize};
 /// # }
 /// ```
 ///
-/// A cluster that [starts from a backup](crate::backup::restore) is another cluster, so do not compare its positions with
-/// those of the old one.
+/// A cluster that [starts from a backup](crate::backup::restore) is another cluster, so do not
+/// compare its positions with those of the old one.
 ///
 /// # Not an entry's index
 ///
-/// [`Entry::index`](crate::Entry::index) numbers the entries differently. The two agree in a new cluster, but after a
-/// restore the index is ahead by more than 10<sup>18</sup>. A comparison of the two would pass every test and then fail
-/// in production, so it does not compile:
+/// [`Entry::index`](crate::Entry::index) numbers the entries differently. The two agree in a new
+/// cluster, but after a restore the index is ahead by more than 10<sup>18</sup>. A comparison of
+/// the two would pass every test and then fail in production, so it does not compile:
 ///
 /// ```compile_fail,E0308
 /// # use raft_replica::{Entry, Replica, StateMachine};

@@ -1,7 +1,7 @@
 //! Exports metrics to Prometheus. This module needs the feature `prometheus`.
 //!
-//! [`serve`] starts a small HTTP server for them. An application that already serves metrics of its own
-//! [registers](register) those of the replica:
+//! [`serve`] starts a small HTTP server for them. An application that already serves metrics of its
+//! own [registers](register) those of the replica:
 //!
 //! ```no_run
 //! # use raft_replica::{Replica, StateMachine};
@@ -12,9 +12,9 @@
 //! # }
 //! ```
 //!
-//! The names of the metrics begin with `raft_replica_`. Those of the connections with the other servers begin with
-//! `raft_cluster_`: see [`raft_cluster::prometheus`]. `operating/monitoring.md` in the book lists the
-//! metrics, and provides alert rules.
+//! The names of the metrics begin with `raft_replica_`. Those of the connections with the other
+//! servers begin with `raft_cluster_`: see [`raft_cluster::prometheus`]. `operating/monitoring.md`
+//! in the book lists the metrics, and provides alert rules.
 
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
@@ -34,11 +34,13 @@ use crate::replica::{Replica, Running};
 use crate::runtime::Shared;
 use crate::status::{Condition, ConditionKind, Role, Status};
 
-/// How long a scrape waits for the engine thread. That thread can hang, for example if a `tracing` subscriber blocks.
+/// How long a scrape waits for the engine thread. That thread can hang, for example if a `tracing`
+/// subscriber blocks.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Serves the metrics of a replica and of its connections to Prometheus, at `http://ADDRESS/metrics`, until
-/// the returned [`Endpoint`] is dropped. The path `/live` is for liveness checks, and reports [`Replica::is_live`] at once.
+/// Serves the metrics of a replica and of its connections to Prometheus, at
+/// `http://ADDRESS/metrics`, until the returned [`Endpoint`] is dropped. The path `/live` is for
+/// liveness checks, and reports [`Replica::is_live`] at once.
 ///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
@@ -55,11 +57,11 @@ pub fn serve<M: StateMachine>(
     raft_cluster::prometheus::serve_with_liveness(address, registry, move || shared.is_live())
 }
 
-/// Adds the metrics of a replica and of its connections to a registry. Add one replica per registry: two
-/// would export the same series.
+/// Adds the metrics of a replica and of its connections to a registry. Add one replica per
+/// registry: two would export the same series.
 ///
-/// A scrape never waits for other servers. Instead, the replica asks the members for their state about once per second
-/// from now on, and exports the most recent failure tolerance.
+/// A scrape never waits for other servers. Instead, the replica asks the members for their state
+/// about once per second from now on, and exports the most recent failure tolerance.
 pub fn register<M: StateMachine>(registry: &mut Registry, replica: &Replica<M>) {
     register_running(registry, replica.running());
 }

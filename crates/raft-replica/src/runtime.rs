@@ -1,10 +1,13 @@
 //! The threads of a replica, and the queues between them.
 //!
-//! The engine makes all decisions that safety depends on. The runtime decides only about the work of this process:
+//! The engine makes all decisions that safety depends on. The runtime decides only about the work
+//! of this process:
 //!
-//! - when a batch of commands or reads leaves, and when too many commands wait (`commands`, `reads`).
+//! - when a batch of commands or reads leaves, and when too many commands wait (`commands`,
+//!   `reads`).
 //! - when waiting callers wake up (`changes`).
-//! - which writes share a sync, and whether enough memory is free to check a snapshot (`workers`, `memory`).
+//! - which writes share a sync, and whether enough memory is free to check a snapshot (`workers`,
+//!   `memory`).
 //! - when to measure the failure tolerance for the metrics (`survey`).
 //! - that the server stops when any thread ends.
 //!
@@ -71,7 +74,8 @@ use crate::engine::output::{ApplyJob, JobResult, LogJob, ReadJob, SnapshotJob};
 use crate::machine::Applier;
 use crate::storage::{Directory, Files, LogMaintenance};
 
-/// How long the log thread waits before it retries a write that failed temporarily, for example on a full disk.
+/// How long the log thread waits before it retries a write that failed temporarily, for example on
+/// a full disk.
 pub(crate) const WRITE_RETRY: Duration = Duration::from_millis(500);
 
 /// The running threads of a replica. Dropping this value shuts the threads down.
@@ -113,13 +117,14 @@ impl Threads {
             reader: read_sender,
         };
         let lanes = Arc::clone(network.lanes());
-        // Nothing is ever sent on this channel. The log thread owns the sender, so the channel disconnects when that
-        // thread ends, which tells the maintenance thread to finish too.
+        // Nothing is ever sent on this channel. The log thread owns the sender, so the channel
+        // disconnects when that thread ends, which tells the maintenance thread to finish too.
         let (logging, log_ended) = bounded::<()>(0);
         let engine = EngineThread::new(engine, network, inputs, jobs, applier.progress());
 
-        // The engine thread needs a large stack because a copy of the state passes through it on the way to the
-        // snapshot thread. If the server stops at that moment, the engine drops the copy, which can recurse deeply.
+        // The engine thread needs a large stack because a copy of the state passes through it on
+        // the way to the snapshot thread. If the server stops at that moment, the engine drops the
+        // copy, which can recurse deeply.
         threads.spawn_with(large_stack_thread(), "engine", engine, EngineThread::run)?;
         threads.spawn("log", (log, logging), move |(log, _), shared| {
             write_log(log, &log_jobs, &lanes, shared)
@@ -150,10 +155,11 @@ impl Threads {
         &self.shared
     }
 
-    /// Starts a thread that calls `run` with `state`. The server stops when any of its threads ends.
+    /// Starts a thread that calls `run` with `state`. The server stops when any of its threads
+    /// ends.
     ///
-    /// The thread records why it ended before it drops `state`. Dropping `state` may disconnect channels and so end
-    /// other threads, and by then the original cause must already be recorded.
+    /// The thread records why it ended before it drops `state`. Dropping `state` may disconnect
+    /// channels and so end other threads, and by then the original cause must already be recorded.
     pub(crate) fn spawn<S: Send + 'static>(
         &mut self,
         name: &'static str,
@@ -188,9 +194,9 @@ impl Threads {
 }
 
 impl Drop for Threads {
-    /// Shuts the server down, and waits for all threads to end. Threads that are still blocked after the shutdown
-    /// timeout are left running. Their names are recorded in a `Failure::Blocked`, unless the server has already
-    /// failed for another reason.
+    /// Shuts the server down, and waits for all threads to end. Threads that are still blocked
+    /// after the shutdown timeout are left running. Their names are recorded in a
+    /// `Failure::Blocked`, unless the server has already failed for another reason.
     fn drop(&mut self) {
         self.shared.control.shutdown();
         if !self.running.wait(self.shutdown_timeout) {
@@ -201,8 +207,8 @@ impl Drop for Threads {
     }
 }
 
-/// Blocks until a job arrives. This uses `Select` because a plain `recv` yields the CPU several times before it sleeps,
-/// which takes milliseconds on a busy machine.
+/// Blocks until a job arrives. This uses `Select` because a plain `recv` yields the CPU several
+/// times before it sleeps, which takes milliseconds on a busy machine.
 fn next_job<T>(jobs: &Receiver<T>) -> Result<T, RecvError> {
     let mut select = Select::new();
     select.recv(jobs);
@@ -230,8 +236,9 @@ fn apply_entries(
             shared.commands.blame(command);
         }
         let ApplyResult { report, outcomes } = result?;
-        // Publish the applied index before waking any caller. Otherwise a caller could get its response, or return from
-        // a barrier, and then read an applied index that is older than its own entry.
+        // Publish the applied index before waking any caller. Otherwise a caller could get its
+        // response, or return from a barrier, and then read an applied index that is older than its
+        // own entry.
         if let JobResult::Applied(applied) = &report {
             shared.changes.handle_applied(applied.index);
         }
@@ -272,7 +279,8 @@ fn read_files<F: Files>(reader: &mut ReadWorker<F>, jobs: &Receiver<ReadJob>, sh
     }
 }
 
-/// Runs the log thread. After each write, it sends the packets that had to wait until the write was durable.
+/// Runs the log thread. After each write, it sends the packets that had to wait until the write was
+/// durable.
 fn write_log<F: Files>(
     log: &mut LogWorker<F>,
     jobs: &Receiver<LogJob>,
@@ -290,7 +298,8 @@ fn write_log<F: Files>(
         let begun = Instant::now();
         let Some(LogResult { report, packets }) = log.run()? else { continue };
         for (to, packet) in packets {
-            // The packet may be dropped. That is safe, because the peer repeats a request that gets no response.
+            // The packet may be dropped. That is safe, because the peer repeats a request that gets
+            // no response.
             lanes.send(to, &packet);
         }
         let is_delayed = matches!(report, JobResult::WriteDelayed(_));

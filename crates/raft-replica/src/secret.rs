@@ -8,10 +8,11 @@ use siphasher::sip128::SipHasher24;
 use crate::id::Index;
 use crate::timestamp::Timestamp;
 
-/// The key of a pseudorandom function. The server that bootstraps or restores a cluster generates it.
+/// The key of a pseudorandom function. The server that bootstraps or restores a cluster generates
+/// it.
 ///
-/// It is part of the membership, so it reaches exactly those who receive the log, a snapshot or a backup. The default
-/// belongs to the empty membership before the first entry.
+/// It is part of the membership, so it reaches exactly those who receive the log, a snapshot or a
+/// backup. The default belongs to the empty membership before the first entry.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Secret([u8; 16]);
 
@@ -30,8 +31,8 @@ pub(crate) struct RandomFields {
 }
 
 impl Secret {
-    /// Asks the operating system for a secret. The generator of the engine would not do, since its output is public in
-    /// the ids of the cluster and the sessions.
+    /// Asks the operating system for a secret. The generator of the engine would not do, since its
+    /// output is public in the ids of the cluster and the sessions.
     pub(crate) fn generate() -> io::Result<Self> {
         let mut key = [0; 16];
         getrandom::fill(&mut key)?;
@@ -46,10 +47,11 @@ impl Secret {
         Self(key)
     }
 
-    /// Derives the numbers for one call with SipHash-2-4, whose 128 bits of output suffice for both.
+    /// Derives the numbers for one call with SipHash-2-4, whose 128 bits of output suffice for
+    /// both.
     ///
-    /// The index alone identifies an entry, unless an operator rolls back the disks of all servers. The time keeps the
-    /// numbers from repeating even then.
+    /// The index alone identifies an entry, unless an operator rolls back the disks of all servers.
+    /// The time keeps the numbers from repeating even then.
     pub(crate) fn derive(&self, callback: Callback, index: Index, time: Timestamp) -> RandomFields {
         let mut message = [0; 17];
         message[..8].copy_from_slice(&index.0.to_le_bytes());

@@ -37,21 +37,24 @@ pub struct Status {
     pub applied: LogPosition,
     /// The latest snapshot of this server contains all entries up to this position.
     pub snapshot: LogPosition,
-    /// The [version of the cluster](crate::Entry::version), as far as this server knows. A program with a lower
-    /// [`VERSION`](crate::StateMachine::VERSION) can no longer run in the cluster.
+    /// The [version of the cluster](crate::Entry::version), as far as this server knows. A program
+    /// with a lower [`VERSION`](crate::StateMachine::VERSION) can no longer run in the cluster.
     pub cluster_version: u32,
     /// How many commands of this server are not committed yet.
     pub pending: usize,
     /// The approximate free space on the disk of the data directory in bytes, if its file system
     /// reports it.
     pub free_bytes: Option<u64>,
-    /// The replication progress of the other members. Only a leader tracks it, so on other servers the list is empty.
+    /// The replication progress of the other members. Only a leader tracks it, so on other servers
+    /// the list is empty.
     pub peers: Vec<PeerStatus>,
     /// The committed members, in the order of their pids.
     pub members: Vec<MemberStatus>,
-    /// The servers that the cluster's configuration lists. During a membership change, they can differ from `members`.
+    /// The servers that the cluster's configuration lists. During a membership change, they can
+    /// differ from `members`.
     pub target: Vec<Pid>,
-    /// Everything that an operator may need to know at present, with the most severe conditions first.
+    /// Everything that an operator may need to know at present, with the most severe conditions
+    /// first.
     pub conditions: Vec<Condition>,
 }
 
@@ -79,7 +82,8 @@ pub enum Role {
 pub struct MemberStatus {
     /// The server.
     pub pid: Pid,
-    /// Whether it votes, and so counts towards a majority. A new member is a learner until it catches up.
+    /// Whether it votes, and so counts towards a majority. A new member is a learner until it
+    /// catches up.
     pub voter: bool,
 }
 
@@ -93,7 +97,8 @@ pub struct PeerStatus {
     pub durable: LogPosition,
     /// The time since the server last answered.
     pub since_last_contact: Duration,
-    /// Whether the server needs a snapshot, because the log no longer contains the entries that it lacks.
+    /// Whether the server needs a snapshot, because the log no longer contains the entries that it
+    /// lacks.
     pub needs_snapshot: bool,
 }
 
@@ -174,8 +179,8 @@ pub(crate) fn first_problem(conditions: &[Condition]) -> Option<&Condition> {
 
 /// Names some servers in a message, for example as "servers 1, 2 and 3".
 pub(crate) fn list(pids: &[Pid]) -> String {
-    // The simulation formats every condition that it encounters, so this assertion catches any caller that passes an
-    // empty list.
+    // The simulation formats every condition that it encounters, so this assertion catches any
+    // caller that passes an empty list.
     debug_assert!(!pids.is_empty(), "a message must name at least one server");
     let numbers: Vec<String> = pids.iter().map(Pid::to_string).collect();
     match numbers.as_slice() {

@@ -13,11 +13,12 @@
 //!
 //! `ID` is the id of a member. Files with other names are never touched.
 //!
-//! A *server* is an entry in the configuration, identified by its pid. It takes part in Raft as a *member*, which has
-//! its own random id, vote and log. A member whose files are corrupt may have forgotten a vote or an entry, so it must
-//! never run again. The server then continues as a new member, and makes that switch atomically by replacing the file
-//! `identity`. The old member's files may hold the last copy of an entry. They are therefore kept until the new member
-//! has caught up and has been given the server's configured role.
+//! A *server* is an entry in the configuration, identified by its pid. It takes part in Raft as a
+//! *member*, which has its own random id, vote and log. A member whose files are corrupt may have
+//! forgotten a vote or an entry, so it must never run again. The server then continues as a new
+//! member, and makes that switch atomically by replacing the file `identity`. The old member's
+//! files may hold the last copy of an entry. They are therefore kept until the new member has
+//! caught up and has been given the server's configured role.
 
 mod directory;
 mod error;

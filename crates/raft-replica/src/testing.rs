@@ -1,7 +1,7 @@
 //! Tests a state machine without threads, sockets and disks.
 //!
-//! - A [`Simulation`] applies random commands to several copies of a state machine, and finds the mistakes that make
-//!   them differ. Every state machine should have this test.
+//! - A [`Simulation`] applies random commands to several copies of a state machine, and finds the
+//!   mistakes that make them differ. Every state machine should have this test.
 //! - A [`Cluster`] runs whole servers in virtual time, for scenarios that you write step by step.
 //!
 //! Enable the feature `testing` in your `[dev-dependencies]`.

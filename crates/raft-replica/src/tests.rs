@@ -11,7 +11,8 @@ use harness::seeds::{run_all, setting};
 
 use crate::engine::Settings;
 
-/// Returns settings with which servers take many snapshots, and send one to each follower that is behind.
+/// Returns settings with which servers take many snapshots, and send one to each follower that is
+/// behind.
 fn small_log() -> Settings {
     Settings {
         snapshot_after_bytes: 4_000,

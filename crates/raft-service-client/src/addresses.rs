@@ -1,7 +1,7 @@
 //! Caches the addresses of the servers, and refreshes them in the background.
 //!
-//! An address is removed from the cache only when a later lookup succeeds and no longer lists it. Calls therefore keep
-//! working while the name servers are slow or down.
+//! An address is removed from the cache only when a later lookup succeeds and no longer lists it.
+//! Calls therefore keep working while the name servers are slow or down.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use crate::error::Failure;
 use crate::transport::{LookupResult, Transport};
 use crate::url::Url;
 
-/// How often a name is looked up while the client is in use. The interval is fixed, because the system's resolver does
-/// not reveal the TTL of a DNS record.
+/// How often a name is looked up while the client is in use. The interval is fixed, because the
+/// system's resolver does not reveal the TTL of a DNS record.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How often a name is looked up while attempts fail, since the server may have moved.
@@ -34,14 +34,16 @@ pub(crate) struct AddressCache {
 
 struct Host {
     url: Url,
-    /// The addresses of the host, in the resolver's order of preference. The list is empty until a lookup succeeds.
+    /// The addresses of the host, in the resolver's order of preference. The list is empty until a
+    /// lookup succeeds.
     addresses: Vec<SocketAddr>,
     /// Why the last lookup failed.
     error: Option<String>,
     state: LookupState,
     /// The time at which the last lookup started.
     looked_up: Option<Duration>,
-    /// Whether a request to this host has failed since the last lookup. If so, the next lookup is due sooner.
+    /// Whether a request to this host has failed since the last lookup. If so, the next lookup is
+    /// due sooner.
     has_failed: bool,
 }
 
@@ -51,8 +53,8 @@ enum LookupState {
     Unnecessary,
     Idle,
     Running,
-    /// No thread could be started for the lookup. If all known endpoints fail, `handle_outage` runs the lookup on the
-    /// calling thread.
+    /// No thread could be started for the lookup. If all known endpoints fail, `handle_outage` runs
+    /// the lookup on the calling thread.
     Postponed,
 }
 
@@ -84,17 +86,18 @@ impl AddressCache {
         endpoints
     }
 
-    /// Records that a request to this url has failed. The server may have moved, so the next lookup is due after
-    /// `RETRY_INTERVAL` instead of `REFRESH_INTERVAL`.
+    /// Records that a request to this url has failed. The server may have moved, so the next lookup
+    /// is due after `RETRY_INTERVAL` instead of `REFRESH_INTERVAL`.
     pub(crate) fn handle_failure(&self, url: usize) {
         self.hosts.lock()[url].has_failed = true;
     }
 
-    /// Makes the next lookup of every host due sooner. A call uses this when all known endpoints have failed, or when
-    /// no endpoint is known yet.
+    /// Makes the next lookup of every host due sooner. A call uses this when all known endpoints
+    /// have failed, or when no endpoint is known yet.
     ///
-    /// This also runs, on the calling thread, the lookups for which no background thread could be started. Those
-    /// lookups may block for a long time, but the call has no other way to make progress.
+    /// This also runs, on the calling thread, the lookups for which no background thread could be
+    /// started. Those lookups may block for a long time, but the call has no other way to make
+    /// progress.
     pub(crate) fn handle_outage(&self, transport: &impl Transport) {
         let mut postponed = Vec::new();
         for (index, host) in self.hosts.lock().iter_mut().enumerate() {
@@ -110,7 +113,8 @@ impl AddressCache {
         }
     }
 
-    /// Returns a failure for each url that has no address yet, which explains why its host name is unresolved.
+    /// Returns a failure for each url that has no address yet, which explains why its host name is
+    /// unresolved.
     pub(crate) fn failures(&self) -> Vec<Failure> {
         let hosts = self.hosts.lock();
         hosts.iter().filter(|host| host.addresses.is_empty()).map(Host::failure).collect()

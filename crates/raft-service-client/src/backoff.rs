@@ -14,8 +14,9 @@ impl Backoff {
         Self { next: FIRST_PAUSE, max }
     }
 
-    /// Returns the length of the next pause. The length is randomized between half and all of the current back-off, so
-    /// that clients that failed at the same time do not all retry at the same time.
+    /// Returns the length of the next pause. The length is randomized between half and all of the
+    /// current back-off, so that clients that failed at the same time do not all retry at the same
+    /// time.
     pub(crate) fn next_pause(&mut self) -> Duration {
         let half = self.next / 2;
         self.next = self.max.min(self.next * 2);

@@ -1,6 +1,6 @@
-//! Carries out a call, such as a command or a query, by sending it to one server after another until it succeeds, fails
-//! for good, or times out. Each of these HTTP requests is called an attempt. All input and output goes through a
-//! [`Transport`].
+//! Carries out a call, such as a command or a query, by sending it to one server after another
+//! until it succeeds, fails for good, or times out. Each of these HTTP requests is called an
+//! attempt. All input and output goes through a [`Transport`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
@@ -21,8 +21,8 @@ use crate::timeouts::{self, CallTimer, ResponseTimes};
 use crate::transport::{Attempt, Reply, Request, Success, Timeouts, Timing, Transport};
 use crate::url::Url;
 
-/// The longest pause before a call tries again after all servers have failed. It is short, because the pause can delay
-/// the client's recovery from a failover by this much.
+/// The longest pause before a call tries again after all servers have failed. It is short, because
+/// the pause can delay the client's recovery from a failover by this much.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
 /// For how long a server holds a long poll.
@@ -93,8 +93,9 @@ impl<T: Transport> Caller<T> {
         self.retry(&Request::Query { body }, self.deadline(), |_| {})
     }
 
-    /// Sends a long poll, which the server holds until the digest of the answer differs from `unless`, or until
-    /// `LONG_POLL_WAIT` has passed. This makes a single attempt at one server, and does not retry.
+    /// Sends a long poll, which the server holds until the digest of the answer differs from
+    /// `unless`, or until `LONG_POLL_WAIT` has passed. This makes a single attempt at one server,
+    /// and does not retry.
     pub(crate) fn long_poll(&self, body: &[u8], unless: &str) -> Reply {
         let request = Request::LongPoll { body, unless, wait: LONG_POLL_WAIT };
         let timeouts = timeouts::for_long_poll(&request, LONG_POLL_WAIT, self.timeout);
@@ -134,8 +135,9 @@ impl<T: Transport> Caller<T> {
         reading.estimate(self.transport.now()).map(|time| RequestId::at(UNIX_EPOCH + time))
     }
 
-    /// Sends the request until it succeeds, fails permanently, or the deadline passes. Each round tries every endpoint
-    /// once, and a short pause separates the rounds. `observe` is called with the reply of every attempt.
+    /// Sends the request until it succeeds, fails permanently, or the deadline passes. Each round
+    /// tries every endpoint once, and a short pause separates the rounds. `observe` is called with
+    /// the reply of every attempt.
     fn retry(
         &self,
         request: &Request<'_>,
@@ -155,8 +157,8 @@ impl<T: Transport> Caller<T> {
                     return Err(Error::Untrusted { failures: self.failures(reasons) });
                 }
                 self.addresses.handle_outage(&self.transport);
-                // Pause before the next round. The pause ends early if a DNS lookup finishes, because the lookup may
-                // have found the address of a working server.
+                // Pause before the next round. The pause ends early if a DNS lookup finishes,
+                // because the lookup may have found the address of a working server.
                 self.transport.await_lookup(backoff.next_pause().min(time_left));
                 timer.finish_round();
                 tried.clear();
@@ -179,8 +181,8 @@ impl<T: Transport> Caller<T> {
                     reason
                 }
             };
-            // If the call's deadline cut this attempt short, keep the reason for which an earlier attempt at this
-            // endpoint failed. That reason tells the user more than a timeout does.
+            // If the call's deadline cut this attempt short, keep the reason for which an earlier
+            // attempt at this endpoint failed. That reason tells the user more than a timeout does.
             if self.time_until(deadline).is_some() || !reasons.contains_key(&endpoint) {
                 reasons.insert(endpoint, reason);
             }
@@ -188,13 +190,15 @@ impl<T: Transport> Caller<T> {
         Err(Error::TimedOut { failures: self.failures(reasons) })
     }
 
-    /// Returns whether `endpoints` contains an address for every url. This is false while a host name is still
-    /// unresolved, and a call must not conclude that all servers are untrusted before it has tried that host.
+    /// Returns whether `endpoints` contains an address for every url. This is false while a host
+    /// name is still unresolved, and a call must not conclude that all servers are untrusted before
+    /// it has tried that host.
     fn covers_all_urls(&self, endpoints: &[Endpoint]) -> bool {
         (0..self.urls.len()).all(|url| endpoints.iter().any(|endpoint| endpoint.url == url))
     }
 
-    /// Sends a request to one of the endpoints, and learns from the reply where to send the next one.
+    /// Sends a request to one of the endpoints, and learns from the reply where to send the next
+    /// one.
     fn attempt(
         &self,
         endpoint: Endpoint,
@@ -211,8 +215,9 @@ impl<T: Transport> Caller<T> {
                 if let (Some(time), Timing::Responded(delay)) =
                     (success.cluster_time, attempt.timing)
                 {
-                    // The cluster's time arrived with the headers, and a large body may have taken long to download
-                    // after that. Add the download time, so that the reading is current.
+                    // The cluster's time arrived with the headers, and a large body may have taken
+                    // long to download after that. Add the download time, so that the reading is
+                    // current.
                     let download = now.saturating_sub(started + delay);
                     let received = self.transport.now();
                     let reading = ClockReading { cluster_time: time + download, received };
@@ -244,8 +249,9 @@ impl<T: Transport> Caller<T> {
         failures
     }
 
-    /// Returns the index of this url among the urls that the client was configured with. The client ignores a leader at
-    /// any other url, because every request carries the token, which must not be sent to an unknown host.
+    /// Returns the index of this url among the urls that the client was configured with. The client
+    /// ignores a leader at any other url, because every request carries the token, which must not
+    /// be sent to an unknown host.
     fn index_of(&self, url: &str) -> Option<usize> {
         let url = url.trim_end_matches('/');
         self.urls.iter().position(|known| known.as_str() == url)

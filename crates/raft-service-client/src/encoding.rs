@@ -6,14 +6,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// How deeply the arrays and maps of a response may nest. Decoding is recursive, and must not overflow the stack.
+/// How deeply the arrays and maps of a response may nest. Decoding is recursive, and must not
+/// overflow the stack.
 const MAX_DEPTH: usize = 128;
 
-/// Encodes a value in MessagePack. Fields are encoded by name, so that a later version of the service can add fields.
-/// Like the service, this uses serde's human-readable form, in which a UUID is text.
+/// Encodes a value in MessagePack. Fields are encoded by name, so that a later version of the
+/// service can add fields. Like the service, this uses serde's human-readable form, in which a UUID
+/// is text.
 ///
-/// Fails if the value would decode as a different value. For example, `Some(None)` would decode as `None`. The client
-/// has to check this, because the service sees only the decoded value and cannot notice the change.
+/// Fails if the value would decode as a different value. For example, `Some(None)` would decode as
+/// `None`. The client has to check this, because the service sees only the decoded value and cannot
+/// notice the change.
 pub(crate) fn encode<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>, Error> {
     serialize_unchanged(value).map_err(Error::Encode)
 }
@@ -43,11 +46,13 @@ fn deserialize<T: DeserializeOwned>(body: &[u8]) -> Result<T, rmp_serde::decode:
     T::deserialize(&mut from)
 }
 
-/// Fails if the body nests deeper than `MAX_DEPTH`. This is a separate pass that treats the body as plain arrays and
-/// maps, because the depth limit of `rmp_serde` does not count nested enums when it decodes a typed value.
+/// Fails if the body nests deeper than `MAX_DEPTH`. This is a separate pass that treats the body as
+/// plain arrays and maps, because the depth limit of `rmp_serde` does not count nested enums when
+/// it decodes a typed value.
 fn check_depth(body: &[u8]) -> Result<(), rmp_serde::decode::Error> {
     let mut deserializer = rmp_serde::Deserializer::from_read_ref(body);
-    // `rmp_serde` fails as soon as the depth reaches its limit, so add one to allow exactly `MAX_DEPTH` levels.
+    // `rmp_serde` fails as soon as the depth reaches its limit, so add one to allow exactly
+    // `MAX_DEPTH` levels.
     deserializer.set_max_depth(MAX_DEPTH + 1);
     IgnoredAny::deserialize(&mut deserializer)?;
     Ok(())

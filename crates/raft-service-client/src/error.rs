@@ -6,30 +6,34 @@ use serde::Deserialize;
 
 /// Why a call failed.
 ///
-/// For a command, this is only the cause of the failure. [`ProposeError`](crate::ProposeError) wraps it, and says
-/// whether the command may have been applied.
+/// For a command, this is only the cause of the failure. [`ProposeError`](crate::ProposeError)
+/// wraps it, and says whether the command may have been applied.
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// No server returned a result within the [timeout](crate::Builder::timeout). A later call may succeed.
+    /// No server returned a result within the [timeout](crate::Builder::timeout). A later call may
+    /// succeed.
     #[error("no server has given a result in time{}", list(.failures))]
     #[non_exhaustive]
     TimedOut {
-        /// The last failure at each address that the client tried, and each name that it could not resolve.
+        /// The last failure at each address that the client tried, and each name that it could not
+        /// resolve.
         failures: Vec<Failure>,
     },
-    /// The client refused the certificates of all servers, for example because they expired or name another host.
+    /// The client refused the certificates of all servers, for example because they expired or name
+    /// another host.
     #[error("no server has a certificate that this client accepts{}", list(.failures))]
     #[non_exhaustive]
     Untrusted {
         /// Lists each address, with the reason why its certificate was refused.
         failures: Vec<Failure>,
     },
-    /// The service responded with an error that an immediate retry would not fix, such as a refused command or an
-    /// invalid token.
+    /// The service responded with an error that an immediate retry would not fix, such as a refused
+    /// command or an invalid token.
     #[error(transparent)]
     Service(Problem),
-    /// The command or query cannot be encoded, or would decode as another value, as `Some(None)` does.
+    /// The command or query cannot be encoded, or would decode as another value, as `Some(None)`
+    /// does.
     #[error("cannot encode the request")]
     Encode(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The result is not of the type that the client expects.
@@ -49,8 +53,9 @@ pub struct Problem {
     pub code: String,
     /// A human-readable explanation of the error.
     pub detail: String,
-    // The server's statement on whether this one attempt was applied. The field is private because it could mislead
-    // applications: an earlier attempt of the same command may have been applied even if this one was not.
+    // The server's statement on whether this one attempt was applied. The field is private because
+    // it could mislead applications: an earlier attempt of the same command may have been applied
+    // even if this one was not.
     this_attempt_applied: Option<String>,
 }
 
@@ -72,8 +77,9 @@ impl Problem {
 
     /// Returns whether the same request may soon succeed.
     pub(crate) fn is_transient(&self) -> bool {
-        // `wrong_clock` means that the timestamp in the request id is too far ahead of the cluster's time. That error
-        // is transient, because the id becomes valid once the cluster's time catches up.
+        // `wrong_clock` means that the timestamp in the request id is too far ahead of the
+        // cluster's time. That error is transient, because the id becomes valid once the cluster's
+        // time catches up.
         matches!(self.status, 408 | 429 | 502..=504) || self.is_wrong_clock()
     }
 

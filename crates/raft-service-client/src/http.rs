@@ -1,4 +1,5 @@
-//! Implements `Transport` with the real network and the real clocks. Requests use HTTP/1.1, through `ureq`.
+//! Implements `Transport` with the real network and the real clocks. Requests use HTTP/1.1, through
+//! `ureq`.
 
 mod certificate;
 mod lookups;
@@ -35,21 +36,22 @@ const MAX_ID_MILLIS: u64 = (1 << 48) - 1;
 
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
-/// If a body is larger than this, the client sends the headers first and waits for `100 Continue`. It sends the body
-/// anyway after [`CONTINUE_TIMEOUT`], because a proxy may never send `100 Continue`.
+/// If a body is larger than this, the client sends the headers first and waits for `100 Continue`.
+/// It sends the body anyway after [`CONTINUE_TIMEOUT`], because a proxy may never send
+/// `100 Continue`.
 const MAX_UNANNOUNCED_BYTES: usize = 64 << 10;
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The longest digest that the client accepts from a server. The digest becomes part of the url of the next long poll,
-/// and `ureq` panics if a url is too long.
+/// The longest digest that the client accepts from a server. The digest becomes part of the url of
+/// the next long poll, and `ureq` panics if a url is too long.
 const MAX_DIGEST_BYTES: usize = 256;
 
-/// Once a response has begun to arrive, the client tolerates pauses of at least this length. On a congested link, TCP
-/// may need seconds to retransmit a lost packet.
+/// Once a response has begun to arrive, the client tolerates pauses of at least this length. On a
+/// congested link, TCP may need seconds to retransmit a lost packet.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest timeout that is passed to `ureq`. It adds the timeout to an `Instant`, which would panic on overflow
-/// with a value such as `Duration::MAX`.
+/// The longest timeout that is passed to `ureq`. It adds the timeout to an `Instant`, which would
+/// panic on overflow with a value such as `Duration::MAX`.
 const MAX_TOTAL_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 pub(crate) struct Http {
@@ -59,11 +61,12 @@ pub(crate) struct Http {
     created: Instant,
 }
 
-/// A request body that can be read only once, and that records whether `ureq` has started to read it.
+/// A request body that can be read only once, and that records whether `ureq` has started to read
+/// it.
 ///
-/// This has two purposes. First, `ureq` cannot resend the request by itself, for example after a pooled connection
-/// fails. Second, the client can tell that a request was not sent without having to interpret the error: if `ureq`
-/// never read the body, no server can have received the command.
+/// This has two purposes. First, `ureq` cannot resend the request by itself, for example after a
+/// pooled connection fails. Second, the client can tell that a request was not sent without having
+/// to interpret the error: if `ureq` never read the body, no server can have received the command.
 struct OneShotBody<'a> {
     unread: &'a [u8],
     was_read: bool,
@@ -84,8 +87,8 @@ impl Http {
         body: &mut OneShotBody<'_>,
         timeouts: Timeouts,
     ) -> Result<Response<Body>, ureq::Error> {
-        // Fail early if the system clock is set to a time before 1970, because rustls would panic when it reads the
-        // clock.
+        // Fail early if the system clock is set to a time before 1970, because rustls would panic
+        // when it reads the clock.
         if url.is_https() && self.now().wall < SystemTime::UNIX_EPOCH {
             return Err(ureq::Error::Tls("the local clock is set to a time before 1970"));
         }
@@ -105,9 +108,10 @@ impl Http {
         if let Some(authorization) = &self.authorization {
             post = post.header(AUTHORIZATION, authorization);
         }
-        // Ask the server before uploading a large body. A server that refuses a request because of its headers, such as
-        // a wrong token, closes the connection. The upload would then fail with a write error, and the client would
-        // never see the response that explains the refusal.
+        // Ask the server before uploading a large body. A server that refuses a request because of
+        // its headers, such as a wrong token, closes the connection. The upload would then fail
+        // with a write error, and the client would never see the response that explains the
+        // refusal.
         if body.unread.len() > MAX_UNANNOUNCED_BYTES {
             post = post.header(EXPECT, "100-continue");
         }
@@ -148,8 +152,8 @@ impl Transport for Http {
             _ => Timing::Failed,
         };
         if timing == Timing::TimedOut {
-            // Close the idle connections to this address too. A firewall may have silently dropped all of them, and
-            // trying them one by one would cost a timeout each.
+            // Close the idle connections to this address too. A firewall may have silently dropped
+            // all of them, and trying them one by one would cost a timeout each.
             self.pools.discard(address);
         }
         let reply = if body.was_read {
@@ -200,8 +204,9 @@ fn media_type(request: &Request<'_>) -> &'static str {
     if let Request::NewId = request { JSON } else { MESSAGE_PACK }
 }
 
-/// Reads and classifies a response. A response that does not look like one from the service, such as the error page of
-/// a proxy, becomes `Reply::Lost`, because it does not tell whether the service received the request.
+/// Reads and classifies a response. A response that does not look like one from the service, such
+/// as the error page of a proxy, becomes `Reply::Lost`, because it does not tell whether the
+/// service received the request.
 fn read_reply(request: &Request<'_>, mut response: Response<Body>) -> Result<Reply, ureq::Error> {
     let body = response.body_mut().with_config().limit(MAX_RESPONSE_BYTES).read_to_vec()?;
     let status = response.status();
@@ -215,15 +220,16 @@ fn read_reply(request: &Request<'_>, mut response: Response<Body>) -> Result<Rep
     if is_success {
         let digest = header(&response, ETAG.as_str()).and_then(digest_in);
         let leader = header(&response, "raft-leader").map(str::to_owned);
-        // Ignore a missing or invalid `Raft-Time` header. The client can also get the cluster's time from `/v1/ids`.
+        // Ignore a missing or invalid `Raft-Time` header. The client can also get the cluster's
+        // time from `/v1/ids`.
         let millis = header(&response, "raft-time").and_then(|millis| millis.parse().ok());
         let cluster_time =
             millis.filter(|&millis| millis <= MAX_ID_MILLIS).map(Duration::from_millis);
         return Ok(Reply::Success(Success { body, digest, leader, cluster_time }));
     }
     if content_type == Some(PROBLEM) {
-        // A proxy may send errors with this content type (RFC 9457) too. If the body lacks the service's fields,
-        // parsing fails, and the reply counts as lost.
+        // A proxy may send errors with this content type (RFC 9457) too. If the body lacks the
+        // service's fields, parsing fails, and the reply counts as lost.
         if let Ok(mut problem) = serde_json::from_slice::<Problem>(&body) {
             problem.status = status.as_u16();
             return Ok(Reply::Problem(problem));
@@ -237,8 +243,9 @@ fn header<'a>(response: &'a Response<Body>, name: &str) -> Option<&'a str> {
     response.headers().get(name)?.to_str().ok()
 }
 
-/// Returns the hexadecimal digest in an `ETag` header, or `None` if there is no valid digest. This ignores the prefix
-/// `W/` (RFC 9110, §8.8.3) and suffixes such as `-gzip`, which a proxy adds when it compresses the answer.
+/// Returns the hexadecimal digest in an `ETag` header, or `None` if there is no valid digest. This
+/// ignores the prefix `W/` (RFC 9110, §8.8.3) and suffixes such as `-gzip`, which a proxy adds when
+/// it compresses the answer.
 fn digest_in(tag: &str) -> Option<String> {
     let tag = tag.trim_start_matches("W/").trim_matches('"');
     let digits = tag.split_once('-').map_or(tag, |(digits, _encoding)| digits);

@@ -1,6 +1,8 @@
-//! Calls a service that is built with `raft-service`, and retries through any failover without applying a command twice.
+//! Calls a service that is built with `raft-service`, and retries through any failover without
+//! applying a command twice.
 //!
-//! The client speaks HTTP or HTTPS, with MessagePack. It is blocking, and needs neither libzmq nor an async runtime.
+//! The client speaks HTTP or HTTPS, with MessagePack. It is blocking, and needs neither libzmq nor
+//! an async runtime.
 //!
 //! ```no_run
 //! use serde::{Deserialize, Serialize};
@@ -29,20 +31,22 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! A [`Builder`] takes a token, root certificates and a timeout. If a command fails, its [`ProposeError`] says whether it may
-//! have been applied. `calling/rust.md` in the book shows how to continue from there.
+//! A [`Builder`] takes a token, root certificates and a timeout. If a command fails, its
+//! [`ProposeError`] says whether it may have been applied. `calling/rust.md` in the book shows how
+//! to continue from there.
 //!
 //! # Limits
 //!
-//! - To detect retries, the service remembers the last 262,144 ids, and the latest 32 MiB of their responses. Once it
-//!   has forgotten an id, a command with that id or an older one fails with the code `expired`. Such a command is not
-//!   applied again, but the client cannot find out whether an earlier attempt was applied.
-//! - A proxy between the client and the servers must not retry requests by itself. Otherwise the client could report
-//!   `NotApplied` for the proxy's last attempt, although an earlier one was applied. The client itself follows no
-//!   redirect, and ignores variables such as `HTTP_PROXY`.
+//! - To detect retries, the service remembers the last 262,144 ids, and the latest 32 MiB of their
+//!   responses. Once it has forgotten an id, a command with that id or an older one fails with the
+//!   code `expired`. Such a command is not applied again, but the client cannot find out whether an
+//!   earlier attempt was applied.
+//! - A proxy between the client and the servers must not retry requests by itself. Otherwise the
+//!   client could report `NotApplied` for the proxy's last attempt, although an earlier one was
+//!   applied. The client itself follows no redirect, and ignores variables such as `HTTP_PROXY`.
 //! - A response may be up to 256 MiB long, and may nest 128 levels deep.
-//! - With `https`, the local clock must be within the validity of the server's certificate. The key exchange is not
-//!   post-quantum.
+//! - With `https`, the local clock must be within the validity of the server's certificate. The key
+//!   exchange is not post-quantum.
 #![cfg_attr(not(test), warn(
     // A library returns errors, and the terminal belongs to the application.
     clippy::unwrap_used,

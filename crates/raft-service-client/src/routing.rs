@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use crate::addresses::Endpoint;
 
-/// After an attempt at an endpoint has failed, the client ignores responses that name this endpoint as the leader for
-/// this long.
+/// After an attempt at an endpoint has failed, the client ignores responses that name this endpoint
+/// as the leader for this long.
 ///
-/// The other servers may be able to reach the leader while this client cannot. If the client kept following their
-/// hints, every call would first waste a timeout on the leader.
+/// The other servers may be able to reach the leader while this client cannot. If the client kept
+/// following their hints, every call would first waste a timeout on the leader.
 const DISTRUST: Duration = Duration::from_secs(10);
 
 /// The state of the endpoints, as observed by all calls of a client.
@@ -25,15 +25,17 @@ impl Routing {
         let untried = endpoints.iter().copied().filter(|endpoint| !tried.contains(endpoint));
         untried.min_by_key(|endpoint| {
             let is_preferred = self.preferred == Some(*endpoint);
-            // Prefer urls at which fewer addresses have failed in this round. Two addresses of one host name often
-            // belong to the same server, such as its IPv4 and IPv6 addresses, so they are likely to fail together.
+            // Prefer urls at which fewer addresses have failed in this round. Two addresses of one
+            // host name often belong to the same server, such as its IPv4 and IPv6 addresses, so
+            // they are likely to fail together.
             let failures_at_url = tried.iter().filter(|other| other.url == endpoint.url).count();
             (!is_preferred, failures_at_url, self.last_failure(*endpoint))
         })
     }
 
-    /// Chooses the endpoint that the next call tries first. This is the leader that the response named, unless the
-    /// leader has failed recently or is unknown. In those cases it is the endpoint that has just responded.
+    /// Chooses the endpoint that the next call tries first. This is the leader that the response
+    /// named, unless the leader has failed recently or is unknown. In those cases it is the
+    /// endpoint that has just responded.
     pub(crate) fn handle_success(
         &mut self,
         endpoint: Endpoint,
@@ -61,8 +63,8 @@ impl Routing {
         }
     }
 
-    /// Returns the endpoint of this url that has gone longest without a failure. Returns `None` if all endpoints of the
-    /// url have failed within the last `DISTRUST`.
+    /// Returns the endpoint of this url that has gone longest without a failure. Returns `None` if
+    /// all endpoints of the url have failed within the last `DISTRUST`.
     fn trusted_endpoint(
         &self,
         url: usize,

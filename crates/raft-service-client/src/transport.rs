@@ -8,8 +8,8 @@ use crate::RequestId;
 use crate::error::Problem;
 use crate::url::Url;
 
-/// Gives the client access to the network and the clocks. `Http` is the real implementation, and the tests have one
-/// that runs in virtual time.
+/// Gives the client access to the network and the clocks. `Http` is the real implementation, and
+/// the tests have one that runs in virtual time.
 pub(crate) trait Transport {
     /// Sends the request to one address of the url, at most once.
     fn send(
@@ -45,13 +45,14 @@ pub(crate) struct FinishedLookup {
     pub result: LookupResult,
 }
 
-/// The timeouts of one attempt. As long as a transfer keeps making progress, only `total` can end it.
+/// The timeouts of one attempt. As long as a transfer keeps making progress, only `total` can end
+/// it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timeouts {
     /// The time allowed for opening a new connection, including the TLS handshake.
     pub connect: Duration,
-    /// The time allowed between the end of the upload and the start of the response. It also limits each pause during
-    /// the upload.
+    /// The time allowed between the end of the upload and the start of the response. It also limits
+    /// each pause during the upload.
     pub response: Duration,
     pub total: Duration,
 }
@@ -59,7 +60,8 @@ pub(crate) struct Timeouts {
 /// A reading of both local clocks.
 #[derive(Clone, Copy)]
 pub(crate) struct Now {
-    /// The time since an arbitrary start. It never jumps, but it may stand still while the machine is suspended.
+    /// The time since an arbitrary start. It never jumps, but it may stand still while the machine
+    /// is suspended.
     pub monotonic: Duration,
     /// The time of day. It may be wrong, and it may jump.
     pub wall: SystemTime,
@@ -76,7 +78,8 @@ pub(crate) enum Request<'a> {
     Query {
         body: &'a [u8],
     },
-    /// A query that the server holds until the digest of the answer differs from `unless`, or until `wait` has passed.
+    /// A query that the server holds until the digest of the answer differs from `unless`, or until
+    /// `wait` has passed.
     LongPoll {
         body: &'a [u8],
         unless: &'a str,
@@ -106,8 +109,8 @@ pub(crate) enum Timing {
     ConnectTimedOut,
     /// A timeout other than the connect timeout expired.
     TimedOut,
-    /// The attempt failed without a timeout, for example because the connection was refused. Such a failure says
-    /// nothing about how long responses take.
+    /// The attempt failed without a timeout, for example because the connection was refused. Such a
+    /// failure says nothing about how long responses take.
     Failed,
 }
 
@@ -120,7 +123,8 @@ pub(crate) enum Reply {
     NotSent(String),
     /// The body never left this process, because the client refused the server's certificate.
     Untrusted(String),
-    /// The request may have arrived, but no response came from the service. A proxy may have responded instead.
+    /// The request may have arrived, but no response came from the service. A proxy may have
+    /// responded instead.
     Lost(String),
 }
 

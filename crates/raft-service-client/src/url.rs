@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use ureq::http::Uri;
 
-/// The maximum length of a server's url. `ureq` panics if a url is too long, so this limit leaves space for the path
-/// and the parameters that each request appends.
+/// The maximum length of a server's url. `ureq` panics if a url is too long, so this limit leaves
+/// space for the path and the parameters that each request appends.
 const MAX_BYTES: usize = 2048;
 
 #[derive(Clone, Debug)]
@@ -31,8 +31,8 @@ impl Url {
             _ => return None,
         };
         let authority = uri.authority()?;
-        // Parse the port here, because `Uri` treats an invalid port like a missing one. A typo in the port would
-        // otherwise make the client send its token to the default port.
+        // Parse the port here, because `Uri` treats an invalid port like a missing one. A typo in
+        // the port would otherwise make the client send its token to the default port.
         let port = match authority.as_str().strip_prefix(authority.host())? {
             "" if is_https => 443,
             "" => 80,

@@ -1,8 +1,8 @@
 //! Follows the answer to one query with long polls.
 //!
-//! A watch never yields an older state after a newer one. This is because each request is linearizable, and is sent
-//! only after the previous request has ended. If an attempt times out and its response arrives late, that response is
-//! never read.
+//! A watch never yields an older state after a newer one. This is because each request is
+//! linearizable, and is sent only after the previous request has ended. If an attempt times out and
+//! its response arrives late, that response is never read.
 
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use crate::encoding::{decode, encode};
 use crate::error::Error;
 use crate::transport::{Reply, Success, Transport};
 
-/// While long polls fail, for example because the server has too many watchers, the watch falls back to plain queries.
-/// This is the longest pause between two of those queries.
+/// While long polls fail, for example because the server has too many watchers, the watch falls
+/// back to plain queries. This is the longest pause between two of those queries.
 const MAX_PAUSE: Duration = Duration::from_secs(5);
 
 pub(crate) enum Watcher {
@@ -28,7 +28,8 @@ pub(crate) enum Watcher {
 
 pub(crate) struct Running {
     body: Vec<u8>,
-    /// The digest of the last answer that the watch yielded. It is `None` at the start and after a timeout.
+    /// The digest of the last answer that the watch yielded. It is `None` at the start and after a
+    /// timeout.
     digest: Option<String>,
     backoff: Backoff,
 }
@@ -53,8 +54,8 @@ impl Watcher {
             Self::Ended => return None,
         };
         let item = running.next_answer(caller);
-        // Keep watching only after an answer or a timeout. Any other error ends the watch, because the error would
-        // recur at once, and the application's loop over the watch would spin.
+        // Keep watching only after an answer or a timeout. Any other error ends the watch, because
+        // the error would recur at once, and the application's loop over the watch would spin.
         if matches!(item, Ok(_) | Err(Error::TimedOut { .. })) {
             *self = Self::Running(running);
         }
@@ -67,9 +68,9 @@ impl Running {
         &mut self,
         caller: &Caller<impl Transport>,
     ) -> Result<A, Error> {
-        // Take the digest out, so that it stays `None` if this call fails. The next call then sends a plain query and
-        // yields the current answer even if it is unchanged, which shows the application that the service is available
-        // again.
+        // Take the digest out, so that it stays `None` if this call fails. The next call then sends
+        // a plain query and yields the current answer even if it is unchanged, which shows the
+        // application that the service is available again.
         let success = match self.digest.take() {
             Some(digest) => self.await_change(caller, &digest)?,
             None => caller.query(&self.body)?,
@@ -91,9 +92,10 @@ impl Running {
                 self.backoff.reset();
                 success
             } else {
-                // The long poll failed, so fall back to a plain query. Another long poll would be a poor way to find a
-                // working server, because a server with no change to report is as silent as a frozen one. A plain query
-                // either finds a working server within the timeout, or reports why none works.
+                // The long poll failed, so fall back to a plain query. Another long poll would be a
+                // poor way to find a working server, because a server with no change to report is
+                // as silent as a frozen one. A plain query either finds a working server within the
+                // timeout, or reports why none works.
                 caller.sleep(self.backoff.next_pause());
                 caller.query(&self.body)?
             };

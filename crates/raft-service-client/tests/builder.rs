@@ -1,4 +1,5 @@
-//! Tests the errors of the builder. The tests of `raft-service` call this client, along with those for other languages.
+//! Tests the errors of the builder. The tests of `raft-service` call this client, along with those
+//! for other languages.
 
 use std::time::Duration;
 

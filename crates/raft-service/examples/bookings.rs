@@ -71,7 +71,8 @@ impl StateMachine for Inventory {
             Command::Book { item, customer } => {
                 let item = self.items.get_mut(&item).ok_or(Refusal::SoldOut)?;
                 item.stock = item.stock.checked_sub(1).ok_or(Refusal::SoldOut)?;
-                // The index is unique. It is a string, since JavaScript and jq round numbers above 2^53.
+                // The index is unique. It is a string, since JavaScript and jq round numbers above
+                // 2^53.
                 let booking = entry.index.to_string();
                 item.bookings.insert(booking.clone(), customer);
                 Ok(Receipt::Booked { booking, stock: item.stock })

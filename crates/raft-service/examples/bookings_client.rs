@@ -1,4 +1,5 @@
-//! A client of the booking service. It adds two seats, tries to book three, and then watches the stock.
+//! A client of the booking service. It adds two seats, tries to book three, and then watches the
+//! stock.
 //!
 //! ```sh
 //! cargo run -p raft-service --example bookings -- --local 3
@@ -12,7 +13,8 @@ use std::error::Error;
 
 use serde::{Deserialize, Serialize};
 
-// A client needs only the variants that it uses. A larger project shares these types with the service in a crate.
+// A client needs only the variants that it uses. A larger project shares these types with the
+// service in a crate.
 #[derive(Serialize, Deserialize)]
 enum Command {
     Restock { item: String, count: u32 },

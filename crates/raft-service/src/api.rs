@@ -71,16 +71,18 @@ const RAFT_TIME: HeaderName = HeaderName::from_static("raft-time");
 ///
 /// # What your server must do
 ///
-/// The API bounds the memory and the time of the requests that reach it, but it does not see the connections.
-/// [`Server::run_with`](crate::Server::run_with) takes care of those, and also serves routes of your own. `axum::serve`
-/// does not protect the connections, so put it behind a proxy such as nginx, or do the following yourself:
+/// The API bounds the memory and the time of the requests that reach it, but it does not see the
+/// connections. [`Server::run_with`](crate::Server::run_with) takes care of those, and also serves
+/// routes of your own. `axum::serve` does not protect the connections, so put it behind a proxy
+/// such as nginx, or do the following yourself:
 ///
 /// - Add TLS, and limit the number of connections. Each of them can hold a body of 1 MiB for 90 s.
 /// - Limit the size of the headers, and the time for sending them.
 /// - Close connections whose clients stop reading.
-/// - Add `Connection: close` to each response that leaves the body of its request unread, including those of your own
-///   routes and of your fallback. Otherwise hyper keeps accepting pipelined requests while earlier responses are still
-///   unsent, and a single client that never reads can fill the memory. The routes of the API do this by themselves.
+/// - Add `Connection: close` to each response that leaves the body of its request unread, including
+///   those of your own routes and of your fallback. Otherwise hyper keeps accepting pipelined
+///   requests while earlier responses are still unsent, and a single client that never reads can
+///   fill the memory. The routes of the API do this by themselves.
 /// - Call [`drain`](Self::drain) and [`stop`](Self::stop) before you shut down.
 #[derive(Clone)]
 pub struct Api {
@@ -105,21 +107,24 @@ struct Shared {
     openapi: Option<Bytes>,
 }
 
-/// Serves one path of an API. It keeps the metrics of that path at hand, so that a request does not have to look them
-/// up by their labels.
+/// Serves one path of an API. It keeps the metrics of that path at hand, so that a request does not
+/// have to look them up by their labels.
 struct Route {
     api: Api,
     endpoint: Endpoint,
     successes: Counter,
-    /// The latency histogram. It exists only for the paths in `Endpoint::CALLS`: commands, queries and ids.
+    /// The latency histogram. It exists only for the paths in `Endpoint::CALLS`: commands, queries
+    /// and ids.
     latency_seconds: Option<Histogram>,
 }
 
 impl Api {
-    /// Starts the threads that run your code for the requests. They end once the API and its routers are dropped.
+    /// Starts the threads that run your code for the requests. They end once the API and its
+    /// routers are dropped.
     ///
-    /// `config` supplies each server's `public_url`, which the API uses to tell clients where the leader is, in the
-    /// header `Raft-Leader`. Web pages that are served from the origin of any `public_url` may call the API.
+    /// `config` supplies each server's `public_url`, which the API uses to tell clients where the
+    /// leader is, in the header `Raft-Leader`. Web pages that are served from the origin of any
+    /// `public_url` may call the API.
     ///
     /// # Errors
     ///
@@ -148,8 +153,8 @@ impl Api {
         Ok(Self { shared: Arc::new(shared), access: Arc::new(access) })
     }
 
-    /// Returns the routes `/v1/command`, `/v1/query`, `/v1/ids`, `/ready`, `/live` and `/metrics`. They need a tokio
-    /// runtime with timers.
+    /// Returns the routes `/v1/command`, `/v1/query`, `/v1/ids`, `/ready`, `/live` and `/metrics`.
+    /// They need a tokio runtime with timers.
     pub fn router(&self) -> Router {
         let router = self.routes(&Endpoint::CALLS).merge(self.routes(&Endpoint::MONITORING));
         match self.shared.openapi {
@@ -158,27 +163,30 @@ impl Api {
         }
     }
 
-    /// Asks the clients to move to other servers, and keeps serving them. From now on, `/ready` fails and each response
-    /// closes its connection. Call this a few seconds before you stop listening, so that load balancers can notice it.
-    /// It also [announces the shutdown](raft_replica::Replica::announce_shutdown) to the other servers.
+    /// Asks the clients to move to other servers, and keeps serving them. From now on, `/ready`
+    /// fails and each response closes its connection. Call this a few seconds before you stop
+    /// listening, so that load balancers can notice it. It also [announces the
+    /// shutdown](raft_replica::Replica::announce_shutdown) to the other servers.
     pub fn drain(&self) {
         self.shared.handlers.begin_drain();
     }
 
-    /// Works like [`drain`](Self::drain), and also ends all present and later watches with the status 503. Call this
-    /// when you stop listening, because a graceful shutdown would otherwise wait until every watch has timed out.
+    /// Works like [`drain`](Self::drain), and also ends all present and later watches with the
+    /// status 503. Call this when you stop listening, because a graceful shutdown would otherwise
+    /// wait until every watch has timed out.
     pub fn stop(&self) {
         self.drain();
         self.shared.handlers.stop.request();
     }
 
-    /// Returns the route for `/`, and a fallback that answers unknown paths with 404. The server uses them only if the
-    /// program adds no routes of its own.
+    /// Returns the route for `/`, and a fallback that answers unknown paths with 404. The server
+    /// uses them only if the program adds no routes of its own.
     pub(crate) fn remaining_routes(&self) -> Router {
         self.routes(&[Endpoint::Root]).fallback(not_found)
     }
 
-    /// Returns the routes for the separate monitoring port: the health checks and the metrics. They require no token.
+    /// Returns the routes for the separate monitoring port: the health checks and the metrics. They
+    /// require no token.
     pub(crate) fn monitoring_router(&self) -> Router {
         let open = Self { shared: Arc::clone(&self.shared), access: Arc::new(Access::Anyone) };
         open.routes(&Endpoint::MONITORING).merge(open.routes(&[Endpoint::Root]))
@@ -224,8 +232,8 @@ impl Route {
         let Shared { handlers, public_urls, origins, metrics, log, .. } = &*self.api.shared;
         let endpoint = self.endpoint;
         let mut line = log.begin(endpoint, &request);
-        // Watches are left out of the latency histogram. They wait on purpose, so their long durations would hide the
-        // latency of the plain queries.
+        // Watches are left out of the latency histogram. They wait on purpose, so their long
+        // durations would hide the latency of the plain queries.
         let is_watch = matches!(request::watch(request.uri()), Ok(Some(_)));
         let origin = origins.find(request.headers());
         let is_call = Endpoint::CALLS.contains(&endpoint);
@@ -262,11 +270,12 @@ impl Route {
                 .headers_mut()
                 .insert(RAFT_TIME, response::unix_millis(handlers.cluster_time()));
         }
-        // Close the connection if the client should move to another server. A client behind a load balancer can reach
-        // another server only by opening a new connection.
+        // Close the connection if the client should move to another server. A client behind a load
+        // balancer can reach another server only by opening a new connection.
         let should_move = failure == Some(Code::Unavailable) || handlers.drain.is_requested();
-        // Also close the connection if the request body was not read to its end, because the connection cannot be
-        // reused in that case. The header warns a proxy not to send its next request on this connection.
+        // Also close the connection if the request body was not read to its end, because the
+        // connection cannot be reused in that case. The header warns a proxy not to send its next
+        // request on this connection.
         let has_unread_body = !request.body().is_end_stream();
         if should_move || has_unread_body {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));

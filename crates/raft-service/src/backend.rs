@@ -1,4 +1,5 @@
-//! Hides the user's types behind a trait object, so that the HTTP layer does not have to be generic.
+//! Hides the user's types behind a trait object, so that the HTTP layer does not have to be
+//! generic.
 
 use std::future::poll_fn;
 use std::panic::{self, AssertUnwindSafe};
@@ -22,12 +23,13 @@ use crate::failure::{Applied, Code, Failure};
 use crate::format::{Format, RequestBody, unencodable};
 use crate::service::Service;
 
-/// A replica that takes its commands and queries as encoded bytes, and returns encoded results. The methods catch
-/// panics in the user's code, and return them as failures.
+/// A replica that takes its commands and queries as encoded bytes, and returns encoded results. The
+/// methods catch panics in the user's code, and return them as failures.
 ///
-/// Some calls may block, so they must not run on a thread of the async runtime. These are [`ready`](Self::ready),
-/// `shutdown`, and all calls that run the user's code: [`submit`](Self::submit), polling the future that `submit`
-/// returns, and the methods that take a query.
+/// Some calls may block, so they must not run on a thread of the async runtime. These are
+/// [`ready`](Self::ready), `shutdown`, and all calls that run the user's code:
+/// [`submit`](Self::submit), polling the future that `submit` returns, and the methods that take a
+/// query.
 pub(crate) trait Backend: Send + Sync {
     /// Decodes, checks and proposes a command.
     fn submit(
@@ -37,14 +39,16 @@ pub(crate) trait Backend: Send + Sync {
         command: &RequestBody,
     ) -> Result<Submitted, Failure>;
 
-    /// Checks that a caller may ask a query. This is separate from `evaluate`, because a query that many clients watch
-    /// is evaluated once for all of them, whereas each client must be authorized individually.
+    /// Checks that a caller may ask a query. This is separate from `evaluate`, because a query that
+    /// many clients watch is evaluated once for all of them, whereas each client must be authorized
+    /// individually.
     fn authorize(&self, caller: &Caller, query: &RequestBody) -> Result<(), Failure>;
 
     /// Answers a query from this server's local state, without checking permissions.
     fn evaluate(&self, query: &RequestBody) -> Result<Evaluation, Failure>;
 
-    /// Combines `authorize` and `evaluate` for a query that is not a watch, so that the query is decoded only once.
+    /// Combines `authorize` and `evaluate` for a query that is not a watch, so that the query is
+    /// decoded only once.
     fn answer(&self, caller: &Caller, query: &RequestBody) -> Result<Evaluation, Failure>;
 
     fn ready(&self) -> Result<(), CheckError>;
@@ -57,8 +61,8 @@ pub(crate) trait Backend: Send + Sync {
 
     fn changed_since(&self, position: LogPosition) -> PendingRead;
 
-    /// Returns this server's estimate of the cluster's time. The estimate may be far behind, unless a command or a read
-    /// barrier has just completed on this server.
+    /// Returns this server's estimate of the cluster's time. The estimate may be far behind, unless
+    /// a command or a read barrier has just completed on this server.
     fn cluster_time(&self) -> SystemTime;
 
     fn subscribe(&self) -> Receiver<Event>;
@@ -70,7 +74,8 @@ pub(crate) trait Backend: Send + Sync {
     fn shutdown(&self) -> ExitReport;
 }
 
-/// A future that resolves to the response to a command. The response is encoded in the same format as the command.
+/// A future that resolves to the response to a command. The response is encoded in the same format
+/// as the command.
 pub(crate) type Submitted =
     Pin<Box<dyn Future<Output = Result<Committed<Vec<u8>>, Failure>> + Send>>;
 
@@ -78,8 +83,8 @@ pub(crate) type Submitted =
 #[derive(Debug)]
 pub(crate) struct Committed<T> {
     pub response: T,
-    /// The log index of the command. It is `None` if this server did not apply the command itself, but found the
-    /// response in a snapshot.
+    /// The log index of the command. It is `None` if this server did not apply the command itself,
+    /// but found the response in a snapshot.
     pub index: Option<u64>,
 }
 
@@ -90,16 +95,16 @@ pub(crate) struct Evaluation {
     pub bytes: Vec<u8>,
 }
 
-/// Identifies the request that submitted a command, for the error message in case `apply` fails. The server must
-/// remember this itself, because the Raft log does not record callers.
+/// Identifies the request that submitted a command, for the error message in case `apply` fails.
+/// The server must remember this itself, because the Raft log does not record callers.
 struct Origin {
     caller: Caller,
     id: Option<RequestId>,
 }
 
 impl Origin {
-    /// Logs who sent the command at which `apply` failed and stopped the server, so that the operator can revoke that
-    /// caller's token.
+    /// Logs who sent the command at which `apply` failed and stopped the server, so that the
+    /// operator can revoke that caller's token.
     fn log_failure(&self, index: u64) {
         tracing::error!(
             caller = self.caller.name(),
@@ -210,8 +215,9 @@ fn encode_response<R: Serialize + DeserializeOwned>(
     origin: Origin,
 ) -> impl Future<Output = Result<Committed<Vec<u8>>, Failure>> + Send {
     poll_fn(move |cx| {
-        // Both polling `pending`, which decodes the response, and encoding the response run the user's code. That code
-        // only runs once a response exists, so any failure in it is reported below as `Applied::Yes`.
+        // Both polling `pending`, which decodes the response, and encoding the response run the
+        // user's code. That code only runs once a response exists, so any failure in it is reported
+        // below as `Applied::Yes`.
         let step = catch_panic(|| match Pin::new(&mut pending).poll(cx) {
             Poll::Pending => Ok(Poll::Pending),
             Poll::Ready(Err(error)) => {
@@ -239,8 +245,8 @@ fn encode_answer(answer: &impl Serialize, format: Format) -> Result<Evaluation, 
     Ok(Evaluation { digest, bytes })
 }
 
-/// Runs the user's code, and converts a panic into a `Failure`. The server can safely continue after the panic, because
-/// none of the code that is passed here can modify the replicated state.
+/// Runs the user's code, and converts a panic into a `Failure`. The server can safely continue
+/// after the panic, because none of the code that is passed here can modify the replicated state.
 fn catch_panic<T>(run: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     panic::catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|_| {
         Err(Failure::new(

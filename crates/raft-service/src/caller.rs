@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 /// The sender of a request, as its token identifies it.
 ///
-/// A line `TOKEN name=NAME` in the file of tokens gives a caller a name. `apply` and `query` never see the caller.
-/// Instead, put the name of the acting user into each command and query, and let the server that receives the request
-/// check that the caller may act under that name:
+/// A line `TOKEN name=NAME` in the file of tokens gives a caller a name. `apply` and `query` never
+/// see the caller. Instead, put the name of the acting user into each command and query, and let
+/// the server that receives the request check that the caller may act under that name:
 ///
 /// ```
 /// use raft_service::Caller;
@@ -53,13 +53,14 @@ impl Caller {
 
     /// Returns whether the caller's token has this name.
     ///
-    /// This is always false for a token without a name. If the server runs without tokens, as with `--local`, every caller may
-    /// act as anyone.
+    /// This is always false for a token without a name. If the server runs without tokens, as with
+    /// `--local`, every caller may act as anyone.
     pub fn may_act_as(&self, name: &str) -> bool {
         self.0 == Identity::Anyone || self.name() == Some(name)
     }
 
-    /// Returns the name of the caller's token. Returns `None` if the token is unnamed, or if the server uses no tokens.
+    /// Returns the name of the caller's token. Returns `None` if the token is unnamed, or if the
+    /// server uses no tokens.
     pub fn name(&self) -> Option<&str> {
         match &self.0 {
             Identity::Named(name) => Some(name),

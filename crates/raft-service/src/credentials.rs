@@ -1,5 +1,5 @@
-//! Reloads the certificate and the tokens when their files change, and reports problems with them in the metrics and
-//! the log.
+//! Reloads the certificate and the tokens when their files change, and reports problems with them
+//! in the metrics and the log.
 
 use raft_process::{Reloader, Source, Trigger, Watcher};
 use rustls::pki_types::UnixTime;
@@ -13,8 +13,8 @@ use crate::metrics::Metrics;
 pub(crate) struct Credentials {
     certificate: Option<Watcher<CertificateFiles>>,
     tokens: Option<TokenWatcher>,
-    /// The reason why the current certificate is invalid, or `None` if it is valid. It is stored so that the same
-    /// reason is not logged again at every check.
+    /// The reason why the current certificate is invalid, or `None` if it is valid. It is stored so
+    /// that the same reason is not logged again at every check.
     invalidity: Option<String>,
 }
 
@@ -28,8 +28,8 @@ impl Credentials {
         Self { certificate, tokens, invalidity: None }
     }
 
-    /// Starts a thread that reloads the files when they change. The thread runs until the returned `Reloader` is
-    /// dropped.
+    /// Starts a thread that reloads the files when they change. The thread runs until the returned
+    /// `Reloader` is dropped.
     pub(crate) fn follow(mut self, metrics: Metrics) -> Result<Reloader, Error> {
         self.report(&metrics);
         let reloader = Reloader::start(move |trigger| {

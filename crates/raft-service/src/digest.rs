@@ -1,5 +1,5 @@
-//! Hashes the answer to a query. Clients receive this digest as the `ETag`, and a watch compares digests to detect that
-//! the answer has changed.
+//! Hashes the answer to a query. Clients receive this digest as the `ETag`, and a watch compares
+//! digests to detect that the answer has changed.
 
 use std::fmt;
 
@@ -7,15 +7,15 @@ use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// A hash of a value that does not depend on the order of map entries. Each server iterates over a `HashMap` in a
-/// different order, but all servers must compute the same digest.
+/// A hash of a value that does not depend on the order of map entries. Each server iterates over a
+/// `HashMap` in a different order, but all servers must compute the same digest.
 ///
 /// The hash is only meant to detect changes, and is not cryptographic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Digest(u128);
 
-/// The type of a hashed value. It seeds the hash, so that values of different types get different digests even if their
-/// bytes are equal, such as an empty string and an empty sequence.
+/// The type of a hashed value. It seeds the hash, so that values of different types get different
+/// digests even if their bytes are equal, such as an empty string and an empty sequence.
 #[derive(Clone, Copy)]
 enum Kind {
     Nil,
@@ -30,8 +30,8 @@ enum Kind {
 }
 
 impl Digest {
-    /// Returns the digest of a value that is encoded as MessagePack. The digest is not computed from JSON, because
-    /// decoding JSON does not preserve every number exactly.
+    /// Returns the digest of a value that is encoded as MessagePack. The digest is not computed
+    /// from JSON, because decoding JSON does not preserve every number exactly.
     pub(crate) fn of_message_pack(bytes: &[u8]) -> Result<Self, rmp_serde::decode::Error> {
         rmp_serde::from_slice(bytes)
     }

@@ -6,8 +6,8 @@ use axum::http::StatusCode;
 use raft_replica::ProposeError;
 use serde::Serialize;
 
-/// The maximum length of `Failure::detail`, in characters. A limit is needed because a decoder's error message may
-/// quote a large part of the request.
+/// The maximum length of `Failure::detail`, in characters. A limit is needed because a decoder's
+/// error message may quote a large part of the request.
 const MAX_DETAIL: usize = 512;
 
 /// Why a request failed.
@@ -18,7 +18,8 @@ pub(crate) struct Failure {
     pub applied: Applied,
 }
 
-/// The kind of a failure. Client programs depend on the name and the HTTP status of each code, so neither may change.
+/// The kind of a failure. Client programs depend on the name and the HTTP status of each code, so
+/// neither may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Code {
     Malformed,
@@ -42,8 +43,8 @@ pub(crate) enum Code {
     NoSpace,
 }
 
-/// Whether the failed request caused its command to be applied. If the request was a retry, an earlier attempt may have
-/// applied the command even if the value is `No`.
+/// Whether the failed request caused its command to be applied. If the request was a retry, an
+/// earlier attempt may have applied the command even if the value is `No`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Applied {
@@ -53,7 +54,8 @@ pub(crate) enum Applied {
 }
 
 impl Failure {
-    /// Creates a failure that tells the client that no command was applied. Use the method `applied` to override that.
+    /// Creates a failure that tells the client that no command was applied. Use the method
+    /// `applied` to override that.
     pub(crate) fn new(code: Code, detail: impl Display) -> Self {
         let detail = detail.to_string().chars().take(MAX_DETAIL).collect();
         Self { code, detail, applied: Applied::No }

@@ -1,7 +1,7 @@
 //! The encodings of bodies: JSON, and MessagePack with the names of fields and variants.
 //!
-//! Both formats use serde's human-readable representation, so a value such as a UUID or an IP address is encoded as a
-//! string.
+//! Both formats use serde's human-readable representation, so a value such as a UUID or an IP
+//! address is encoded as a string.
 
 mod finite;
 mod screening;
@@ -57,8 +57,8 @@ impl Format {
 }
 
 impl RequestBody {
-    /// Decodes the body as a single value. Fails if the body does not pass the [screening], or if it contains trailing
-    /// bytes, unknown fields or non-finite numbers.
+    /// Decodes the body as a single value. Fails if the body does not pass the [screening], or if
+    /// it contains trailing bytes, unknown fields or non-finite numbers.
     pub(crate) fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
         let value = self.decode_any_numbers()?;
         if !finite::has_only_finite_numbers(&value) {

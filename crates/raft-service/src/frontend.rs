@@ -1,4 +1,5 @@
-//! Runs a server's HTTP listeners and signal handlers on a tokio runtime that belongs to that server.
+//! Runs a server's HTTP listeners and signal handlers on a tokio runtime that belongs to that
+//! server.
 
 use std::net::TcpListener;
 use std::num::NonZero;
@@ -18,18 +19,19 @@ use crate::listener::{Certificate, Listener};
 use crate::stop::Stop;
 use crate::worker::Workers;
 
-/// How many clients may be connected. This exceeds the maximum number of watchers, so that other clients can still
-/// connect.
+/// How many clients may be connected. This exceeds the maximum number of watchers, so that other
+/// clients can still connect.
 const MAX_CONNECTIONS: u32 = 11_264;
 const MAX_MONITORING_CONNECTIONS: u32 = 64;
 
-/// The number of file descriptors that client connections may not use, so that enough remain for the replica and for
-/// the monitoring listener.
+/// The number of file descriptors that client connections may not use, so that enough remain for
+/// the replica and for the monitoring listener.
 const RESERVED_FILES: u32 = 512;
 
-/// How long a stopping server waits for its workers to return, for pending requests to finish, and for clients to read
-/// their responses. Together with the default `--drain` of 5 s, this stays below the 30 s after which Kubernetes, or
-/// systemd with the unit file from `raftctl`, kills the process.
+/// How long a stopping server waits for its workers to return, for pending requests to finish, and
+/// for clients to read their responses. Together with the default `--drain` of 5 s, this stays
+/// below the 30 s after which Kubernetes, or systemd with the unit file from `raftctl`, kills the
+/// process.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Frontend {
@@ -37,7 +39,8 @@ pub(crate) struct Frontend {
     monitoring: Option<Listener>,
     terminate: Signal,
     interrupt: Signal,
-    /// Receives SIGHUP if that signal should stop the server, which is only the case with `--local`.
+    /// Receives SIGHUP if that signal should stop the server, which is only the case with
+    /// `--local`.
     hangup: Option<Signal>,
     runtime: Runtime,
 }
@@ -49,7 +52,8 @@ impl Frontend {
         certificate: Option<Certificate>,
         monitoring_socket: Option<TcpListener>,
     ) -> Result<Self, Error> {
-        // Use only about half of the cores for HTTP, because the replica and the user's code need the rest.
+        // Use only about half of the cores for HTTP, because the replica and the user's code need
+        // the rest.
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let runtime = runtime::Builder::new_multi_thread()
             .worker_threads(cores.div_ceil(2).min(8))
@@ -82,10 +86,11 @@ impl Frontend {
         self.clients.url()
     }
 
-    /// Serves clients until a signal arrives, the replica stops, or a worker panics. After SIGTERM, the server keeps
-    /// serving for the duration of `drain`.
+    /// Serves clients until a signal arrives, the replica stops, or a worker panics. After SIGTERM,
+    /// the server keeps serving for the duration of `drain`.
     ///
-    /// Before it returns, this function waits up to `FINISH_TIMEOUT` for pending requests and for the workers.
+    /// Before it returns, this function waits up to `FINISH_TIMEOUT` for pending requests and for
+    /// the workers.
     pub(crate) fn serve(mut self, api: &Api, router: Router, workers: &Workers, drain: Duration) {
         self.runtime.block_on(async {
             let stop = Stop::default();
@@ -128,13 +133,14 @@ impl Frontend {
                 tracing::warn!("the server stops although one of its workers has not returned");
             }
         });
-        // Do not wait for the runtime's threads, because a user-defined route may still be running a blocking task.
+        // Do not wait for the runtime's threads, because a user-defined route may still be running
+        // a blocking task.
         self.runtime.shutdown_background();
     }
 }
 
-/// Raises the soft limit of open files to what `MAX_CONNECTIONS` requires, as far as the hard limit allows. Returns the
-/// number of client connections that fit within the resulting limit.
+/// Raises the soft limit of open files to what `MAX_CONNECTIONS` requires, as far as the hard limit
+/// allows. Returns the number of client connections that fit within the resulting limit.
 fn connection_limit() -> u32 {
     let needed = u64::from(MAX_CONNECTIONS + RESERVED_FILES);
     let limit = getrlimit(Resource::Nofile);

@@ -1,6 +1,8 @@
-//! Turns a replicated state machine into a program with an HTTP API, idempotent retries, watches, TLS, tokens and metrics.
+//! Turns a replicated state machine into a program with an HTTP API, idempotent retries, watches,
+//! TLS, tokens and metrics.
 //!
-//! Implement [`StateMachine`] for the commands that change your state, and [`Service`] for the queries that read it:
+//! Implement [`StateMachine`] for the commands that change your state, and [`Service`] for the
+//! queries that read it:
 //!
 //! ```no_run
 //! use raft_service::{Entry, Service, StateMachine};
@@ -35,8 +37,8 @@
 //!
 //! `cargo run -- --local 3` starts three servers, and prints `curl` commands that call them.
 //!
-//! The book is in the folder `docs/` of the repository. Begin with `start/tutorial.md` there, and continue with
-//! `writing/service.md`. The authors of clients need only `calling/http.md`.
+//! The book is in the folder `docs/` of the repository. Begin with `start/tutorial.md` there, and
+//! continue with `writing/service.md`. The authors of clients need only `calling/http.md`.
 //!
 //! # The parts
 //!
@@ -47,8 +49,9 @@
 //! | its own log, panic hook or subcommands | [`Options`] and [`Server`] |
 //! | an axum application and a replica of its own | [`Api`] |
 //!
-//! Servers without keys need the default feature `zmq`, which compiles libzmq. If your servers use keys, set
-//! `default-features = false`, and the build needs no C++ compiler. `--local` generates its own keys.
+//! Servers without keys need the default feature `zmq`, which compiles libzmq. If your servers use
+//! keys, set `default-features = false`, and the build needs no C++ compiler. `--local` generates
+//! its own keys.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(
     // A client must not be able to cause a panic. Return an error instead.

@@ -1,5 +1,6 @@
-//! Accepts HTTP connections and passes their requests to any axum router. The listener limits the number of
-//! connections, the memory that they use, and the time that a client may take to send or to read.
+//! Accepts HTTP connections and passes their requests to any axum router. The listener limits the
+//! number of connections, the memory that they use, and the time that a client may take to send or
+//! to read.
 
 mod certificate;
 mod connection;
@@ -30,15 +31,15 @@ use crate::error::{Context, Error};
 use crate::metrics::Metrics;
 use crate::stop::Stop;
 
-/// The maximum number of connections that the kernel queues until they are accepted. The number is large because the
-/// clients of a failed server all reconnect at once.
+/// The maximum number of connections that the kernel queues until they are accepted. The number is
+/// large because the clients of a failed server all reconnect at once.
 const BACKLOG: u32 = 4_096;
 
 /// How often the deadlines of the connections are checked.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pause after a failed `accept`. Without it, a process that has run out of file descriptors would retry in a busy
-/// loop.
+/// The pause after a failed `accept`. Without it, a process that has run out of file descriptors
+/// would retry in a busy loop.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 pub(crate) struct Listener {
@@ -48,8 +49,9 @@ pub(crate) struct Listener {
     max_connections: u32,
 }
 
-/// The remote address of the connection on which a request arrived. The listener attaches it to each request as an
-/// extension. If the client connects through a proxy, this is the proxy's address.
+/// The remote address of the connection on which a request arrived. The listener attaches it to
+/// each request as an extension. If the client connects through a proxy, this is the proxy's
+/// address.
 #[derive(Clone, Copy)]
 pub(crate) struct ClientAddress(pub SocketAddr);
 
@@ -62,7 +64,8 @@ struct Connections {
 }
 
 impl Listener {
-    /// Creates a listener that serves plain HTTP on the socket. The caller must have entered a tokio runtime.
+    /// Creates a listener that serves plain HTTP on the socket. The caller must have entered a
+    /// tokio runtime.
     pub(crate) fn new(socket: net::TcpListener, max_connections: u32) -> Result<Self, Error> {
         let failed = "cannot listen for clients";
         let socket = register(socket).context(failed)?;
@@ -82,11 +85,12 @@ impl Listener {
         format!("{scheme}://{}", self.address)
     }
 
-    /// Serves clients until `stop` is requested. After that, it finishes the requests in progress, and returns once all
-    /// connections are closed.
+    /// Serves clients until `stop` is requested. After that, it finishes the requests in progress,
+    /// and returns once all connections are closed.
     pub(crate) async fn serve(self, router: Router, metrics: Metrics, stop: Stop) {
         let table = Table::new(metrics.clone());
-        // `with_state` makes axum build the service for each route once, here, instead of once per request.
+        // `with_state` makes axum build the service for each route once, here, instead of once per
+        // request.
         let router = router.with_state(());
         let protocol = Protocol { tls: self.tls, router, metrics, stop: stop.clone() };
         let connections = Connections {
@@ -123,11 +127,12 @@ impl Listener {
 }
 
 impl Connections {
-    /// Accepts the connections that are still in the kernel's backlog, and then closes the listening socket. Closing
-    /// the socket first would reset those connections, although their clients may already have sent complete requests.
+    /// Accepts the connections that are still in the kernel's backlog, and then closes the
+    /// listening socket. Closing the socket first would reset those connections, although their
+    /// clients may already have sent complete requests.
     async fn add_backlog(&self, listener: TcpListener) -> io::Result<()> {
-        // Bypass tokio and ask the kernel directly. tokio relies on readiness events, so it may consider the backlog
-        // empty although a connection has just arrived.
+        // Bypass tokio and ask the kernel directly. tokio relies on readiness events, so it may
+        // consider the backlog empty although a connection has just arrived.
         let listener = listener.into_std()?;
         for _ in 0..BACKLOG {
             let (socket, address) = match listener.accept() {
@@ -163,8 +168,8 @@ impl Connections {
     }
 }
 
-/// Registers a listening socket with the tokio runtime. This calls `listen` on the socket again in order to set the
-/// size of the backlog, which the standard library has no option for.
+/// Registers a listening socket with the tokio runtime. This calls `listen` on the socket again in
+/// order to set the size of the backlog, which the standard library has no option for.
 fn register(socket: net::TcpListener) -> io::Result<TcpListener> {
     socket.set_nonblocking(true)?;
     let descriptor = OwnedFd::from(socket);
@@ -201,7 +206,8 @@ mod tests {
         }
     }
 
-    /// If a body ends after its response was buffered, hyper takes the next request without sending that response.
+    /// If a body ends after its response was buffered, hyper takes the next request without sending
+    /// that response.
     #[tokio::test]
     async fn a_client_that_never_reads_cannot_pile_up_responses() {
         const REQUESTS: usize = 20_000;

@@ -54,8 +54,9 @@ pub(crate) struct LocalOptions {
     replay_commands: Option<PathBuf>,
 }
 
-/// Runs the cluster of `--local` in a temporary directory until a signal arrives or a server fails, and then deletes
-/// the directory. With `--replay-report`, this replays a backup and returns without serving clients.
+/// Runs the cluster of `--local` in a temporary directory until a signal arrives or a server fails,
+/// and then deletes the directory. With `--replay-report`, this replays a backup and returns
+/// without serving clients.
 pub(crate) fn run<S: Service>(
     options: &LocalOptions,
     new_state: impl Fn() -> S,
@@ -81,12 +82,13 @@ pub(crate) fn run<S: Service>(
     }
     if let Some(backup) = &options.from {
         restore(backup, options.before, &plan[0].replica)?;
-        // Run no workers on a restored backup. They would repeat side effects of the real cluster, such as sending the
-        // mails that were in its outbox when the backup was taken.
+        // Run no workers on a restored backup. They would repeat side effects of the real cluster,
+        // such as sending the mails that were in its outbox when the backup was taken.
         extensions.workers.clear();
     }
-    // Each server's `public_url` uses `127.0.0.1`, and a browser treats `localhost` as a different origin. Allow the
-    // `localhost` origins as well, so that a web page loaded under either name can call all servers.
+    // Each server's `public_url` uses `127.0.0.1`, and a browser treats `localhost` as a different
+    // origin. Allow the `localhost` origins as well, so that a web page loaded under either name
+    // can call all servers.
     for settings in &plan {
         let address = settings.http.socket.local_addr().context("cannot find a free port")?;
         extensions.api.origins.push(format!("http://localhost:{}", address.port()));
@@ -94,8 +96,9 @@ pub(crate) fn run<S: Service>(
     let mut servers = Vec::new();
     for settings in plan {
         let mut server = Server::with_settings(settings, &extensions, new_state())?;
-        // Stop at SIGHUP, because a cluster that outlived its terminal would keep its ports occupied. The signal
-        // normally reloads the certificate and the tokens, but a local cluster has neither.
+        // Stop at SIGHUP, because a cluster that outlived its terminal would keep its ports
+        // occupied. The signal normally reloads the certificate and the tokens, but a local cluster
+        // has neither.
         server.stop_at_hangup()?;
         servers.push(server);
     }
@@ -114,8 +117,8 @@ pub(crate) fn run<S: Service>(
             replica.shutdown();
         }
     };
-    // If one server fails, stop all of them. Nothing would restart the failed server, and this function cannot return
-    // the error until the threads of all servers have ended.
+    // If one server fails, stop all of them. Nothing would restart the failed server, and this
+    // function cannot return the error until the threads of all servers have ended.
     let serve = |server: Server<S>| server.serve(&extensions).inspect_err(|_| stop_all());
 
     thread::scope(|scope| {
@@ -125,7 +128,8 @@ pub(crate) fn run<S: Service>(
         if is_ready {
             STDOUT.print(text);
         } else {
-            // Stop the servers that are still running, because `thread::scope` would otherwise wait for them forever.
+            // Stop the servers that are still running, because `thread::scope` would otherwise wait
+            // for them forever.
             stop_all();
         }
         for thread in threads.context("cannot start a thread")? {
@@ -138,8 +142,9 @@ pub(crate) fn run<S: Service>(
 fn restore(backup: &Path, before: Option<u64>, first: &ReplicaSettings) -> Result<(), Error> {
     let failed = format!("cannot start from {}", backup.display());
     let file = File::open(backup).context(&failed)?;
-    // Keep the time of the backup. By default, a restore refuses a backup whose time is ahead of this machine's clock,
-    // but a clock difference should not prevent anyone from examining a backup.
+    // Keep the time of the backup. By default, a restore refuses a backup whose time is ahead of
+    // this machine's clock, but a clock difference should not prevent anyone from examining a
+    // backup.
     let mut options = RestoreOptions::new().time(RestoreTime::Keep);
     if let Some(index) = before {
         options = options.before(index);
@@ -149,8 +154,9 @@ fn restore(backup: &Path, before: Option<u64>, first: &ReplicaSettings) -> Resul
     Ok(())
 }
 
-/// Blocks until the server has caught up with the cluster. There is no timeout, because loading a large backup can take
-/// a long time. Returns `false` if the server stops first, for example because of a panic or a signal.
+/// Blocks until the server has caught up with the cluster. There is no timeout, because loading a
+/// large backup can take a long time. Returns `false` if the server stops first, for example
+/// because of a panic or a signal.
 fn catches_up<S: Service>(replica: &Replica<S>) -> bool {
     loop {
         match replica.read(|_| ()) {
@@ -160,10 +166,11 @@ fn catches_up<S: Service>(replica: &Replica<S>) -> bool {
     }
 }
 
-/// Returns the settings for a local cluster of `count` servers, with their client ports already bound.
+/// Returns the settings for a local cluster of `count` servers, with their client ports already
+/// bound.
 ///
-/// Each server gets a newly generated key, because servers without keys can only communicate if the feature `zmq` is
-/// enabled.
+/// Each server gets a newly generated key, because servers without keys can only communicate if the
+/// feature `zmq` is enabled.
 fn plan(count: u16, directory: &Path) -> Result<Vec<Settings>, Error> {
     let mut builder = Config::builder();
     let mut servers = Vec::new();
@@ -248,9 +255,9 @@ fn introduction(
     lines.join("\n")
 }
 
-/// Returns the part of the introduction that shows how to send commands. It has a `curl` line for each command,
-/// addressed to the first server. To demonstrate an idempotent retry, one more line sends the first command to the last
-/// server with the same key.
+/// Returns the part of the introduction that shows how to send commands. It has a `curl` line for
+/// each command, addressed to the first server. To demonstrate an idempotent retry, one more line
+/// sends the first command to the last server with the same key.
 fn command_lines(first: &str, last: &str, commands: &[String]) -> Vec<String> {
     let Some((command, further)) = commands.split_first() else {
         return vec![format!(
@@ -261,8 +268,8 @@ fn command_lines(first: &str, last: &str, commands: &[String]) -> Vec<String> {
         let post = curl(&format!("{server}/v1/command"), command);
         format!(r#"{post} -H "Idempotency-Key: $KEY""#)
     };
-    // The `&&` skips the command if fetching the key fails. Otherwise `$KEY` would be empty, curl would omit the empty
-    // header, and the command would be applied without an idempotency key.
+    // The `&&` skips the command if fetching the key fails. Otherwise `$KEY` would be empty, curl
+    // would omit the empty header, and the command would be applied without an idempotency key.
     let with_new_key = |command: &str| {
         format!("KEY=$(curl -fsS -X POST {first}/v1/ids) && {}", with_key(first, command))
     };

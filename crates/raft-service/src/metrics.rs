@@ -1,5 +1,5 @@
-//! The metrics of the HTTP layer. `docs/operating/monitoring.md` lists them, and the dashboard in `docs/grafana.json`
-//! shows them.
+//! The metrics of the HTTP layer. `docs/operating/monitoring.md` lists them, and the dashboard in
+//! `docs/grafana.json` shows them.
 
 use raft_replica::prometheus::prometheus_client::metrics::counter::Counter;
 use raft_replica::prometheus::prometheus_client::metrics::family::Family;
@@ -22,8 +22,8 @@ pub(crate) struct Metrics {
     pub handshake_failures: Counter,
     pub watchers: Gauge,
     pub watch_evaluations: Counter,
-    /// The time at which the certificate chain expires. A plain `Gauge` would be exported as 0 by a server without TLS,
-    /// whereas a `Family` without labels is exported only once it has been set.
+    /// The time at which the certificate chain expires. A plain `Gauge` would be exported as 0 by a
+    /// server without TLS, whereas a `Family` without labels is exported only once it has been set.
     pub certificate_expiry: Family<[Label; 0], Gauge>,
     pub reload_failed: Family<[Label; 1], Gauge>,
 }
@@ -89,8 +89,8 @@ impl Metrics {
 }
 
 impl Default for Latencies {
-    /// Creates histograms whose bucket bounds double from about 0.5 ms up to 8 s. The last bound exceeds the request
-    /// timeout of 5 s.
+    /// Creates histograms whose bucket bounds double from about 0.5 ms up to 8 s. The last bound
+    /// exceeds the request timeout of 5 s.
     fn default() -> Self {
         Self(Family::new_with_constructor(|| {
             Histogram::new(exponential_buckets(1.0 / 2_048.0, 2.0, 15))
@@ -125,7 +125,8 @@ mod tests {
         scrape
     }
 
-    /// Returns the names of the metrics in a text. A histogram consists of three series with one name.
+    /// Returns the names of the metrics in a text. A histogram consists of three series with one
+    /// name.
     fn names(text: &str) -> BTreeSet<&str> {
         let mut names = BTreeSet::new();
         // The comments of a scrape name each counter without its `_total`.

@@ -10,7 +10,8 @@ use serde_json::{Map, Value, json};
 /// Where the document keeps its named schemas.
 const SCHEMAS: &str = "/components/schemas";
 
-/// The schemas of the user's command, response, query and answer types, and the named schemas that those refer to.
+/// The schemas of the user's command, response, query and answer types, and the named schemas that
+/// those refer to.
 pub(crate) struct Types {
     command: Value,
     response: Value,
@@ -27,9 +28,9 @@ impl Types {
         Query: JsonSchema,
         Answer: JsonSchema,
     {
-        // schemars can describe a type either as it is serialized or as it is deserialized. Use the second form for all
-        // types, so that each type needs only one schema. This also works for responses and answers, because they
-        // implement `Deserialize` too.
+        // schemars can describe a type either as it is serialized or as it is deserialized. Use the
+        // second form for all types, so that each type needs only one schema. This also works for
+        // responses and answers, because they implement `Deserialize` too.
         let mut settings = SchemaSettings::draft2020_12().for_deserialize();
         settings.definitions_path = SCHEMAS.into();
         let mut generator = settings.with_transform(RecursiveTransform(adapt)).into_generator();
@@ -42,7 +43,8 @@ impl Types {
     }
 }
 
-/// Returns the document as JSON. It leaves out MessagePack, since generated clients cannot encode that.
+/// Returns the document as JSON. It leaves out MessagePack, since generated clients cannot encode
+/// that.
 pub(crate) fn document(title: &str, version: &str, types: Types) -> String {
     let mut schemas = types.named;
     schemas.insert("RaftProblem".to_owned(), problem());
@@ -116,8 +118,8 @@ fn new_id() -> Value {
     })
 }
 
-/// Returns the schema of an idempotency key, which must be a UUIDv7. The schema uses a pattern, because
-/// `"format": "uuid"` would also allow other UUID versions.
+/// Returns the schema of an idempotency key, which must be a UUIDv7. The schema uses a pattern,
+/// because `"format": "uuid"` would also allow other UUID versions.
 fn id() -> Value {
     let pattern = "^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$";
     json!({"type": "string", "pattern": pattern})
@@ -168,8 +170,9 @@ fn adapt(schema: &mut Schema) {
     describe_map_values(schema);
 }
 
-/// Adds an explicit `minimum` and `maximum` to an integer schema. For some integer types, schemars indicates the range
-/// only through a format such as `uint32`, which validators and fuzzers do not understand.
+/// Adds an explicit `minimum` and `maximum` to an integer schema. For some integer types, schemars
+/// indicates the range only through a format such as `uint32`, which validators and fuzzers do not
+/// understand.
 fn add_range(schema: &mut Schema) {
     let (minimum, maximum) = match schema.get("format").and_then(Value::as_str) {
         Some("int32") => (json!(i32::MIN), json!(i32::MAX)),

@@ -13,7 +13,8 @@ use crate::api::{Access, Tokens};
 use crate::error::{Context, Error};
 use crate::listener::Certificate;
 
-/// The options of one server. A program that uses [`Server`](crate::Server) flattens them into its own parser.
+/// The options of one server. A program that uses [`Server`](crate::Server) flattens them into its
+/// own parser.
 ///
 /// In addition to the fields below, the options include `--pid`, `--config`, `--join-only`,
 /// `--secret-key` and `--insecure-peers`.
@@ -40,18 +41,19 @@ pub struct Options {
     pub insecure: bool,
     /// For how long the server keeps serving after SIGTERM, while `/ready` fails
     ///
-    /// This gives load balancers time to stop sending requests. SIGINT or a second SIGTERM stops the server without
-    /// that delay.
+    /// This gives load balancers time to stop sending requests. SIGINT or a second SIGTERM stops
+    /// the server without that delay.
     #[arg(long, value_name = "SECONDS", default_value_t = 5)]
     pub drain: u16,
 }
 
-/// Everything that a server needs in order to start. By the time this value exists, the files have been read, the
-/// options have been validated, and the HTTP ports have been bound.
+/// Everything that a server needs in order to start. By the time this value exists, the files have
+/// been read, the options have been validated, and the HTTP ports have been bound.
 pub(crate) struct Settings {
     pub replica: ReplicaSettings,
     pub http: HttpSettings,
-    /// Set if the server was started with `--local --from`, and therefore runs on a temporary copy of a backup.
+    /// Set if the server was started with `--local --from`, and therefore runs on a temporary copy
+    /// of a backup.
     pub rehearsal: Option<Rehearsal>,
 }
 
@@ -72,12 +74,13 @@ struct Endpoints {
 }
 
 impl Options {
-    /// The id of the clap argument group that contains these options. By default, clap names a group after its struct,
-    /// which would cause a clash if the user's program also had a struct called `Options`.
+    /// The id of the clap argument group that contains these options. By default, clap names a
+    /// group after its struct, which would cause a clash if the user's program also had a struct
+    /// called `Options`.
     pub(crate) const GROUP: &str = "raft-service";
 
-    /// The ids of the arguments in `GROUP`. They must be listed by hand, because clap does not fill the group of a
-    /// struct that flattens another struct.
+    /// The ids of the arguments in `GROUP`. They must be listed by hand, because clap does not fill
+    /// the group of a struct that flattens another struct.
     const MEMBERS: [&str; 10] = [
         "pid",
         "config",
@@ -105,8 +108,9 @@ impl Options {
         let (replica, endpoints) = self.load()?;
         let Endpoints { address, monitoring_address, certificate, access } = endpoints;
         let socket = listen(address)?;
-        // Unlike the client address, the monitoring address may be reachable from other machines without TLS and
-        // tokens. Health checks need to reach it, and its routes can neither read nor change the replicated state.
+        // Unlike the client address, the monitoring address may be reachable from other machines
+        // without TLS and tokens. Health checks need to reach it, and its routes can neither read
+        // nor change the replicated state.
         let monitoring_socket = monitoring_address.map(listen).transpose()?;
         let drain = Duration::from_secs(self.drain.into());
         let http = HttpSettings { socket, monitoring_socket, certificate, access, drain };
@@ -126,8 +130,8 @@ impl Options {
         let pid = self.pid();
         let ServerSettings { replica, addresses, other_fields } =
             self.server.load().context(format_args!("cannot start server {pid}"))?;
-        // An unknown field in the server's `info` causes only a warning, because the user's program may keep its own
-        // settings there.
+        // An unknown field in the server's `info` causes only a warning, because the user's program
+        // may keep its own settings there.
         for field in other_fields {
             if field != "public_url" {
                 tracing::warn!(

@@ -1,4 +1,5 @@
-//! Thread pools for work that would block the HTTP threads, such as the user's code and TLS handshakes.
+//! Thread pools for work that would block the HTTP threads, such as the user's code and TLS
+//! handshakes.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::cell::Cell;
@@ -10,8 +11,8 @@ use std::{io, panic, thread};
 use async_task::{Runnable, Task};
 use crossbeam_channel::{Sender, unbounded};
 
-/// The maximum length of a logged panic message, in characters. A limit is needed because the message may quote a large
-/// request.
+/// The maximum length of a logged panic message, in characters. A limit is needed because the
+/// message may quote a large request.
 const MAX_PANIC_CHARS: usize = 4_096;
 
 thread_local! {
@@ -27,8 +28,9 @@ thread_local! {
 /// The threads exit once all clones of the pool and all of its tasks have been dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Pool {
-    /// The tasks that are ready to run. The channel is unbounded, but its length is limited indirectly: each task is
-    /// queued at most once, and belongs to an admitted request or to a connection, both of which are limited in number.
+    /// The tasks that are ready to run. The channel is unbounded, but its length is limited
+    /// indirectly: each task is queued at most once, and belongs to an admitted request or to a
+    /// connection, both of which are limited in number.
     queue: Sender<Runnable>,
 }
 
@@ -41,8 +43,9 @@ impl Pool {
         Self::with_threads(name, threads, thread::Builder::new)
     }
 
-    /// Starts threads for the user's code. They have large stacks, because cloning, encoding and dropping a value are
-    /// recursive, and the user's values may be nested as deeply as the state itself.
+    /// Starts threads for the user's code. They have large stacks, because cloning, encoding and
+    /// dropping a value are recursive, and the user's values may be nested as deeply as the state
+    /// itself.
     pub(crate) fn for_user_code(name: &str) -> io::Result<Self> {
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         Self::with_threads(name, cores.clamp(2, 4), raft_replica::large_stack_thread)
@@ -66,21 +69,24 @@ impl Pool {
         Ok(Self { queue })
     }
 
-    /// Runs a future on the pool. The future must not panic. Dropping the returned task cancels the future.
+    /// Runs a future on the pool. The future must not panic. Dropping the returned task cancels the
+    /// future.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
     ) -> Task<T> {
         let queue = self.queue.clone();
         let (runnable, task) = async_task::spawn(future, move |runnable| {
-            // The send cannot fail, because the threads keep their receivers for as long as any sender exists.
+            // The send cannot fail, because the threads keep their receivers for as long as any
+            // sender exists.
             let _ = queue.send(runnable);
         });
         runnable.schedule();
         task
     }
 
-    /// Works like [`spawn`](Self::spawn), but the future runs to its end even if the result is no longer awaited.
+    /// Works like [`spawn`](Self::spawn), but the future runs to its end even if the result is no
+    /// longer awaited.
     pub(crate) fn spawn_to_completion<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
@@ -107,8 +113,8 @@ impl<T> Drop for Uncancellable<T> {
 
 /// Installs a panic hook that writes panics on the pool's threads to the log instead of stderr.
 ///
-/// The default hook blocks while stderr is a full pipe. A query that panics still holds the lock on the state while the
-/// hook runs, so a client that provokes such panics could block `apply`.
+/// The default hook blocks while stderr is a full pipe. A query that panics still holds the lock on
+/// the state while the hook runs, so a client that provokes such panics could block `apply`.
 ///
 /// Other panics still go to the previous hook, because they may be fatal and the log may drop or
 /// filter lines.
@@ -121,8 +127,8 @@ pub(crate) fn log_panics_of_requests() {
         if !IS_IN_POOL.get() {
             return previous_hook(panic);
         }
-        // Replace control characters. The message may quote a client's input, and a line break in that input would let
-        // the client forge log lines.
+        // Replace control characters. The message may quote a client's input, and a line break in
+        // that input would let the client forge log lines.
         let message = panic.to_string().replace(char::is_control, " ");
         let mut report: String = message.chars().take(MAX_PANIC_CHARS).collect();
         let backtrace = Backtrace::capture();
@@ -143,8 +149,8 @@ mod tests {
     use super::*;
 
     impl Pool {
-        /// Returns a pool that runs its tasks on the current runtime, once per millisecond. With real threads, a paused
-        /// clock would jump ahead while they work.
+        /// Returns a pool that runs its tasks on the current runtime, once per millisecond. With
+        /// real threads, a paused clock would jump ahead while they work.
         pub(crate) fn in_virtual_time() -> Self {
             let (queue, runnables) = unbounded::<Runnable>();
             tokio::spawn(async move {

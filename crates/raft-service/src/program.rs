@@ -32,13 +32,14 @@ use crate::worker::{Worker, WorkerSpec};
                   SIGHUP reloads the certificate and the tokens. With --local, it stops the servers.\n\n\
                   Exit status: 0 after SIGTERM or SIGINT, 1 if the server cannot start or continue, 2 for wrong use."
 )]
-// Create no argument group. clap would name the group after this struct, which would cause a clash if the user's struct
-// were also called `Args`.
+// Create no argument group. clap would name the group after this struct, which would cause a clash
+// if the user's struct were also called `Args`.
 #[group(skip)]
 struct Args<Own: clap::Args> {
     #[command(flatten)]
     server: Option<Options>,
-    /// Check the configuration, the certificate and the tokens, and exit. This also works beside a running server
+    /// Check the configuration, the certificate and the tokens, and exit. This also works beside a
+    /// running server
     #[arg(long, requires = "pid")]
     check_files: bool,
     #[command(flatten)]
@@ -52,26 +53,28 @@ struct Args<Own: clap::Args> {
 #[derive(clap::Args)]
 struct NoOptions {}
 
-/// Runs a service as a program: it reads the command line, logs to stdout, and serves until SIGTERM or SIGINT.
+/// Runs a service as a program: it reads the command line, logs to stdout, and serves until SIGTERM
+/// or SIGINT.
 ///
-/// `new_state` returns the state before the first command. That must be the same on all servers and at every start.
-/// See the [crate's documentation](crate) for an example, and `--help` for the
+/// `new_state` returns the state before the first command. That must be the same on all servers and
+/// at every start. See the [crate's documentation](crate) for an example, and `--help` for the
 /// options. [`Program`] adds workers, routes and further options.
 ///
-/// Call it from an ordinary `main`. Under `#[tokio::main]`, it prints an error and exits, because it
-/// blocks the thread and has a runtime of its own.
+/// Call it from an ordinary `main`. Under `#[tokio::main]`, it prints an error and exits, because
+/// it blocks the thread and has a runtime of its own.
 ///
 /// This installs a panic hook that never waits for a full pipe. A panic that fails only its request
 /// goes to the log, and all other panics go to stderr. A program that needs its own hook uses
 /// [`Server`].
 ///
-/// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. It is 2 for a wrong
-/// command line.
+/// The exit code is 0 after a signal, and 1 if the server cannot start or its replica stops. It is
+/// 2 for a wrong command line.
 pub fn run<S: Service>(new_state: impl Fn() -> S + 'static) -> ExitCode {
     Program::new(new_state).run()
 }
 
-/// Builds a program that does everything that [`run`] does, and adds your own workers, routes or options.
+/// Builds a program that does everything that [`run`] does, and adds your own workers, routes or
+/// options.
 ///
 /// ```no_run
 /// use std::process::ExitCode;
@@ -111,26 +114,32 @@ impl<S: Service> Program<S> {
         Self { new_state: Box::new(new_state), extensions: Extensions::default() }
     }
 
-    /// Calls `work` on a thread of each server, for side effects that do not belong in `apply`, such as sending mail.
-    /// See [`Worker`] for an example. `name` identifies the thread in messages.
+    /// Calls `work` on a thread of each server, for side effects that do not belong in `apply`,
+    /// such as sending mail. See [`Worker`] for an example. `name` identifies the thread in
+    /// messages.
     ///
-    /// If `work` returns, the server continues without it. **If it panics, the server stops** with the exit code 1.
+    /// If `work` returns, the server continues without it. **If it panics, the server stops** with
+    /// the exit code 1.
     pub fn worker(mut self, name: &str, work: impl Fn(&Worker<S>) + Send + Sync + 'static) -> Self {
         self.extensions.workers.push(WorkerSpec { name: name.to_owned(), work: Arc::new(work) });
         self
     }
 
-    /// Serves additional routes, such as a web page, at the address for clients. `routes` is called once for each server.
+    /// Serves additional routes, such as a web page, at the address for clients. `routes` is called
+    /// once for each server.
     ///
-    /// The routes need no token, and their handlers must not block. [`Server::run_with`] lists their other limits.
+    /// The routes need no token, and their handlers must not block. [`Server::run_with`] lists
+    /// their other limits.
     pub fn routes(mut self, routes: impl Fn(&Server<S>) -> Router + Send + Sync + 'static) -> Self {
         self.extensions.routes.push(Box::new(routes));
         self
     }
 
-    /// Sets options of each server's replica, as in `.replica(|builder| builder.skip_snapshot_check())`.
+    /// Sets options of each server's replica, as in
+    /// `.replica(|builder| builder.skip_snapshot_check())`.
     ///
-    /// The operator's settings take precedence, such as an `election_timeout_ms` in the server's `info`.
+    /// The operator's settings take precedence, such as an `election_timeout_ms` in the server's
+    /// `info`.
     pub fn replica(
         mut self,
         configure: impl Fn(Builder<S>) -> Builder<S> + Send + Sync + 'static,
@@ -139,19 +148,23 @@ impl<S: Service> Program<S> {
         self
     }
 
-    /// Lets web pages of an origin, such as `https://shop.example.com`, call the API through CORS. They still need a
-    /// token if the server requires one. The origins of the servers' `public_url`s are always allowed.
+    /// Lets web pages of an origin, such as `https://shop.example.com`, call the API through CORS.
+    /// They still need a token if the server requires one. The origins of the servers'
+    /// `public_url`s are always allowed.
     ///
-    /// There are no wildcards, and the program refuses to start if `origin` contains a path or lacks its scheme.
+    /// There are no wildcards, and the program refuses to start if `origin` contains a path or
+    /// lacks its scheme.
     pub fn allow_origin(mut self, origin: impl Into<String>) -> Self {
         self.extensions.api.origins.push(origin.into());
         self
     }
 
-    /// Serves an OpenAPI 3.1 document at `/v1/openapi.json`, from which tools generate typed clients. This needs the
-    /// feature `openapi`. `title` and `version` describe your API in the document.
+    /// Serves an OpenAPI 3.1 document at `/v1/openapi.json`, from which tools generate typed
+    /// clients. This needs the feature `openapi`. `title` and `version` describe your API in the
+    /// document.
     ///
-    /// Commands, responses, queries and answers must derive `JsonSchema`, and their doc comments become descriptions:
+    /// Commands, responses, queries and answers must derive `JsonSchema`, and their doc comments
+    /// become descriptions:
     ///
     /// ```
     /// use raft_service::schemars::{self, JsonSchema};
@@ -178,15 +191,18 @@ impl<S: Service> Program<S> {
         self
     }
 
-    /// Reads the command line, and serves until SIGTERM or SIGINT. Returns the same exit codes as [`run`].
+    /// Reads the command line, and serves until SIGTERM or SIGINT. Returns the same exit codes as
+    /// [`run`].
     pub fn run(self) -> ExitCode {
         main_without_options(self.into_serve())
     }
 
-    /// Parses the command line with the additional options `Own`, and runs the program that `build` makes from them.
+    /// Parses the command line with the additional options `Own`, and runs the program that `build`
+    /// makes from them.
     ///
-    /// The options also work with `--local`. Logging is already set up when `build` is called. If it fails, for example
-    /// because a file is missing, the program prints the error and exits with 1.
+    /// The options also work with `--local`. Logging is already set up when `build` is called. If
+    /// it fails, for example because a file is missing, the program prints the error and exits
+    /// with 1.
     pub fn run_with_options<Own: clap::Args>(
         build: impl FnOnce(Own) -> Result<Self, Box<dyn std::error::Error + Send + Sync>>,
     ) -> ExitCode {
@@ -219,8 +235,8 @@ impl<S: Service> fmt::Debug for Program<S> {
 /// Runs a [`Program`] with the options of a server, or with those of a local cluster.
 type Serve = Box<dyn FnOnce(Option<Options>, Option<LocalOptions>) -> Result<(), Error>>;
 
-/// Calls `main` for a program that has no options of its own. This function is not generic, so the command-line parser
-/// is compiled once in this library instead of in each such program.
+/// Calls `main` for a program that has no options of its own. This function is not generic, so the
+/// command-line parser is compiled once in this library instead of in each such program.
 fn main_without_options(serve: Serve) -> ExitCode {
     main(|NoOptions {}| Ok(serve))
 }
@@ -229,8 +245,8 @@ fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> 
     raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
         check_outside_runtime()?;
         log_panics_of_requests();
-        // With `--local`, log only errors by default. Otherwise the warnings about servers that are still starting
-        // would bury the example `curl` commands in the output.
+        // With `--local`, log only errors by default. Otherwise the warnings about servers that are
+        // still starting would bury the example `curl` commands in the output.
         let filter = if args.local.is_some() { "error" } else { "info" };
         args.log.start(filter).context("cannot start the log")?;
         let serve = build(args.own)?;

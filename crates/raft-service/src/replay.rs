@@ -1,8 +1,8 @@
 //! Replays a backup for `raftctl rehearse`, writes a report, and exits.
 //!
-//! `raftctl` compares the reports from two releases of the user's program, which may be built on different versions of
-//! this library. The command-line options for a replay and the fields of the report must therefore stay compatible
-//! across versions.
+//! `raftctl` compares the reports from two releases of the user's program, which may be built on
+//! different versions of this library. The command-line options for a replay and the fields of the
+//! report must therefore stay compatible across versions.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -20,8 +20,8 @@ use crate::error::{Context, Error};
 use crate::server::{Extensions, start_replica};
 use crate::service::Service;
 
-/// The timeout for calls to the replica. It is effectively unlimited, because replaying a large backup can take hours,
-/// and no client is waiting.
+/// The timeout for calls to the replica. It is effectively unlimited, because replaying a large
+/// backup can take hours, and no client is waiting.
 const TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 #[derive(Serialize, Deserialize)]
@@ -48,8 +48,8 @@ pub(crate) struct Files<'a> {
     pub other_report: Option<&'a Path>,
 }
 
-/// Replays a backup on a single server that serves no clients, and writes the report. The caller must
-/// already have restored the backup into the server's directory.
+/// Replays a backup on a single server that serves no clients, and writes the report. The caller
+/// must already have restored the backup into the server's directory.
 pub(crate) fn run<S: Service>(
     settings: &ReplicaSettings,
     mut extensions: Extensions<S>,
@@ -60,8 +60,8 @@ pub(crate) fn run<S: Service>(
     let rehearsal = Rehearsal::new();
     let replica = start_replica(settings, Some(&rehearsal), &extensions, state)?;
     let result = write_results(&replica, &rehearsal, files);
-    // If the state machine has failed, report that failure instead of `result`, whose error would only say that the
-    // server has stopped.
+    // If the state machine has failed, report that failure instead of `result`, whose error would
+    // only say that the server has stopped.
     match replica.shutdown().failure {
         Some(failure) => Err(Error::new(format!("the replay has stopped: {failure}"))),
         None => result,
@@ -123,9 +123,10 @@ fn first_undecodable<S: Service>(report: &Path) -> Result<Option<u64>, Error> {
 
 /// Writes the final state as a backup that contains only a snapshot, with no log entries after it.
 ///
-/// An entry after the snapshot would carry the current time. A program that loads the backup would apply that entry,
-/// and would fire all deadlines that are due by that time. A server appends a few entries of its own shortly after it
-/// starts, so this function retries until no entry follows the snapshot.
+/// An entry after the snapshot would carry the current time. A program that loads the backup would
+/// apply that entry, and would fire all deadlines that are due by that time. A server appends a few
+/// entries of its own shortly after it starts, so this function retries until no entry follows the
+/// snapshot.
 fn save_state<S: Service>(replica: &Replica<S>, path: &Path) -> Result<(), Error> {
     loop {
         replica.snapshot().context("cannot take a snapshot of the final state")?;
@@ -137,7 +138,8 @@ fn save_state<S: Service>(replica: &Replica<S>, path: &Path) -> Result<(), Error
     }
 }
 
-/// Creates a file, or truncates an existing one. A newly created file is readable only by its owner.
+/// Creates a file, or truncates an existing one. A newly created file is readable only by its
+/// owner.
 fn create(path: &Path) -> Result<File, Error> {
     let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
     file.context(format_args!("cannot write {}", path.display()))

@@ -1,4 +1,5 @@
-//! Generates example values of the user's command and query types, for the `curl` commands that `--local` prints.
+//! Generates example values of the user's command and query types, for the `curl` commands that
+//! `--local` prints.
 
 use serde::de::value::Error;
 use serde::de::{
@@ -10,18 +11,19 @@ use serde::{Deserializer, forward_to_deserialize_any};
 /// How many variants of an enum get a sample.
 const MAX_VARIANTS: usize = 8;
 
-/// The maximum nesting depth of a sample. Without a limit, generating a sample of a recursive type might never end.
+/// The maximum nesting depth of a sample. Without a limit, generating a sample of a recursive type
+/// might never end.
 const MAX_DEPTH: usize = 16;
 
-/// Returns example values of `T`. For an enum, there is one value for each of the first `MAX_VARIANTS` variants. For
-/// any other type, the same value is repeated. A variant is skipped if it rejects the placeholder values, for example
-/// because a field must be an IP address.
+/// Returns example values of `T`. For an enum, there is one value for each of the first
+/// `MAX_VARIANTS` variants. For any other type, the same value is repeated. A variant is skipped if
+/// it rejects the placeholder values, for example because a field must be an IP address.
 pub(crate) fn samples<T: DeserializeOwned>() -> impl Iterator<Item = T> {
     (0..MAX_VARIANTS).filter_map(|variant| T::deserialize(Sample { variant, depth: 0 }).ok())
 }
 
-/// A deserializer that reads no input, and supplies a placeholder for each requested type: 1, "example", `false`,
-/// `None`, or an empty collection.
+/// A deserializer that reads no input, and supplies a placeholder for each requested type: 1,
+/// "example", `false`, `None`, or an empty collection.
 #[derive(Clone, Copy)]
 struct Sample {
     variant: usize,

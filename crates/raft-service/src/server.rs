@@ -20,8 +20,8 @@ use crate::worker::{WorkerSpec, Workers};
 
 /// A replica with its HTTP API, for a program with its own `main`.
 ///
-/// Use this if your program installs its own log or panic hook, or has subcommands. Otherwise prefer
-/// [`Program`](crate::Program), which also offers `--local`.
+/// Use this if your program installs its own log or panic hook, or has subcommands. Otherwise
+/// prefer [`Program`](crate::Program), which also offers `--local`.
 ///
 /// ```no_run
 /// use clap::Parser;
@@ -43,16 +43,16 @@ use crate::worker::{WorkerSpec, Workers};
 /// # }
 /// ```
 ///
-/// The server runs a private async runtime, so use it from an ordinary thread. It logs with `tracing`, and your program
-/// installs the subscriber.
+/// The server runs a private async runtime, so use it from an ordinary thread. It logs with
+/// `tracing`, and your program installs the subscriber.
 #[must_use = "a server answers no request until `run`"]
 pub struct Server<S: Service> {
     replica: Arc<Replica<S>>,
     http: HttpServer,
 }
 
-/// The part of a [`Server`] that does not depend on the application's types. Since it is not generic, its code is
-/// compiled once in this library instead of in each application.
+/// The part of a [`Server`] that does not depend on the application's types. Since it is not
+/// generic, its code is compiled once in this library instead of in each application.
 struct HttpServer {
     pid: Pid,
     api: Api,
@@ -73,17 +73,17 @@ type Routes<S> = dyn Fn(&Server<S>) -> Router + Send + Sync;
 type BuilderStep<S> = dyn Fn(Builder<S>) -> Builder<S> + Send + Sync;
 
 impl<S: Service> Server<S> {
-    /// Binds the address for clients, and starts the replica. `state` is the state before the first command, or an
-    /// `OnDisk`.
+    /// Binds the address for clients, and starts the replica. `state` is the state before the first
+    /// command, or an `OnDisk`.
     ///
-    /// From now on, the process catches SIGTERM and SIGINT, and SIGHUP reloads the certificate and the tokens. This also
-    /// raises its soft limit of open files, if the connections need that.
+    /// From now on, the process catches SIGTERM and SIGINT, and SIGHUP reloads the certificate and
+    /// the tokens. This also raises its soft limit of open files, if the connections need that.
     ///
     /// # Errors
     ///
-    /// Fails if a file or an address is unusable, or if the replica cannot start. It also fails if other machines can
-    /// reach an address that is not protected by TLS and tokens, or by keys, unless `--insecure` or `--insecure-peers`
-    /// allows that.
+    /// Fails if a file or an address is unusable, or if the replica cannot start. It also fails if
+    /// other machines can reach an address that is not protected by TLS and tokens, or by keys,
+    /// unless `--insecure` or `--insecure-peers` allows that.
     pub fn start(options: &Options, state: S) -> Result<Self, Error> {
         raft_process::survive_sighup().context("cannot handle SIGHUP")?;
         Self::with_settings(options.settings()?, &Extensions::default(), state)
@@ -119,13 +119,15 @@ impl<S: Service> Server<S> {
         self.http.frontend.url()
     }
 
-    /// Returns the `public_url` of each server that lists one, for example to tell a web page where it can fail over.
+    /// Returns the `public_url` of each server that lists one, for example to tell a web page where
+    /// it can fail over.
     pub fn public_urls(&self) -> Vec<String> {
         self.http.api.public_urls()
     }
 
-    /// Serves clients until SIGINT, or until the [drain](Options::drain) after SIGTERM is over. Then it answers the
-    /// requests that it already received, ends the watches, hands over the leadership, and stops the replica.
+    /// Serves clients until SIGINT, or until the [drain](Options::drain) after SIGTERM is over.
+    /// Then it answers the requests that it already received, ends the watches, hands over the
+    /// leadership, and stops the replica.
     ///
     /// # Errors
     ///
@@ -140,12 +142,13 @@ impl<S: Service> Server<S> {
 
     /// Works like [`run`](Self::run), and serves further routes at the same address.
     ///
-    /// These routes get TLS and the connection limits, but no CORS, and no check of tokens or of the `Host` header.
-    /// Their handlers run on the async runtime, and must not block.
+    /// These routes get TLS and the connection limits, but no CORS, and no check of tokens or of
+    /// the `Host` header. Their handlers run on the async runtime, and must not block.
     ///
-    /// The routes are meant for plain requests and responses. WebSockets do not work, and a server that has reached its
-    /// connection limit may close a streaming response as if it were an idle connection. The path `/` is left to your
-    /// routes, so point the health checks of load balancers at `/ready`.
+    /// The routes are meant for plain requests and responses. WebSockets do not work, and a server
+    /// that has reached its connection limit may close a streaming response as if it were an idle
+    /// connection. The path `/` is left to your routes, so point the health checks of load
+    /// balancers at `/ready`.
     ///
     /// # Errors
     ///
@@ -159,7 +162,8 @@ impl<S: Service> Server<S> {
         self.http.serve(&*self.replica, &Workers::default(), router)
     }
 
-    /// Starts the workers in `extensions`, and then serves the API and the additional routes until the server stops.
+    /// Starts the workers in `extensions`, and then serves the API and the additional routes until
+    /// the server stops.
     pub(crate) fn serve(self, extensions: &Extensions<S>) -> Result<(), Error> {
         let routes = extensions.routes.iter().map(|routes| routes(&self)).collect();
         let router = self.http.router(routes);
@@ -168,8 +172,8 @@ impl<S: Service> Server<S> {
             let replica = Arc::clone(&self.replica);
             if let Err(error) = workers.start(spec, self.http.pid, replica, self.http.api.leader())
             {
-                // Stop explicitly. The workers that have already started hold references to the replica, so just
-                // returning would leave the replica running.
+                // Stop explicitly. The workers that have already started hold references to the
+                // replica, so just returning would leave the replica running.
                 workers.stop.request();
                 self.replica.shutdown();
                 return Err(error);

@@ -2,7 +2,8 @@
 
 use tokio::sync::watch;
 
-/// A stop request that tasks can check or wait for. A request made through one clone is visible to all clones.
+/// A stop request that tasks can check or wait for. A request made through one clone is visible to
+/// all clones.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stop(watch::Sender<bool>);
 
@@ -16,7 +17,8 @@ impl Stop {
     }
 
     pub(crate) async fn requested(&self) {
-        // `wait_for` fails only if all senders have been dropped, which cannot happen because `self` holds one.
+        // `wait_for` fails only if all senders have been dropped, which cannot happen because
+        // `self` holds one.
         let _ = self.0.subscribe().wait_for(|&is_requested| is_requested).await;
     }
 }

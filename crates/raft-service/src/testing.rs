@@ -1,8 +1,10 @@
-//! Tests a service without threads, sockets and disks. Enable the feature `testing` in your `[dev-dependencies]`.
+//! Tests a service without threads, sockets and disks. Enable the feature `testing` in your
+//! `[dev-dependencies]`.
 //!
-//! This module re-exports all of [`raft_replica::testing`]. It adds a function that creates a simulation which knows the
-//! `check` of your service. The simulation then tries only those [extreme variants](Simulation#extreme-variants) of a
-//! command that `check` accepts, since a client could not get any others applied.
+//! This module re-exports all of [`raft_replica::testing`]. It adds a function that creates a
+//! simulation which knows the `check` of your service. The simulation then tries only those
+//! [extreme variants](Simulation#extreme-variants) of a command that `check` accepts, since a
+//! client could not get any others applied.
 
 use std::fmt::Debug;
 
@@ -10,7 +12,8 @@ pub use raft_replica::testing::*;
 
 use crate::service::Service;
 
-/// Returns a [`Simulation`] of a service. `service` returns the first state, and `command` a random command for a state.
+/// Returns a [`Simulation`] of a service. `service` returns the first state, and `command` a random
+/// command for a state.
 ///
 /// ```
 /// use raft_service::testing::simulation;

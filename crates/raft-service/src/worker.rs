@@ -16,11 +16,12 @@ use crate::error::{Context, Error};
 use crate::service::Service;
 use crate::stop::Stop;
 
-/// The handle that a [worker](crate::Program::worker) uses to reach its server. A worker is a thread that runs on each
-/// server and, unlike `apply`, may cause side effects.
+/// The handle that a [worker](crate::Program::worker) uses to reach its server. A worker is a
+/// thread that runs on each server and, unlike `apply`, may cause side effects.
 ///
-/// The usual worker delivers an *outbox*. `apply` pushes each mail to a [`Feed`](raft_replica::Feed), and the worker on
-/// the leader sends it and then proposes a command that removes it:
+/// The usual worker delivers an *outbox*. `apply` pushes each mail to a
+/// [`Feed`](raft_replica::Feed), and the worker on the leader sends it and then proposes a command
+/// that removes it:
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -67,22 +68,23 @@ use crate::stop::Stop;
 /// }
 /// ```
 ///
-/// This delivers each mail **at least once**. A server can fail after it has sent the mail and before the command
-/// removes it, and a former leader may still be sending while the new one begins. Give the receiver a key made of the
-/// feed's name and the id, so that it can drop duplicates, and let [`may_propose`](crate::Service::may_propose) refuse
-/// `Sent` from clients.
+/// This delivers each mail **at least once**. A server can fail after it has sent the mail and
+/// before the command removes it, and a former leader may still be sending while the new one
+/// begins. Give the receiver a key made of the feed's name and the id, so that it can drop
+/// duplicates, and let [`may_propose`](crate::Service::may_propose) refuse `Sent` from clients.
 ///
-/// Handle errors instead of panicking. A panic stops the server, and the next leader would try the same mail and stop
-/// too.
+/// Handle errors instead of panicking. A panic stops the server, and the next leader would try the
+/// same mail and stop too.
 ///
 /// # Stopping
 ///
-/// A server that is stopping tells its workers so after the [drain](crate::Options::drain), and keeps its replica
-/// running for up to 20 s until they return. A worker can therefore finish and acknowledge its current delivery before
-/// the server hands over its leadership. Other leader changes do not wait for workers.
+/// A server that is stopping tells its workers so after the [drain](crate::Options::drain), and
+/// keeps its replica running for up to 20 s until they return. A worker can therefore finish and
+/// acknowledge its current delivery before the server hands over its leadership. Other leader
+/// changes do not wait for workers.
 ///
-/// The blocking methods of this type return as soon as the worker must stop. Those of the replica do not, so they keep
-/// working for the last delivery.
+/// The blocking methods of this type return as soon as the worker must stop. Those of the replica
+/// do not, so they keep working for the last delivery.
 pub struct Worker<S: Service> {
     pid: Pid,
     replica: Arc<Replica<S>>,
@@ -96,11 +98,11 @@ impl<S: Service> Worker<S> {
         &self.replica
     }
 
-    /// Blocks until this server is the leader and `find` returns `Some` for the current state, and returns that result.
-    /// Returns `None` once the worker must stop.
+    /// Blocks until this server is the leader and `find` returns `Some` for the current state, and
+    /// returns that result. Returns `None` once the worker must stop.
     ///
-    /// `find` sees every command that was answered before this call, and runs again after each change. As in
-    /// [`Replica::wait_for`], it should be quick, and must not call the replica.
+    /// `find` sees every command that was answered before this call, and runs again after each
+    /// change. As in [`Replica::wait_for`], it should be quick, and must not call the replica.
     pub fn wait_as_leader<R>(&self, find: impl FnMut(&S) -> Option<R>) -> Option<R> {
         let found = async {
             tokio::select! {
@@ -128,8 +130,9 @@ impl<S: Service> Worker<S> {
             tokio::select! {
                 biased;
                 () = self.leader.wait_until(|leader| leader != Some(self.pid)) => {}
-                // An error is ignored. It means that this server has stopped or that its state has diverged. The wait
-                // then ends when the server gives up its leadership, or when the worker is told to stop.
+                // An error is ignored. It means that this server has stopped or that its state has
+                // diverged. The wait then ends when the server gives up its leadership, or when the
+                // worker is told to stop.
                 Ok(found) = self.replica.wait_for_async(&mut find) => return found,
             }
         }
@@ -142,8 +145,8 @@ impl<S: Service> fmt::Debug for Worker<S> {
     }
 }
 
-/// The name and the function that the user passed to `Program::worker`. Each server in the process starts its own
-/// thread that runs this function.
+/// The name and the function that the user passed to `Program::worker`. Each server in the process
+/// starts its own thread that runs this function.
 pub(crate) struct WorkerSpec<S: Service> {
     pub name: String,
     pub work: Arc<Work<S>>,
@@ -154,13 +157,13 @@ type Work<S> = dyn Fn(&Worker<S>) + Send + Sync;
 /// The workers of one server.
 #[derive(Default)]
 pub(crate) struct Workers {
-    /// Tells the workers to stop. It also works in the other direction: a worker that panics requests this stop, and
-    /// the server then shuts down.
+    /// Tells the workers to stop. It also works in the other direction: a worker that panics
+    /// requests this stop, and the server then shuts down.
     pub stop: Stop,
     /// The name of the first worker that panicked.
     panicked: Arc<OnceLock<String>>,
-    /// Tracks whether any worker is still running. Each worker thread holds a receiver until it ends, so the channel is
-    /// closed once all workers have finished.
+    /// Tracks whether any worker is still running. Each worker thread holds a receiver until it
+    /// ends, so the channel is closed once all workers have finished.
     running: watch::Sender<()>,
 }
 
@@ -199,9 +202,9 @@ impl Workers {
     }
 }
 
-/// Blocks the current thread until the future completes, or returns `None` after the timeout. This parks the thread
-/// instead of using a tokio runtime, because creating a runtime can fail, for example if the process has run out of
-/// file descriptors.
+/// Blocks the current thread until the future completes, or returns `None` after the timeout. This
+/// parks the thread instead of using a tokio runtime, because creating a runtime can fail, for
+/// example if the process has run out of file descriptors.
 fn block_on<T>(future: impl Future<Output = T>, timeout: Duration) -> Option<T> {
     let begun = Instant::now();
     let waker = Waker::from(Arc::new(Unpark(thread::current())));

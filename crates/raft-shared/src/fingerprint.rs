@@ -1,8 +1,9 @@
-//! Compares two values whose type implements `Serialize`, but not necessarily `PartialEq`, by hashing each of them.
+//! Compares two values whose type implements `Serialize`, but not necessarily `PartialEq`, by
+//! hashing each of them.
 //!
-//! Comparing the encoded bytes would give wrong results. MessagePack encodes `Some(None)` and `None` alike, which would
-//! hide a difference. And a `HashMap` or a `HashSet` iterates in another order after it is decoded, which would look like
-//! a difference.
+//! Comparing the encoded bytes would give wrong results. MessagePack encodes `Some(None)` and
+//! `None` alike, which would hide a difference. And a `HashMap` or a `HashSet` iterates in another
+//! order after it is decoded, which would look like a difference.
 
 use rmp_serde::encode::Error;
 use serde::ser::{
@@ -12,15 +13,16 @@ use serde::ser::{
 use serde::{Serialize, Serializer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A hash of everything that a value passes to a serializer, apart from the order within its sequences and maps.
+/// A hash of everything that a value passes to a serializer, apart from the order within its
+/// sequences and maps.
 ///
-/// This type is also the serializer. It holds the hash of everything that was serialized so far, and each method returns
-/// a new hash that includes the method's argument.
+/// This type is also the serializer. It holds the hash of everything that was serialized so far,
+/// and each method returns a new hash that includes the method's argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fingerprint(u64);
 
-/// A tag that is mixed into the hash, so that values such as `None` and `Some(None)` get different hashes although they
-/// contain the same data.
+/// A tag that is mixed into the hash, so that values such as `None` and `Some(None)` get different
+/// hashes although they contain the same data.
 enum Mark {
     None,
     Some,
@@ -46,7 +48,8 @@ impl Fingerprint {
 
     #[inline]
     fn with_mark(self, mark: Mark) -> Self {
-        // Repeat the tag three times. No number type is three bytes long, so a tag is never hashed like a number.
+        // Repeat the tag three times. No number type is three bytes long, so a tag is never hashed
+        // like a number.
         self.with(&[mark as u8; 3])
     }
 
@@ -213,7 +216,8 @@ ordered_parts! {
     SerializeStructVariant: serialize_field(name);
 }
 
-/// Hashes a sequence or a map by adding up the hashes of its elements or entries. A sum does not depend on their order.
+/// Hashes a sequence or a map by adding up the hashes of its elements or entries. A sum does not
+/// depend on their order.
 pub struct Unordered {
     start: Fingerprint,
     /// The hash of the current map entry after its key. The value of the entry continues this hash.

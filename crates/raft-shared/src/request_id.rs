@@ -17,8 +17,9 @@ const MAX_TIME: Duration = Duration::from_millis((1 << 48) - 1);
 /// time in milliseconds, and random bits. Clients in any language can therefore create one. Its
 /// text and its JSON are those of a UUID.
 ///
-/// The timestamp lets the cluster forget old ids safely, because it can recognize and refuse an id that is too old to
-/// be remembered. Create an id right before the first attempt, and use it for one command only.
+/// The timestamp lets the cluster forget old ids safely, because it can recognize and refuse an id
+/// that is too old to be remembered. Create an id right before the first attempt, and use it for
+/// one command only.
 ///
 /// ```
 /// # use raft_shared::RequestId;
@@ -53,8 +54,8 @@ impl RequestId {
         Self::at(SystemTime::now())
     }
 
-    /// Returns a random id with a given time, such as that of the cluster (`Replica::cluster_time`). The time is
-    /// clamped to the years from 1970 to 10889.
+    /// Returns a random id with a given time, such as that of the cluster
+    /// (`Replica::cluster_time`). The time is clamped to the years from 1970 to 10889.
     ///
     /// # Panics
     ///

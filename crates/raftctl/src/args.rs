@@ -17,7 +17,8 @@ const SLOW_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Operates any service that is built on raft-replica.
 ///
-/// Run it on the machine of a server, as the user of that server. It connects to a socket in the data directory.
+/// Run it on the machine of a server, as the user of that server. It connects to a socket in the
+/// data directory.
 #[derive(Debug, Parser)]
 #[command(
     version,
@@ -48,8 +49,9 @@ pub struct Args {
 pub enum Command {
     /// Write the files that deploy and operate a service into the current directory
     ///
-    /// These are a configuration, units for systemd, manifests for Kubernetes, and the script `./cluster`, which has one
-    /// command for each common task. No existing file is replaced, except with --update-script.
+    /// These are a configuration, units for systemd, manifests for Kubernetes, and the script
+    /// `./cluster`, which has one command for each common task. No existing file is replaced,
+    /// except with --update-script.
     #[command(after_help = "\
 Examples:
   raftctl init board
@@ -58,18 +60,20 @@ Examples:
     Init(Init),
     /// Show all members, how many more may fail, and any problems
     ///
-    /// The server that you ask queries all others, so this works without a leader. LAG is the number of committed
-    /// entries that a server has not applied yet. The exit status is 0 if this server answers, whatever the state of
-    /// the cluster is.
+    /// The server that you ask queries all others, so this works without a leader. LAG is the
+    /// number of committed entries that a server has not applied yet. The exit status is 0 if this
+    /// server answers, whatever the state of the cluster is.
     #[command(after_help = "Example:\n  raftctl -d data/1 status --json | jq .failure_tolerance")]
     Status,
-    /// Succeed if this server has caught up, and has the role (voter or learner) that the cluster lists for it
+    /// Succeed if this server has caught up, and has the role (voter or learner) that the cluster
+    /// lists for it
     #[command(after_help = "Example:\n  until raftctl -d data/1 ready; do sleep 1; done")]
     Ready,
     /// Succeed if the cluster would keep working without this server
     ///
-    /// Without this server, a majority must still be able to write and apply a new entry, reach each other, and have
-    /// enough free space. The answer is not a lock: two servers can both get a yes, so stop only one server at a time.
+    /// Without this server, a majority must still be able to write and apply a new entry, reach
+    /// each other, and have enough free space. The answer is not a lock: two servers can both get a
+    /// yes, so stop only one server at a time.
     #[command(after_help = "Example:\n  raftctl -d data/1 can-stop && systemctl restart raft-kv")]
     CanStop,
     /// Make a voter the leader
@@ -82,9 +86,9 @@ Examples:
     Snapshot,
     /// Add, remove, promote or update one server
     ///
-    /// The change is applied to the cluster's current list of servers, not to a file, and fails if someone else changes
-    /// that list first. The command waits until the membership matches the new list. It is safe to repeat, for example
-    /// after a timeout.
+    /// The change is applied to the cluster's current list of servers, not to a file, and fails if
+    /// someone else changes that list first. The command waits until the membership matches the new
+    /// list. It is safe to repeat, for example after a timeout.
     #[command(after_help = "\
 Examples:
   raftctl -d data/1 member add 4 10.0.0.4:4001 --learner --config config.json
@@ -93,8 +97,8 @@ Examples:
     Member(Member),
     /// Print the cluster's list of servers as a configuration file
     ///
-    /// This needs a leader. The cluster does not store the fields `info` and `listen`, so they are copied from the file
-    /// of --config.
+    /// This needs a leader. The cluster does not store the fields `info` and `listen`, so they are
+    /// copied from the file of --config.
     #[command(after_help = "Example:\n  raftctl -d data/1 config --config old.json >new.json")]
     Config {
         /// Take `info` and `listen` from this file, which stays unchanged
@@ -103,9 +107,9 @@ Examples:
     },
     /// Change the members, their roles, urls and keys to those in a file
     ///
-    /// The command first shows the planned steps. If they remove or demote a voter, it asks for confirmation at a
-    /// terminal, and otherwise needs --yes. The cluster continues the change even if you interrupt this command. To
-    /// undo the change, reconfigure with the old file.
+    /// The command first shows the planned steps. If they remove or demote a voter, it asks for
+    /// confirmation at a terminal, and otherwise needs --yes. The cluster continues the change even
+    /// if you interrupt this command. To undo the change, reconfigure with the old file.
     #[command(after_help = "Example:\n  raftctl -d data/1 reconfigure five.json --dry-run")]
     Reconfigure {
         /// The new configuration
@@ -119,10 +123,11 @@ Examples:
     },
     /// Write a backup of a running or stopped server
     ///
-    /// A backup of a running server needs a leader, and contains every command that has been answered. A backup of a
-    /// stopped or corrupt server contains whatever is readable in its data directory. The file appears only when it is
-    /// complete and verified. A backup on standard output is not verified, so check the exit status, and run `inspect`
-    /// on the file where it arrives.
+    /// A backup of a running server needs a leader, and contains every command that has been
+    /// answered. A backup of a stopped or corrupt server contains whatever is readable in its data
+    /// directory. The file appears only when it is complete and verified. A backup on standard
+    /// output is not verified, so check the exit status, and run `inspect` on the file where it
+    /// arrives.
     #[command(after_help = "\
 Examples:
   raftctl -d data/1 backup monday.backup
@@ -132,8 +137,8 @@ Examples:
         /// The file to write, or - for standard output
         #[arg(value_hint = ValueHint::FilePath)]
         file: Location,
-        /// Start from this earlier backup, or - for standard input, so that the new backup contains every command since
-        /// then
+        /// Start from this earlier backup, or - for standard input, so that the new backup contains
+        /// every command since then
         #[arg(long, value_name = "EARLIER", value_hint = ValueHint::FilePath)]
         #[arg(conflicts_with = "allow_stale")]
         base: Option<Location>,
@@ -146,8 +151,8 @@ Examples:
     },
     /// Fill an empty data directory for the first server of a new cluster
     ///
-    /// Stop the old cluster first, and restore on one server only. Start the other servers with empty directories, and
-    /// they will join and copy the data.
+    /// Stop the old cluster first, and restore on one server only. Start the other servers with
+    /// empty directories, and they will join and copy the data.
     #[command(after_help = "\
 Examples:
   raftctl -d data/1 restore monday.backup --config config.json --pid 1
@@ -155,10 +160,11 @@ Examples:
     Restore(Restore),
     /// Print the commands in a backup or a data directory, as lines of JSON
     ///
-    /// Only the commands after the latest snapshot can be printed, because the snapshot has replaced earlier ones. Each
-    /// line has the fields `index`, `time`, `request_id`, `outcome` and `command`. The index is a string, because jq
-    /// rounds large numbers. The outcome is `applied`, `retry` or `refused`, and only applied commands changed the
-    /// state. The exit status is 1 if the input is corrupt, after the intact commands were printed.
+    /// Only the commands after the latest snapshot can be printed, because the snapshot has
+    /// replaced earlier ones. Each line has the fields `index`, `time`, `request_id`, `outcome` and
+    /// `command`. The index is a string, because jq rounds large numbers. The outcome is `applied`,
+    /// `retry` or `refused`, and only applied commands changed the state. The exit status is 1 if
+    /// the input is corrupt, after the intact commands were printed.
     #[command(after_help = "\
 Examples:
   raftctl log monday.backup --from 93 | head -1
@@ -176,9 +182,10 @@ Examples:
     },
     /// Check that a new release treats the commands in a backup like the old one
     ///
-    /// Both programs must be built on raft-service. They replay the backup on this machine, one after the other, and load
-    /// each other's snapshots. The command names each difference in their responses, deadlines and state, but prints no
-    /// data. The exit status is 1 if there is a difference that you have not accepted.
+    /// Both programs must be built on raft-service. They replay the backup on this machine, one
+    /// after the other, and load each other's snapshots. The command names each difference in their
+    /// responses, deadlines and state, but prints no data. The exit status is 1 if there is a
+    /// difference that you have not accepted.
     #[command(after_help = "\
 Examples:
   raftctl rehearse latest.backup --old ./board --new target/release/board
@@ -224,7 +231,8 @@ pub struct Init {
         default_value = "--tls-cert clients/chain.pem --tls-key clients/key.pem --tokens clients/tokens"
     )]
     pub options: String,
-    /// In an existing working directory, replace `./cluster` by the script of this raftctl, and keep all other files
+    /// In an existing working directory, replace `./cluster` by the script of this raftctl, and
+    /// keep all other files
     #[arg(long, conflicts_with_all = ["port", "options"])]
     pub update_script: bool,
 }
@@ -240,10 +248,12 @@ pub struct Rehearse {
     /// The new release
     #[arg(long, value_name = "PROGRAM", value_hint = ValueHint::ExecutablePath)]
     pub new: PathBuf,
-    /// Leave out the entry with this index and all later ones, such as a command at which the old program panics
+    /// Leave out the entry with this index and all later ones, such as a command at which the old
+    /// program panics
     #[arg(long, value_name = "INDEX")]
     pub before: Option<u64>,
-    /// Accept an intended difference, by the name that the command has printed for it. You can repeat this option
+    /// Accept an intended difference, by the name that the command has printed for it. You can
+    /// repeat this option
     #[arg(long, value_name = "NAME")]
     pub accept: Vec<String>,
     /// Options of your own that both programs need
@@ -264,8 +274,8 @@ pub struct Restore {
     pub pid: Pid,
     /// Drop the entry with this index and all later ones
     ///
-    /// Take the index from `raftctl log` or from the message of a panic. The command says how many commands it drops.
-    /// It then asks for confirmation at a terminal, and otherwise needs --yes.
+    /// Take the index from `raftctl log` or from the message of a panic. The command says how many
+    /// commands it drops. It then asks for confirmation at a terminal, and otherwise needs --yes.
     #[arg(long, value_name = "INDEX")]
     pub before: Option<u64>,
     /// Drop the commands without asking
@@ -274,13 +284,14 @@ pub struct Restore {
     /// Drop the whole state
     ///
     /// Use this to empty a cluster, or to migrate to a new program by sending it the old state as
-    /// commands. The new cluster starts
-    /// empty, but reuses no log index of the old cluster, and refuses the old cluster's request ids.
+    /// commands. The new cluster starts empty, but reuses no log index of the old cluster, and
+    /// refuses the old cluster's request ids.
     #[arg(long, conflicts_with = "before")]
     pub without_state: bool,
     /// Restore into a temporary directory beside the data directory, and delete the result
     ///
-    /// This finds a corrupt backup, a wrong option or a lack of space while the old cluster is still running.
+    /// This finds a corrupt backup, a wrong option or a lack of space while the old cluster is
+    /// still running.
     #[arg(long)]
     pub dry_run: bool,
     #[command(flatten)]
@@ -294,7 +305,8 @@ pub struct Member {
     /// Also make the change in this configuration file, and leave the rest of the file as it is
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Return as soon as the cluster has accepted the new list. The cluster then completes the change by itself
+    /// Return as soon as the cluster has accepted the new list. The cluster then completes the
+    /// change by itself
     #[arg(long, global = true)]
     pub no_wait: bool,
     /// Edit only the file of --config. This needs no server
@@ -309,14 +321,16 @@ pub struct Member {
 pub enum Change {
     /// Add a server
     ///
-    /// The file of --config is edited as soon as the cluster lists the server. Then start the new server with that file
-    /// and an empty directory, as join-only. The command waits until the server has joined, unless you pass --no-wait.
+    /// The file of --config is edited as soon as the cluster lists the server. Then start the new
+    /// server with that file and an empty directory, as join-only. The command waits until the
+    /// server has joined, unless you pass --no-wait.
     Add {
         /// The new server
         pid: Pid,
         /// Where its peers find it: host:port or ipc:///path
         url: String,
-        /// Add it as a learner, which does not vote or count towards a majority until `member promote`
+        /// Add it as a learner, which does not vote or count towards a majority until
+        /// `member promote`
         #[arg(long)]
         learner: bool,
         /// Its public key, if the cluster has keys
@@ -368,10 +382,12 @@ pub enum Location {
 #[derive(Debug, clap::Args)]
 #[group(multiple = false)]
 pub struct TimeOptions {
-    /// Accept a backup whose time is ahead of this machine's clock, and set the cluster's time back to that clock
+    /// Accept a backup whose time is ahead of this machine's clock, and set the cluster's time back
+    /// to that clock
     #[arg(long)]
     reset_time: bool,
-    /// Accept a backup whose time is ahead of this machine's clock, and continue at the backup's time
+    /// Accept a backup whose time is ahead of this machine's clock, and continue at the backup's
+    /// time
     #[arg(long)]
     keep_time: bool,
 }
@@ -399,12 +415,14 @@ impl Args {
         Ok(self.client_in(self.directory()?))
     }
 
-    /// Returns a client with a long default timeout, for operations that write or transfer the whole state.
+    /// Returns a client with a long default timeout, for operations that write or transfer the
+    /// whole state.
     pub fn slow_client(&self) -> Result<Client, clap::Error> {
         Ok(self.client()?.timeout(self.timeout.unwrap_or(SLOW_TIMEOUT)))
     }
 
-    /// Returns a client for the server whose data directory is `directory`, regardless of the option `-d`.
+    /// Returns a client for the server whose data directory is `directory`, regardless of the
+    /// option `-d`.
     pub fn client_in(&self, directory: &Path) -> Client {
         Client::new(directory).timeout(self.timeout.unwrap_or(DEFAULT_TIMEOUT))
     }
@@ -420,8 +438,8 @@ pub fn wrong_use(message: &str) -> clap::Error {
     Args::command().error(ErrorKind::InvalidValue, message)
 }
 
-/// Checks that a name is valid as a Unix user name, a systemd unit name and a Kubernetes object name, and that it needs
-/// no quoting in a shell.
+/// Checks that a name is valid as a Unix user name, a systemd unit name and a Kubernetes object
+/// name, and that it needs no quoting in a shell.
 fn service_name(text: &str) -> Result<String, &'static str> {
     let is_allowed = |character| matches!(character, 'a'..='z' | '0'..='9' | '-');
     let begins_with_letter = text.starts_with(|first: char| first.is_ascii_lowercase());
@@ -442,8 +460,8 @@ fn client_port(text: &str) -> Result<u16, String> {
     }
 }
 
-/// Checks that `text` is valid JSON. Returns the text rather than the parsed value, so that numbers and the order of
-/// fields reach the configuration file exactly as the operator wrote them.
+/// Checks that `text` is valid JSON. Returns the text rather than the parsed value, so that numbers
+/// and the order of fields reach the configuration file exactly as the operator wrote them.
 fn json(text: &str) -> Result<String, serde_json::Error> {
     serde_json::from_str::<serde_json::Value>(text)?;
     Ok(text.trim().to_owned())

@@ -17,11 +17,12 @@ use crate::args::{Location, Restore};
 use crate::new_file::{Existing, NewFile};
 use crate::output::{Outcome, ask, byte_bar, cell, escape, note, spinner, table};
 
-/// A backup file is synced each time this many bytes have been written. Syncing much more at once would delay the log
-/// writes of a server that uses the same disk.
+/// A backup file is synced each time this many bytes have been written. Syncing much more at once
+/// would delay the log writes of a server that uses the same disk.
 const SYNC_BYTES: usize = 8 << 20;
 
-/// The beginning of the year 10000, in seconds since 1970. RFC 3339 cannot represent this time or any later one.
+/// The beginning of the year 10000, in seconds since 1970. RFC 3339 cannot represent this time or
+/// any later one.
 const END_OF_RFC_3339: u64 = 253_402_300_800;
 
 /// How to treat the directory of a stopped server that is no longer a member.
@@ -35,7 +36,8 @@ pub enum Stale {
 pub enum Content {
     /// The backup begins with the server's latest snapshot.
     Latest(Stale),
-    /// The backup begins with the snapshot in this earlier backup, and contains every command since then.
+    /// The backup begins with the snapshot in this earlier backup, and contains every command since
+    /// then.
     WithBase(File),
 }
 
@@ -62,7 +64,8 @@ fn write_stdout(client: &Client, content: &Content) -> Result<Outcome> {
     describe(&info, "The backup is written. `raftctl inspect` verifies it where it arrives.")
 }
 
-/// Writes a backup to a file, and verifies it by reading it back. The file appears at `path` only after that.
+/// Writes a backup to a file, and verifies it by reading it back. The file appears at `path` only
+/// after that.
 fn write_file(
     client: &Client,
     path: &Path,
@@ -165,8 +168,8 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
     Ok(outcome)
 }
 
-/// Creates a temporary directory in the nearest existing ancestor of `directory`. That is normally on the same disk as
-/// the data directory, even if the data directory does not exist yet.
+/// Creates a temporary directory in the nearest existing ancestor of `directory`. That is normally
+/// on the same disk as the data directory, even if the data directory does not exist yet.
 fn temporary_directory_beside(directory: &Path) -> Result<TempDir> {
     let directory = path::absolute(directory)?;
     let parent = directory.ancestors().skip(1).find(|ancestor| ancestor.exists());
@@ -206,7 +209,8 @@ pub fn open(from: &Location) -> Result<File> {
     Ok(file)
 }
 
-/// Duplicates the descriptor of a standard stream as a `File`, which bypasses the line buffering of `Stdout`.
+/// Duplicates the descriptor of a standard stream as a `File`, which bypasses the line buffering of
+/// `Stdout`.
 fn duplicate(stream: impl AsFd) -> io::Result<File> {
     let descriptor = stream.as_fd().try_clone_to_owned()?;
     Ok(File::from(descriptor))
@@ -249,8 +253,8 @@ fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
     Ok(Outcome::new(format!("{}\n\n{conclusion}", table(&rows)), json))
 }
 
-/// Formats a time as RFC 3339. Times outside the years 1970 to 9999 are described in words, because `humantime` would
-/// panic on them.
+/// Formats a time as RFC 3339. Times outside the years 1970 to 9999 are described in words, because
+/// `humantime` would panic on them.
 fn format_time(time: SystemTime) -> String {
     let Ok(since_epoch) = time.duration_since(UNIX_EPOCH) else {
         return "a time before 1970".to_owned();

@@ -1,4 +1,5 @@
-//! Plans and runs a membership change, and shows its progress. The commands `member` and `reconfigure` share this code.
+//! Plans and runs a membership change, and shows its progress. The commands `member` and
+//! `reconfigure` share this code.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
@@ -58,9 +59,9 @@ pub fn steps_to_json(plan: &Plan) -> Value {
     plan.steps.iter().map(ToString::to_string).collect()
 }
 
-/// Replaces the cluster's list of servers with the list in `config`. Fails if the current list is neither `base` nor
-/// the new list. Returns as soon as the cluster has accepted the new list, without waiting for the membership to
-/// change.
+/// Replaces the cluster's list of servers with the list in `config`. Fails if the current list is
+/// neither `base` nor the new list. Returns as soon as the cluster has accepted the new list,
+/// without waiting for the membership to change.
 pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
     let _progress = spinner("changing the list of servers");
     client
@@ -68,8 +69,8 @@ pub fn begin(client: &Client, base: &ServerList, config: &str) -> Result<()> {
         .map_err(|error| explain(error, client))
 }
 
-/// Works like [`begin`], but also waits until the membership matches the new list. Prints each step of `plan` when that
-/// step is done.
+/// Works like [`begin`], but also waits until the membership matches the new list. Prints each step
+/// of `plan` when that step is done.
 pub fn complete(args: &Args, base: &ServerList, config: &str, plan: &Plan) -> Result<()> {
     let client = args.client()?;
     let slow_client = args.slow_client()?;
@@ -86,13 +87,15 @@ pub fn complete(args: &Args, base: &ServerList, config: &str, plan: &Plan) -> Re
     Ok(())
 }
 
-/// Polls the cluster's status until `ended` disconnects. Prints each step that is done, and removes it from `open`.
+/// Polls the cluster's status until `ended` disconnects. Prints each step that is done, and removes
+/// it from `open`.
 #[expect(clippy::needless_pass_by_value, reason = "a thread must own its receiver")]
 fn show_progress(client: &Client, open: &mut Vec<Step>, ended: Receiver<()>) {
     let progress = spinner("changing the members");
     let mut shown = None;
     while ended.recv_timeout(REFRESH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-        // Ignore errors here. If the server is gone, the request in `complete` fails too, and reports the error.
+        // Ignore errors here. If the server is gone, the request in `complete` fails too, and
+        // reports the error.
         let Ok(cluster) = client.cluster_status() else { continue };
         for step in std::mem::take(open) {
             if is_done(&step, &cluster.local) {
@@ -109,8 +112,8 @@ fn show_progress(client: &Client, open: &mut Vec<Step>, ended: Receiver<()>) {
     }
 }
 
-/// Returns whether the membership in `status` shows that `step` is done. Returns `false` for steps that the membership
-/// does not reveal. `complete` prints those when the whole change has finished.
+/// Returns whether the membership in `status` shows that `step` is done. Returns `false` for steps
+/// that the membership does not reveal. `complete` prints those when the whole change has finished.
 fn is_done(step: &Step, status: &Status) -> bool {
     let member = |pid| status.members.iter().find(|member| member.pid == pid);
     match *step {

@@ -12,7 +12,8 @@ use serde_json::json;
 use crate::change;
 use crate::output::{Outcome, servers, warn};
 
-/// The fields of a server's entry that exist only in configuration files. The cluster does not store them.
+/// The fields of a server's entry that exist only in configuration files. The cluster does not
+/// store them.
 const LOCAL_FIELDS: [&str; 2] = ["listen", "info"];
 
 pub fn print(client: &Client, path: Option<&Path>) -> Result<Outcome> {
@@ -31,8 +32,8 @@ pub fn print(client: &Client, path: Option<&Path>) -> Result<Outcome> {
     Ok(Outcome::new(text, json))
 }
 
-/// Formats `list` as a configuration file, with one server on each line. The fields `listen` and `info`, which the list
-/// lacks, are copied from `file` if it is given.
+/// Formats `list` as a configuration file, with one server on each line. The fields `listen` and
+/// `info`, which the list lacks, are copied from `file` if it is given.
 pub fn render(list: &ServerList, file: Option<&ConfigFile>) -> String {
     let mut head = format!(r#""total": {}"#, list.servers.len());
     if let Some(name) = &list.cluster {
@@ -63,8 +64,9 @@ fn render_server(pid: Pid, server: &ListedServer, file: Option<&ConfigFile>) -> 
     format!("{{{}}}", fields.join(", "))
 }
 
-/// Formats `keys` as the JSON value of the field `public_key`. `earlier` holds the keys that the file listed so far.
-/// Those come first, in their old order, because `keygen --retire` assumes that the first key is the old one.
+/// Formats `keys` as the JSON value of the field `public_key`. `earlier` holds the keys that the
+/// file listed so far. Those come first, in their old order, because `keygen --retire` assumes that
+/// the first key is the old one.
 pub fn render_keys(keys: &BTreeSet<String>, earlier: &[PublicKey]) -> String {
     let position = |key: &str| earlier.iter().position(|known| known.to_string() == key);
     let mut keys: Vec<&String> = keys.iter().collect();

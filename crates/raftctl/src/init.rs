@@ -18,7 +18,8 @@ macro_rules! templates {
     };
 }
 
-/// The file name and the content of each template. `NAME` in a file name is replaced by the name of the user's program.
+/// The file name and the content of each template. `NAME` in a file name is replaced by the name of
+/// the user's program.
 const TEMPLATES: &[(&str, &str)] = &templates![
     "cluster",
     "settings",
@@ -34,8 +35,8 @@ const TEMPLATES: &[(&str, &str)] = &templates![
     "kubernetes-maintenance.yaml",
 ];
 
-/// The names that the user's program must not have. The script `./cluster` keeps the program in the same directory as
-/// its own files and folders, which have these names.
+/// The names that the user's program must not have. The script `./cluster` keeps the program in the
+/// same directory as its own files and folders, which have these names.
 const RESERVED_NAMES: [&str; 7] =
     ["backups", "clients", "cluster", "next", "raftctl", "replaced", "settings"];
 
@@ -84,7 +85,8 @@ fn update_script(args: &Init) -> Result<Outcome> {
     Ok(Outcome::new(text, json!({"files": ["cluster"]})))
 }
 
-/// Appends the rules to `.gitignore` unless it has them. A new repository often has that file already.
+/// Appends the rules to `.gitignore` unless it has them. A new repository often has that file
+/// already.
 fn extend_gitignore(args: &Init) -> Result<()> {
     let mut file = OpenOptions::new().read(true).append(true).create(true).open(".gitignore")?;
     let existing = io::read_to_string(&file)?;

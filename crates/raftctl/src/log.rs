@@ -12,8 +12,8 @@ use crate::args::{Args, Location};
 use crate::output::{escape, warn};
 use crate::source;
 
-/// The maximum nesting depth of a command that is converted to JSON. The library accepts no deeper commands, but a
-/// forged backup could contain one, which must not overflow the stack.
+/// The maximum nesting depth of a command that is converted to JSON. The library accepts no deeper
+/// commands, but a forged backup could contain one, which must not overflow the stack.
 const MAX_DEPTH: usize = 128;
 
 /// Selects the commands to print.
@@ -61,7 +61,8 @@ fn print_backup(backup: impl Read, filter: Filter) -> Result<()> {
 
 fn line(logged: &LoggedCommand) -> String {
     let index = logged.index;
-    // Formatting cannot panic here, because the library refuses a backup with times that RFC 3339 cannot represent.
+    // Formatting cannot panic here, because the library refuses a backup with times that RFC 3339
+    // cannot represent.
     let time = humantime::format_rfc3339_micros(logged.time);
     let request_id = json!(logged.request_id);
     let outcome = match logged.outcome {
@@ -75,8 +76,8 @@ fn line(logged: &LoggedCommand) -> String {
     )
 }
 
-/// Formats a command as the last field of an output line. The field is `command` if the command can be converted to
-/// JSON, and otherwise `messagepack`, with the raw bytes in hexadecimal.
+/// Formats a command as the last field of an output line. The field is `command` if the command can
+/// be converted to JSON, and otherwise `messagepack`, with the raw bytes in hexadecimal.
 fn content(messagepack: &[u8]) -> String {
     if let Some(json) = to_json(messagepack) {
         return format!(r#""command":{}"#, escape(&json));
@@ -86,8 +87,9 @@ fn content(messagepack: &[u8]) -> String {
     format!(r#""messagepack":"{digits}""#)
 }
 
-/// Converts a command from MessagePack to JSON. Returns `None` if the bytes are malformed, or if JSON cannot express
-/// them. The conversion is streamed, because a tree of parsed values could be dozens of times larger than the command.
+/// Converts a command from MessagePack to JSON. Returns `None` if the bytes are malformed, or if
+/// JSON cannot express them. The conversion is streamed, because a tree of parsed values could be
+/// dozens of times larger than the command.
 fn to_json(messagepack: &[u8]) -> Option<String> {
     let mut from = rmp_serde::Deserializer::from_read_ref(messagepack);
     from.set_max_depth(MAX_DEPTH);
@@ -96,11 +98,12 @@ fn to_json(messagepack: &[u8]) -> Option<String> {
     String::from_utf8(to.into_inner()).ok()
 }
 
-/// A JSON formatter that writes a byte array as a string if the bytes are text, as the keys and values of a store
-/// usually are.
+/// A JSON formatter that writes a byte array as a string if the bytes are text, as the keys and
+/// values of a store usually are.
 ///
-/// To count as text, the bytes must be valid UTF-8 and contain no control characters other than whitespace. The second
-/// condition excludes values such as the 16 bytes of a `u128`, which are often valid UTF-8 but full of zeros.
+/// To count as text, the bytes must be valid UTF-8 and contain no control characters other than
+/// whitespace. The second condition excludes values such as the 16 bytes of a `u128`, which are
+/// often valid UTF-8 but full of zeros.
 struct BytesAsText;
 
 impl Formatter for BytesAsText {

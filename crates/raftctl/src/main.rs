@@ -140,8 +140,9 @@ fn check(field: &str, result: Result<(), AdminError>, yes: &str) -> Result<Outco
 
 fn transfer_leader(client: &Client, pid: Pid) -> Result<Outcome> {
     let _progress = spinner("transferring the leadership");
-    // Check the target first, because the leader pauses all commands during a transfer, even one that cannot succeed.
-    // Skip the check if the server that we ask is not healthy, since its list of voters may be outdated.
+    // Check the target first, because the leader pauses all commands during a transfer, even one
+    // that cannot succeed. Skip the check if the server that we ask is not healthy, since its list
+    // of voters may be outdated.
     let cluster = client.cluster_status()?;
     let knows_voters =
         cluster.servers.iter().any(|server| server.pid == cluster.pid && server.healthy);

@@ -1,7 +1,8 @@
 //! `member`: changes one server in the cluster's list, and in a configuration file.
 //!
-//! The edit of the file is checked first, and saved only after the cluster commits the list, so a refused change leaves
-//! the file untouched. If the command is interrupted between the commit and the save, running it again edits the file.
+//! The edit of the file is checked first, and saved only after the cluster commits the list, so a
+//! refused change leaves the file untouched. If the command is interrupted between the commit and
+//! the save, running it again edits the file.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -41,14 +42,14 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
         change::begin(&client, &base, &text)?;
         save_file(member, &list)?;
     } else if matches!(change, Change::Add { .. }) {
-        // Save the file before waiting. The change completes only after the new server has started, and that server
-        // needs the updated file in order to start.
+        // Save the file before waiting. The change completes only after the new server has started,
+        // and that server needs the updated file in order to start.
         change::begin(&client, &base, &text)?;
         save_file(member, &list)?;
         change::complete(args, &list, &text, &plan)?;
     } else {
-        // Begin the change and wait for it in a single request. If the server that we talk to is the one being removed,
-        // it would not answer a second request.
+        // Begin the change and wait for it in a single request. If the server that we talk to is
+        // the one being removed, it would not answer a second request.
         change::complete(args, &base, &text, &plan)?;
         save_file(member, &list)?;
     }
@@ -68,8 +69,8 @@ fn change_file_only(change: &Change, path: &Path) -> Result<Outcome> {
     Ok(Outcome::new(text, json!({"steps": []})))
 }
 
-/// Returns `base` with `change` applied. If `base` already reflects the change, it is returned as it is, which makes
-/// the command safe to repeat.
+/// Returns `base` with `change` applied. If `base` already reflects the change, it is returned as
+/// it is, which makes the command safe to repeat.
 fn changed(base: &ServerList, change: &Change) -> Result<ServerList> {
     let pid = change.pid();
     let mut list = base.clone();
@@ -96,7 +97,8 @@ fn changed(base: &ServerList, change: &Change) -> Result<ServerList> {
             }
         }
     }
-    // Render the list and parse it again. This validates the list, and normalizes its urls for the comparison below.
+    // Render the list and parse it again. This validates the list, and normalizes its urls for the
+    // comparison below.
     let config = config::render(&list, None).parse::<Config>();
     let config = config.context("the new list of servers would be invalid")?;
     let list = ServerList::from(&config);
@@ -114,8 +116,8 @@ fn listed(list: &mut ServerList, pid: Pid) -> Result<&mut ListedServer> {
     server.with_context(|| format!("server {pid} is not listed; `member add` adds it"))
 }
 
-/// Applies the change to the file given with `--config`, if any, and saves it. The file is read afresh, because someone
-/// may have edited it while the membership change was running.
+/// Applies the change to the file given with `--config`, if any, and saves it. The file is read
+/// afresh, because someone may have edited it while the membership change was running.
 fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     let Some(path) = &member.config else { return Ok(()) };
     let advice = "the cluster has the new list, but the file was not updated; repeat the command";
@@ -131,8 +133,9 @@ fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     Ok(())
 }
 
-/// Reads the file at `path`, and edits the entry of the changed server in memory so that it matches `list`. Fields that
-/// already match are left untouched. The caller decides whether to save the result.
+/// Reads the file at `path`, and edits the entry of the changed server in memory so that it matches
+/// `list`. Fields that already match are left untouched. The caller decides whether to save the
+/// result.
 fn edited_file<'a>(path: &'a Path, change: &Change, list: &ServerList) -> Result<ConfigFile<'a>> {
     let pid = change.pid();
     let mut file = ConfigFile::read(path)?;

@@ -1,8 +1,9 @@
 //! Writes a file that appears under its final name only when it is complete.
 //!
-//! On Linux, the file has no name at all until then (`O_TMPFILE`), so nothing is left behind, however the process ends.
-//! On other systems, and on file systems such as NFS, the file needs a temporary name. That file is deleted if a signal
-//! such as SIGINT or SIGTERM ends the process, but it is left behind after SIGKILL.
+//! On Linux, the file has no name at all until then (`O_TMPFILE`), so nothing is left behind,
+//! however the process ends. On other systems, and on file systems such as NFS, the file needs a
+//! temporary name. That file is deleted if a signal such as SIGINT or SIGTERM ends the process, but
+//! it is left behind after SIGKILL.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -23,7 +24,8 @@ pub enum Existing {
     Replace,
 }
 
-/// A file that is still being written. Dropping this value deletes the file, unless it was [published](Self::publish).
+/// A file that is still being written. Dropping this value deletes the file, unless it was
+/// [published](Self::publish).
 pub struct NewFile {
     file: File,
     path: PathBuf,
@@ -38,7 +40,8 @@ enum Name {
     Temporary(TemporaryName),
 }
 
-/// The path of a temporary file. The file is deleted when this value is dropped, or when a signal ends the process.
+/// The path of a temporary file. The file is deleted when this value is dropped, or when a signal
+/// ends the process.
 struct TemporaryName(Arc<Mutex<Option<TempPath>>>);
 
 impl NewFile {
@@ -55,8 +58,8 @@ impl NewFile {
     }
 
     fn create_named(path: PathBuf, directory: PathBuf, existing: Existing) -> io::Result<Self> {
-        // Catch the signals before creating the file. A signal that arrives from now on is queued for the cleanup
-        // thread, instead of ending the process and leaving the file behind.
+        // Catch the signals before creating the file. A signal that arrives from now on is queued
+        // for the cleanup thread, instead of ending the process and leaving the file behind.
         let signals = Signals::new([SIGHUP, SIGINT, SIGQUIT, SIGTERM])?;
         let (file, name) =
             NamedTempFile::with_prefix_in(TEMPORARY_PREFIX, &directory)?.into_parts();
@@ -68,10 +71,12 @@ impl NewFile {
         &self.file
     }
 
-    /// Gives the file its final name, and syncs the directory. The caller must sync the file's content first.
+    /// Gives the file its final name, and syncs the directory. The caller must sync the file's
+    /// content first.
     ///
-    /// With `Existing::Keep`, this fails if the name is taken. Where the file system supports it, the check is atomic,
-    /// so even a file that another process creates at the last moment is not overwritten.
+    /// With `Existing::Keep`, this fails if the name is taken. Where the file system supports it,
+    /// the check is atomic, so even a file that another process creates at the last moment is not
+    /// overwritten.
     pub fn publish(self) -> io::Result<()> {
         check_destination(&self.path, self.existing)?;
         match (&self.name, self.existing) {
@@ -86,9 +91,10 @@ impl NewFile {
                 linked.persist(&self.path)?;
             }
             (Name::Temporary(name), Existing::Keep) => {
-                // `persist_noclobber` needs hard links or `RENAME_NOREPLACE`, and a mounted cloud storage bucket has
-                // neither. File systems report the missing support with various errors, so fall back to a plain rename
-                // after any error. If the error had a different cause, the fallback fails too.
+                // `persist_noclobber` needs hard links or `RENAME_NOREPLACE`, and a mounted cloud
+                // storage bucket has neither. File systems report the missing support with various
+                // errors, so fall back to a plain rename after any error. If the error had a
+                // different cause, the fallback fails too.
                 if let Err(failure) = name.take()?.persist_noclobber(&self.path) {
                     check_destination(&self.path, Existing::Keep)?;
                     failure.path.persist(&self.path)?;
@@ -121,15 +127,16 @@ impl TemporaryName {
         thread::Builder::new().spawn(move || {
             if let Some(signal) = signals.forever().next() {
                 drop(shared);
-                // Exit with the status that a shell reports for a process that was killed by this signal.
+                // Exit with the status that a shell reports for a process that was killed by this
+                // signal.
                 process::exit(128 + signal);
             }
         })?;
         Ok(name)
     }
 
-    /// Takes the path, so that the thread that handles signals can no longer delete the file. Fails if a signal has
-    /// already made that thread delete it.
+    /// Takes the path, so that the thread that handles signals can no longer delete the file. Fails
+    /// if a signal has already made that thread delete it.
     fn take(&self) -> io::Result<TempPath> {
         let mut path = self.0.lock().expect("no thread panics with this lock");
         Ok(path.take().ok_or(ErrorKind::Interrupted)?)
@@ -138,7 +145,8 @@ impl TemporaryName {
 
 impl Drop for TemporaryName {
     fn drop(&mut self) {
-        // Dropping the `TempPath` deletes its file. If `take` fails, the file has already been published or deleted.
+        // Dropping the `TempPath` deletes its file. If `take` fails, the file has already been
+        // published or deleted.
         drop(self.take());
     }
 }
@@ -152,8 +160,9 @@ mod unnamed {
 
     use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
 
-    /// Creates a file without a name in `directory`. Returns `None` on any error. The caller then falls back to a named
-    /// temporary file, which either works or produces an error that can be reported.
+    /// Creates a file without a name in `directory`. Returns `None` on any error. The caller then
+    /// falls back to a named temporary file, which either works or produces an error that can be
+    /// reported.
     pub fn create(directory: &Path) -> Option<File> {
         let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
         let file = File::from(open(directory, flags, Mode::RUSR | Mode::WUSR).ok()?);
@@ -169,7 +178,8 @@ mod unnamed {
     }
 }
 
-/// These tests cover files with a temporary name. The integration tests of `raftctl` cover files without a name.
+/// These tests cover files with a temporary name. The integration tests of `raftctl` cover files
+/// without a name.
 #[cfg(test)]
 mod tests {
     use std::env;

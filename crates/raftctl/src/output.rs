@@ -11,7 +11,8 @@ use indicatif::{ProgressBar, ProgressStyle};
 use raft_replica::Pid;
 use serde_json::Value;
 
-/// The result of a command, as text for people and as JSON for programs, together with the exit status.
+/// The result of a command, as text for people and as JSON for programs, together with the exit
+/// status.
 pub struct Outcome {
     pub text: String,
     pub json: Value,
@@ -40,8 +41,8 @@ pub fn warn(warning: impl Display) {
     note(format_args!("{label} {warning}"));
 }
 
-/// Asks the operator for confirmation, and fails unless the answer is yes. If there is no terminal to ask at, fails
-/// with the message `refusal`.
+/// Asks the operator for confirmation, and fails unless the answer is yes. If there is no terminal
+/// to ask at, fails with the message `refusal`.
 pub fn ask(refusal: &str) -> Result<()> {
     let has_terminal = io::stdin().is_terminal() && io::stderr().is_terminal();
     ensure!(has_terminal, "{refusal}");
@@ -53,10 +54,11 @@ pub fn ask(refusal: &str) -> Result<()> {
     Ok(())
 }
 
-/// Makes untrusted text safe to print on a terminal, by replacing each dangerous character with a JSON escape such as
-/// `\u001b`.
+/// Makes untrusted text safe to print on a terminal, by replacing each dangerous character with a
+/// JSON escape such as `\u001b`.
 ///
-/// Escaping a line of JSON does not change its meaning, because these characters can occur only inside its strings.
+/// Escaping a line of JSON does not change its meaning, because these characters can occur only
+/// inside its strings.
 pub fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
@@ -87,7 +89,8 @@ fn is_dangerous(character: char) -> bool {
     let is_separator = matches!(character, '\u{2028}' | '\u{2029}');
     let is_invisible =
         matches!(character, '\u{200b}' | '\u{2060}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}');
-    // `is_control` also covers DEL and the C1 control characters, such as U+009B, which terminals treat like `ESC [`.
+    // `is_control` also covers DEL and the C1 control characters, such as U+009B, which terminals
+    // treat like `ESC [`.
     character.is_control() || is_bidi_control || is_separator || is_invisible
 }
 

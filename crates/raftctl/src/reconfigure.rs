@@ -11,7 +11,8 @@ use crate::args::Args;
 use crate::change;
 use crate::output::{Outcome, ask, note, warn};
 
-/// Says whether the operator has already agreed, with `--yes`, to a change that removes or demotes voters.
+/// Says whether the operator has already agreed, with `--yes`, to a change that removes or demotes
+/// voters.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Consent {
     Given,
@@ -27,8 +28,9 @@ pub fn dry_run(client: &Client, path: &Path) -> Result<Outcome> {
 pub fn run(args: &Args, path: &Path, consent: Consent) -> Result<Outcome> {
     let client = args.client()?;
     let file = read(path)?;
-    // Read the list before making the plan. The change is applied only if the cluster's list still equals `base`, so if
-    // someone else changes the list after this point, we fail instead of following an outdated plan.
+    // Read the list before making the plan. The change is applied only if the cluster's list still
+    // equals `base`, so if someone else changes the list after this point, we fail instead of
+    // following an outdated plan.
     let base = change::server_list(&client)?;
     let plan = change::plan(&client, file.text())?;
     note(change::describe(&plan));
@@ -43,8 +45,8 @@ pub fn run(args: &Args, path: &Path, consent: Consent) -> Result<Outcome> {
     Ok(Outcome::new(text, json!({"steps": change::steps_to_json(&plan)})))
 }
 
-/// Reads and validates a configuration file, and prints its warnings. The server validates the configuration too, but
-/// it gets only the text, so its errors could not name the file.
+/// Reads and validates a configuration file, and prints its warnings. The server validates the
+/// configuration too, but it gets only the text, so its errors could not name the file.
 fn read(path: &Path) -> Result<ConfigFile<'_>> {
     let file = ConfigFile::read(path)?;
     for warning in file.config().warnings() {

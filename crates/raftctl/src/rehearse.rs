@@ -1,18 +1,19 @@
 //! `rehearse`: lets two releases replay a backup, and names the differences.
 //!
-//! Each replay is a process of the user's program, which writes a [`Report`] and a backup of its final state. There are
-//! five of them, one after the other:
+//! Each replay is a process of the user's program, which writes a [`Report`] and a backup of its
+//! final state. There are five of them, one after the other:
 //!
 //! 1. The old program replays the backup. Its report is the reference.
 //! 2. The new program replays the backup. Its responses and deadlines must equal the reference.
 //! 3. The old program loads the final state of step 2, which must equal the reference. It also
 //!    decodes the commands as the new program encodes them, as it must during the rollout.
-//! 4. The new program loads the final state of step 1, as it will load a snapshot during the rollout.
+//! 4. The new program loads the final state of step 1, as it will load a snapshot during the
+//!    rollout.
 //! 5. The old program loads the final state of step 4, which must also equal the reference.
 //!
-//! Because the old program computes all checksums of the state, a field that the new release adds makes no difference,
-//! whereas one that it renames or loses does. Steps 3 and 5 also prove that the old program can read the new snapshots,
-//! which a rollback depends on.
+//! Because the old program computes all checksums of the state, a field that the new release adds
+//! makes no difference, whereas one that it renames or loses does. Steps 3 and 5 also prove that
+//! the old program can read the new snapshots, which a rollback depends on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -36,14 +37,14 @@ use crate::output::{Outcome, escape, note};
 /// The name of the file to which each replay writes its report.
 const REPORT: &str = "report.json";
 
-/// The content of the report file, which a program built on `raft-service` writes when it is run with
-/// `--replay-report`.
+/// The content of the report file, which a program built on `raft-service` writes when it is run
+/// with `--replay-report`.
 #[derive(Deserialize)]
 struct Report {
     /// The index of each applied command, and a checksum of its response.
     responses: Vec<(u64, u64)>,
-    /// Each change in the result of the state machine's `deadline` method: the index of the entry before which the
-    /// change was seen, and the new deadline.
+    /// Each change in the result of the state machine's `deadline` method: the index of the entry
+    /// before which the change was seen, and the new deadline.
     deadlines: Vec<(u64, Option<SystemTime>)>,
     /// A checksum for each field or table of the final state, by name.
     state: BTreeMap<String, u64>,
@@ -58,8 +59,8 @@ struct Difference {
 }
 
 pub fn run(args: &Rehearse) -> Result<Outcome> {
-    // Survive Ctrl-C, so that this process can still delete the temporary copies of the state. The running replay gets
-    // the signal too and exits, which ends the rehearsal.
+    // Survive Ctrl-C, so that this process can still delete the temporary copies of the state. The
+    // running replay gets the signal too and exits, which ends the rehearsal.
     signal_hook::flag::register(SIGINT, Arc::default())?;
     let stage = Stage::new(args)?;
     let Rehearse { old, new, backup, before, .. } = args;
@@ -123,8 +124,8 @@ fn compare_behaviour(old: &Report, new: &Report) -> Vec<Difference> {
         add("responses", format!("command {index} is the first with another response; {advice}"));
     }
     if let Some(index) = first_difference(&old.deadlines, &new.deadlines) {
-        // The server calls `deadline` before it applies each entry, so a deadline that is recorded at `index` was set
-        // by the previous entry.
+        // The server calls `deadline` before it applies each entry, so a deadline that is recorded
+        // at `index` was set by the previous entry.
         let cause = index.saturating_sub(1);
         add("deadlines", format!("the next deadline first differs after entry {cause}"));
     }
@@ -139,7 +140,8 @@ fn first_difference<T: PartialEq>(old: &[(u64, T)], new: &[(u64, T)]) -> Option<
 }
 
 fn differing_parts<'a>(old: &'a Report, new: &'a Report) -> BTreeSet<&'a str> {
-    // Use the names from both reports, because a field with `skip_serializing_if` can be missing from either one.
+    // Use the names from both reports, because a field with `skip_serializing_if` can be missing
+    // from either one.
     let parts = old.state.keys().chain(new.state.keys());
     parts.filter(|&part| old.state.get(part) != new.state.get(part)).map(String::as_str).collect()
 }
@@ -169,7 +171,8 @@ fn describe(commands: usize, differences: &[Difference], accepted: &[String]) ->
     Outcome::new(lines.join("\n"), json).failed()
 }
 
-/// The environment that all replays share: a temporary directory, and the user's extra options for the programs.
+/// The environment that all replays share: a temporary directory, and the user's extra options for
+/// the programs.
 struct Stage<'a> {
     directory: TempDir,
     options: &'a [OsString],
@@ -209,10 +212,11 @@ impl<'a> Stage<'a> {
         let Replay { program, from, before, save, other_report } = replay;
         note(format_args!("rehearsal: {description}"));
         let report = self.path(REPORT);
-        // Empty the previous report, so that it is not mistaken for that of a replay which writes none.
+        // Empty the previous report, so that it is not mistaken for that of a replay which writes
+        // none.
         File::create(&report)?;
-        // Make the path absolute. A bare name such as `board` would be looked up in `PATH`, which might find a
-        // different release than the file `board` in the current directory.
+        // Make the path absolute. A bare name such as `board` would be looked up in `PATH`, which
+        // might find a different release than the file `board` in the current directory.
         let mut command = Command::new(path::absolute(program)?);
         command.args(self.options).arg("--local=1").arg("--replay-report").arg(&report);
         command.arg("--from").arg(from);

@@ -1,4 +1,5 @@
-//! Presents a backup file, a running server or a stopped server's data directory as one kind of input: a backup stream.
+//! Presents a backup file, a running server or a stopped server's data directory as one kind of
+//! input: a backup stream.
 
 use std::io::Read;
 use std::os::unix::net::UnixStream;
@@ -11,8 +12,8 @@ use raft_replica::{BackupError, BackupInfo, backup};
 
 use crate::args::{Args, Location};
 
-/// Calls `consume` with a backup stream. If `location` is a directory, a new backup of that directory is made on the
-/// fly. If `location` is `None`, the directory given with `-d` is used.
+/// Calls `consume` with a backup stream. If `location` is a directory, a new backup of that
+/// directory is made on the fly. If `location` is `None`, the directory given with `-d` is used.
 pub fn read<T>(
     args: &Args,
     location: Option<&Location>,
@@ -39,8 +40,9 @@ fn read_directory<T>(
     drop(reader);
     let written = producer.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
 
-    // When one thread fails, the other usually fails too, because the stream ends early. Report the original cause: the
-    // consumer's error, unless that error may only mean that the producer cut the stream short.
+    // When one thread fails, the other usually fails too, because the stream ends early. Report the
+    // original cause: the consumer's error, unless that error may only mean that the producer cut
+    // the stream short.
     if consumed.as_ref().is_err_and(|error| !is_truncated(error)) {
         return consumed;
     }

@@ -39,9 +39,9 @@ pub fn describe(cluster: &ClusterStatus) -> Outcome {
     Outcome::new(lines.join("\n"), to_json(cluster))
 }
 
-/// Adds the likely cause to the error of a failed request: the problem that the server reports, or else what its
-/// membership change is waiting for. Returns the error unchanged if the server reports neither, has stopped, or cannot
-/// be asked.
+/// Adds the likely cause to the error of a failed request: the problem that the server reports, or
+/// else what its membership change is waiting for. Returns the error unchanged if the server
+/// reports neither, has stopped, or cannot be asked.
 pub fn explain(error: AdminError, client: &Client) -> anyhow::Error {
     if !matches!(error, AdminError::Failed(_)) {
         return error.into();
@@ -112,8 +112,8 @@ fn summary(cluster: &ClusterStatus) -> String {
     format!("{leader} {tolerance} The cluster's version is {version}.")
 }
 
-/// Returns the condition that says what a membership change is waiting for. The leader's condition is preferred,
-/// because only the leader knows whether the change lacks a quorum.
+/// Returns the condition that says what a membership change is waiting for. The leader's condition
+/// is preferred, because only the leader knows whether the change lacks a quorum.
 pub fn waiting(cluster: &ClusterStatus) -> Option<&Condition> {
     let leader = cluster.servers.iter().find(|server| Some(server.pid) == cluster.local.leader);
     let of_leader =
@@ -125,7 +125,8 @@ fn membership_change(conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|condition| condition.kind == ConditionKind::MembershipChange)
 }
 
-/// Collects the conditions of all servers, most severe first. A condition that several servers report appears once.
+/// Collects the conditions of all servers, most severe first. A condition that several servers
+/// report appears once.
 fn findings(cluster: &ClusterStatus) -> Vec<Finding<'_>> {
     let mut findings: Vec<Finding> = Vec::new();
     for server in &cluster.servers {

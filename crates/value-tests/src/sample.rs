@@ -153,7 +153,8 @@ pub struct Closed {
     note: Option<String>,
 }
 
-/// Serde buffers this under `tag`, `untagged` and `flatten`, and then always expects the human-readable forms.
+/// Serde buffers this under `tag`, `untagged` and `flatten`, and then always expects the
+/// human-readable forms.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Order {
     id: Id,

@@ -1,4 +1,5 @@
-//! One table of values runs through HTTP in both formats, the log, `raftctl log`, a snapshot and OpenAPI.
+//! One table of values runs through HTTP in both formats, the log, `raftctl log`, a snapshot and
+//! OpenAPI.
 //!
 //! The test needs `raftctl`, which `cargo test --workspace` builds. Then run:
 //!
@@ -6,8 +7,9 @@
 //! cargo test --workspace --features value-tests/types --test values
 //! ```
 //!
-//! Any crate in a program can enable features of serde_json that change how a `Value` is decoded. `raw_value` is always on
-//! here. To test the other one, add `--features serde_json/arbitrary_precision`.
+//! Any crate in a program can enable features of serde_json that change how a `Value` is decoded.
+//! `raw_value` is always on here. To test the other one, add
+//! `--features serde_json/arbitrary_precision`.
 
 #[path = "../src/sample.rs"]
 mod sample;
@@ -184,7 +186,8 @@ fn raftctl_prints_each_value_as_a_client_sends_it() {
     assert_eq!(log.lines().count(), unchanged().len());
     for (line, row) in log.lines().zip(unchanged()) {
         assert_eq!(line.contains(ID), body(row).contains(ID), "{line}");
-        // The book names this exception: with that feature, the log stores each number of a `Value` as a map.
+        // The book names this exception: with that feature, the log stores each number of a `Value`
+        // as a map.
         if has_arbitrary_precision() && line.contains("$serde_json::private::Number") {
             assert!(row.starts_with(r#"{"Json""#) || row.starts_with(r#"{"Flatten""#), "{line}");
             continue;

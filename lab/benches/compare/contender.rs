@@ -15,7 +15,8 @@ use crate::libzmq;
 #[cfg(feature = "rivals")]
 use crate::rivals::Rival;
 
-/// glibc keeps freed blocks that are smaller than the largest one so far. The library frees one of this size.
+/// glibc keeps freed blocks that are smaller than the largest one so far. The library frees one of
+/// this size.
 const LARGE_BLOCK_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -28,7 +29,8 @@ pub enum Contender {
     Libzmq,
     /// Two sockets that carry both directions. This is libzmq's fastest way to ping and pong.
     LibzmqPair,
-    /// The sockets of `Libzmq` behind the threads and channels of the library, but without its protocol.
+    /// The sockets of `Libzmq` behind the threads and channels of the library, but without its
+    /// protocol.
     LibzmqBehindThreads,
     #[cfg(feature = "rivals")]
     Rival(Rival),

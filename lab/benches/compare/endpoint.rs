@@ -17,7 +17,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Returns the buffer that all messages of a baseline's server share. Its first byte identifies the sender.
+    /// Returns the buffer that all messages of a baseline's server share. Its first byte identifies
+    /// the sender.
     pub fn message_of(self, sender: usize) -> Vec<u8> {
         let mut message = vec![7; self.message_bytes];
         message[0] = sender as u8;
@@ -31,7 +32,8 @@ pub struct Endpoint {
     pub server: Option<Server>,
 }
 
-/// Sends the message with the given number to all peers. It is shared so that a callback can respond.
+/// Sends the message with the given number to all peers. It is shared so that a callback can
+/// respond.
 pub type Outbox = Arc<Mutex<dyn FnMut(u64) -> Result<()> + Send>>;
 
 pub struct Received {
@@ -66,7 +68,8 @@ impl Inbox {
         Self::Polled(Box::new(move |handle| receive().map(handle)))
     }
 
-    /// Prepares to pass the next `count` messages to `handle`, and returns a function that blocks until that is done.
+    /// Prepares to pass the next `count` messages to `handle`, and returns a function that blocks
+    /// until that is done.
     ///
     /// Call this before the first of those messages is sent, because a callback may run at once.
     pub fn expect(

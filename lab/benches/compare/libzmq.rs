@@ -14,7 +14,8 @@ use crate::shared;
 /// How many messages libzmq queues at each end. With its default of 1,000, it blocks more often.
 const HIGH_WATER_MARK: i32 = 10_000;
 
-/// How many messages fit into each channel of [`behind_threads`]. This is the default of the library.
+/// How many messages fit into each channel of [`behind_threads`]. This is the default of the
+/// library.
 const CHANNEL_CAPACITY: usize = 4_096;
 
 /// Gives each server one socket that receives, and each sender one more socket for each peer.
@@ -44,7 +45,8 @@ fn start(layout: Layout, servers: &Servers, at: usize) -> Result<Endpoint> {
     Ok(from_sockets(layout, at, send, move |message| listener.recv(message, 0)))
 }
 
-/// Connects two sockets that carry both directions. A server cannot send while it waits for a message.
+/// Connects two sockets that carry both directions. A server cannot send while it waits for a
+/// message.
 pub fn connect_pair(layout: Layout, servers: &Servers) -> Result<Vec<Endpoint>> {
     let url = format!("tcp://{}", servers.url(ONE));
     let sockets = [dealer(&zmq::Context::new())?, dealer(&zmq::Context::new())?];
@@ -59,10 +61,11 @@ pub fn connect_pair(layout: Layout, servers: &Servers) -> Result<Vec<Endpoint>> 
     Ok(sockets.into_iter().enumerate().map(endpoint).collect())
 }
 
-/// Moves the sockets into an output thread and an input thread, which the application reaches through channels.
+/// Moves the sockets into an output thread and an input thread, which the application reaches
+/// through channels.
 ///
-/// The library has the same threads and channels. These threads do nothing but forward, so they show what the design
-/// itself costs. The input thread runs until the process ends.
+/// The library has the same threads and channels. These threads do nothing but forward, so they
+/// show what the design itself costs. The input thread runs until the process ends.
 pub fn behind_threads(sockets: Endpoint) -> Endpoint {
     let Endpoint { outbox: socket_outbox, inbox: mut socket_inbox, .. } = sockets;
 

@@ -1,8 +1,9 @@
 //! Compares `raft-cluster` with raw libzmq, zenoh and message-io under the same traffic.
 //!
-//! The contenders take many short turns, in random order. Each turn is a new process, because the state of the
-//! allocator changes the results. All servers run in that process, and use TCP on loopback. Receivers check each
-//! message, and the library must receive all acknowledgements in the end. Connecting does not count.
+//! The contenders take many short turns, in random order. Each turn is a new process, because the
+//! state of the allocator changes the results. All servers run in that process, and use TCP on
+//! loopback. Receivers check each message, and the library must receive all acknowledgements in the
+//! end. Connecting does not count.
 
 mod contender;
 mod endpoint;

@@ -7,8 +7,9 @@ use std::ptr;
 pub fn send(socket: &mut zmq::Socket, message: &'static [u8]) -> zmq::Result<()> {
     let mut frame = zmq_sys::zmq_msg_t::default();
     let data = message.as_ptr().cast_mut().cast();
-    // SAFETY: The bytes are never freed, and libzmq only reads them. No other thread uses the socket. Without a
-    // function that frees the bytes, the frame owns nothing, so it need not be closed.
+    // SAFETY: The bytes are never freed, and libzmq only reads them. No other thread uses the
+    // socket. Without a function that frees the bytes, the frame owns nothing, so it need not be
+    // closed.
     unsafe {
         if zmq_sys::zmq_msg_init_data(&mut frame, data, message.len(), None, ptr::null_mut()) < 0
             || zmq_sys::zmq_msg_send(&mut frame, socket.as_mut_ptr(), 0) < 0

@@ -57,8 +57,9 @@ fn measure_flood(endpoints: &mut [Endpoint], layout: Layout, seconds: f64) -> Fi
     let links = (layout.senders * (layout.servers - 1)) as f64;
     // Waits for the connections.
     flood(endpoints, layout, 1);
-    // The warm-up tells how many messages fill the time. It starts small, because the contenders' rates differ a
-    // hundredfold. Its last flood is long enough that a pause, such as a delayed acknowledgement of TCP, does not dominate.
+    // The warm-up tells how many messages fill the time. It starts small, because the contenders'
+    // rates differ a hundredfold. Its last flood is long enough that a pause, such as a delayed
+    // acknowledgement of TCP, does not dominate.
     let mut count = 4;
     let mut elapsed = flood(endpoints, layout, count).as_secs_f64();
     while elapsed < 0.4 * seconds {
@@ -123,7 +124,8 @@ fn flood(endpoints: &mut [Endpoint], layout: Layout, count: u64) -> Duration {
     started.elapsed()
 }
 
-/// Returns the latencies. Each begins when its message was due, so it includes delays of the sender.
+/// Returns the latencies. Each begins when its message was due, so it includes delays of the
+/// sender.
 fn paced(endpoints: &mut [Endpoint], interval: Duration, count: u32) -> Vec<Duration> {
     let [Endpoint { outbox, inbox, .. }, peer] = endpoints else { panic!("not a pair") };
     let latencies = Arc::new(Mutex::new(Vec::with_capacity(count as usize)));

@@ -114,7 +114,8 @@ fn main() -> Result<()> {
                 compare(&mut table, &settings, rounds, |it| large_commands(it, duration))?
             }
             Part::Failover => {
-                // Without load the settings make no difference, and the best of four would only be the luckiest.
+                // Without load the settings make no difference, and the best of four would only be
+                // the luckiest.
                 let defaults = settings.get(..1).unwrap_or_default();
                 compare(&mut table, defaults, rounds, failover)?;
             }
@@ -143,7 +144,8 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Gives each contender one turn per round. The first round decides the order of the columns, and the others are shuffled.
+/// Gives each contender one turn per round. The first round decides the order of the columns, and
+/// the others are shuffled.
 fn compare(
     table: &mut Table,
     openraft: &[Contender],

@@ -1,4 +1,5 @@
-//! Measures the memory of servers with the default settings. Their state is a counter, so nearly all of it is the log.
+//! Measures the memory of servers with the default settings. Their state is a counter, so nearly
+//! all of it is the log.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use crate::{LARGE_BYTES, SMALL_BYTES};
 /// The clients run this long at a time, so that their own list of latencies stays small.
 const SLICE: Duration = Duration::from_millis(200);
 
-/// Each row sends enough commands for two snapshots, because the log is largest just before the second one.
+/// Each row sends enough commands for two snapshots, because the log is largest just before the
+/// second one.
 const ROWS: [(&str, Load, usize, u64); 3] = [
     ("commands of 16 B, one at a time", Load::Writers(1), SMALL_BYTES, 350_000),
     ("commands of 16 B, 1,024 outstanding", Load::Outstanding(1_024), SMALL_BYTES, 2_000_000),

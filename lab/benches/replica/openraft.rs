@@ -25,7 +25,8 @@ use log::Log;
 use machine::Counter;
 use network::Network;
 
-/// No setting is the best for every load, so each takes its own turns. The first one leaves openraft's defaults alone.
+/// No setting is the best for every load, so each takes its own turns. The first one leaves
+/// openraft's defaults alone.
 pub const SETTINGS: [(&str, Concurrency); 4] = [
     ("1 worker, 1 batch", Concurrency { workers: 1, batches: 1, is_eager: false }),
     ("1 worker, 1 batch, eager", Concurrency { workers: 1, batches: 1, is_eager: true }),
@@ -37,9 +38,11 @@ pub const SETTINGS: [(&str, Concurrency); 4] = [
 pub struct Concurrency {
     /// The threads of Tokio.
     workers: usize,
-    /// How many tasks share the outstanding commands. Each passes its part to one call of `client_write_many`.
+    /// How many tasks share the outstanding commands. Each passes its part to one call of
+    /// `client_write_many`.
     batches: usize,
-    /// Whether the leader replicates entries as soon as it has appended them, at the price of smaller batches.
+    /// Whether the leader replicates entries as soon as it has appended them, at the price of
+    /// smaller batches.
     is_eager: bool,
 }
 

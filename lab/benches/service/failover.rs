@@ -13,7 +13,8 @@ use crate::store::{Client, Put, Role};
 
 const KILLS_PER_ROUND: usize = 3;
 
-/// The kill comes after a random delay up to this one, so that it is not synchronized with the heartbeats.
+/// The kill comes after a random delay up to this one, so that it is not synchronized with the
+/// heartbeats.
 const MAX_DELAY_MILLIS: u64 = 200;
 
 pub struct Failover {

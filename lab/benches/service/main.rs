@@ -50,7 +50,8 @@ struct Args {
 enum Part {
     /// Writes per second, beside the JSON gateway of etcd
     Writes,
-    /// Bookings per second, beside a stored function in Postgres. Needs the programs of its server in the PATH
+    /// Bookings per second, beside a stored function in Postgres. Needs the programs of its server
+    /// in the PATH
     Postgres,
     /// Writes per second with and without the request log
     Log,
@@ -58,7 +59,8 @@ enum Part {
     Watches,
     /// The time from SIGKILL of the leader to the response of raft-service-client
     Failover,
-    /// The rate at three times the load that saturates the line, the disk or the CPU. Needs root, and has no rounds
+    /// The rate at three times the load that saturates the line, the disk or the CPU. Needs root,
+    /// and has no rounds
     Overload,
 }
 

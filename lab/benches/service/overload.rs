@@ -1,4 +1,5 @@
-//! Measures how much of its best rate the service delivers at three times the load that saturates one resource.
+//! Measures how much of its best rate the service delivers at three times the load that saturates
+//! one resource.
 
 mod clients;
 mod rows;
@@ -20,10 +21,12 @@ use self::servers::Servers;
 const OVERLOAD_FACTOR: f64 = 3.0;
 const MIN_RATIO: f64 = 0.8;
 
-/// If the best rate uses less than this share of the limited resource, something else is the bottleneck.
+/// If the best rate uses less than this share of the limited resource, something else is the
+/// bottleneck.
 const MIN_UTILIZATION: f64 = 0.6;
 
-/// Clients that start their requests later than this lack CPU time, and do not offer the intended load.
+/// Clients that start their requests later than this lack CPU time, and do not offer the intended
+/// load.
 const MAX_LATENESS: Duration = Duration::from_secs(1);
 
 /// The numbers of connections that search for the saturation rate, each for [`SATURATION_TIME`].

@@ -66,13 +66,15 @@ impl Postgres {
         Ok(postgres)
     }
 
-    /// Books random items among the first ones, and returns the rate. Fails if a transaction booked nothing.
+    /// Books random items among the first ones, and returns the rate. Fails if a transaction booked
+    /// nothing.
     pub fn book(&mut self, clients: usize, items: usize, seconds: u32) -> Result<Sample> {
         self.runs += 1;
         let mut command = self.client("pgbench");
         command.args(["--no-vacuum", "--protocol=prepared", "--progress=1", "--file", SCRIPT]);
         command.arg(format!("--client={clients}"));
-        // In the first second, each connection compiles the function. pgbench may not report the last second.
+        // In the first second, each connection compiles the function. pgbench may not report the
+        // last second.
         command.arg(format!("--time={}", seconds + 2));
         command.arg("--define=sent=0");
         command.arg(format!("--define=clients={clients}"));
@@ -167,7 +169,8 @@ impl Postgres {
         command
     }
 
-    /// Postgres refuses to run as root. In a user namespace, it is another user, and still owns root's files.
+    /// Postgres refuses to run as root. In a user namespace, it is another user, and still owns
+    /// root's files.
     fn unprivileged(&self, program: &str) -> Result<Command> {
         let is_root = fs::metadata(&self.directory)?.uid() == 0;
         if !is_root {

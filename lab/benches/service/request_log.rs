@@ -22,7 +22,8 @@ pub fn measure(wrk: Wrk, rounds: usize) -> Result<Table> {
     for round in 1..=rounds {
         eprintln!("round {round} of {rounds}");
         for format in formats {
-            // Each turn starts a new cluster, so that no side is slowed by a longer history than the others.
+            // Each turn starts a new cluster, so that no side is slowed by a longer history than
+            // the others.
             let mut cluster = match format {
                 Some(format) => service::with_request_log(&Role::Store, format)?,
                 None => service::on_loopback(&Role::Store)?,

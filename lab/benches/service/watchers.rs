@@ -1,5 +1,5 @@
-//! Many watchers in one thread. Each keeps a connection open, and sends its next long poll as soon as it gets a
-//! response.
+//! Many watchers in one thread. Each keeps a connection open, and sends its next long poll as soon
+//! as it gets a response.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -21,7 +21,8 @@ use crate::store::Query;
 
 const BUFFER_BYTES: usize = 512;
 
-/// How many watchers may wait for their first answer. A server would refuse 10,000 plain queries at once.
+/// How many watchers may wait for their first answer. A server would refuse 10,000 plain queries at
+/// once.
 const MAX_STARTING: usize = 256;
 
 /// How long a watcher waits after a 503.

@@ -51,7 +51,8 @@ impl Watches {
         self.measure("distinct queries", 0..WATCHERS)
     }
 
-    /// Spreads the watchers over these keys. Compares writes to these keys and to others with the same writes before.
+    /// Spreads the watchers over these keys. Compares writes to these keys and to others with the
+    /// same writes before.
     fn measure(&mut self, name: &str, keys: Range<usize>) -> Result<()> {
         let leader = self.cluster.settle()?;
         self.await_watchers(leader, 0)?;

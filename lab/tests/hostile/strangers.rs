@@ -1,4 +1,5 @@
-//! Parties without a key cannot slow down a server with keys, keep out its peers, or blame their keys.
+//! Parties without a key cannot slow down a server with keys, keep out its peers, or blame their
+//! keys.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -71,7 +72,8 @@ impl Flood {
         socket.set_linger(Some(Duration::ZERO))?;
         socket.set_nonblocking(true)?;
         socket.bind(&SocketAddr::from((source, 0)).into())?;
-        // On loopback, the connection is made at once, or the server's backlog is full. The flood goes on anyway.
+        // On loopback, the connection is made at once, or the server's backlog is full. The flood
+        // goes on anyway.
         let _ = socket.connect(&self.target.into());
         let _ = socket.send(&self.bytes);
         Ok(socket)

@@ -87,7 +87,8 @@ impl Victim {
         self.servers.start_with(THREE, options)
     }
 
-    /// Checks that the victim serves its peer, and that its peak memory grew by no more than this bound.
+    /// Checks that the victim serves its peer, and that its peak memory grew by no more than this
+    /// bound.
     pub fn assert_unharmed(&mut self, max_growth_mib: usize) -> Result<Report> {
         let (mailbox, _) = &self.peer;
         assert_echoes(mailbox, 0..200);

@@ -75,7 +75,8 @@ fn with_keys_no_flood_displaces_a_peer_that_restarts_at_another_address() -> Res
     })
 }
 
-/// Returns whether a connection from `source` is still open when a later flood displaces its own connections.
+/// Returns whether a connection from `source` is still open when a later flood displaces its own
+/// connections.
 fn outlasts_flood(source: Ipv4Addr, target: SocketAddr) -> Result<bool> {
     let connect = |source: Ipv4Addr| -> Result<TcpStream> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;

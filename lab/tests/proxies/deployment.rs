@@ -1,4 +1,5 @@
-//! Three servers with TLS and tokens on machines of their own, and a fourth machine for a proxy and its clients.
+//! Three servers with TLS and tokens on machines of their own, and a fourth machine for a proxy and
+//! its clients.
 
 use std::path::PathBuf;
 use std::{panic, thread};
@@ -68,7 +69,8 @@ impl Deployment {
         self.servers.await_ready(pid).unwrap();
     }
 
-    /// Separates the first server from its peers but not from the proxy, and waits until only the peers are ready.
+    /// Separates the first server from its peers but not from the proxy, and waits until only the
+    /// peers are ready.
     pub fn cut_off_first_server(&self) -> Impairment {
         let first = &self.machines[0];
         let mut rules = Vec::new();
@@ -101,7 +103,8 @@ pub fn authorized(request: Request) -> Request {
     request.header("authorization", format!("Bearer {TOKEN}"))
 }
 
-/// Returns a command that adds one seat. It carries no idempotency key, so a retry shows in the stock.
+/// Returns a command that adds one seat. It carries no idempotency key, so a retry shows in the
+/// stock.
 pub fn restock() -> Request {
     authorized(command(&json!({"Restock": {"item": "seat", "count": 1}})))
 }

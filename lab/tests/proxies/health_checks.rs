@@ -47,7 +47,8 @@ fn each_kind_of_http_check_finds_the_server_without_a_majority() {
     });
 }
 
-/// Without `option httpchk`, haproxy connects and at once resets the connection. Other balancers close it normally.
+/// Without `option httpchk`, haproxy connects and at once resets the connection. Other balancers
+/// close it normally.
 #[test]
 fn tcp_checks_are_not_counted_as_failures() {
     Deployment::run(|deployment| {

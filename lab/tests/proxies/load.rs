@@ -27,7 +27,8 @@ impl KeepAlive {
     }
 }
 
-/// Runs an action under load. Asserts that every request succeeds, and that each command is applied once.
+/// Runs an action under load. Asserts that every request succeeds, and that each command is applied
+/// once.
 pub fn assert_harmless(action: impl FnOnce()) {
     let commands = &AtomicU64::new(0);
     let is_done = &AtomicBool::new(false);
@@ -43,7 +44,8 @@ pub fn assert_harmless(action: impl FnOnce()) {
                     client.send(&restock()).ok();
                     client.send(&authorized(query(&stock_query()))).ok();
                     commands.fetch_add(1, Ordering::Relaxed);
-                    // haproxy opens a new connection for the first request of a client, so half of them reconnect.
+                    // haproxy opens a new connection for the first request of a client, so half of
+                    // them reconnect.
                     if number % 2 == 0 {
                         client = KeepAlive::default();
                     }

@@ -57,7 +57,8 @@ pub fn start_haproxy(site: &Site, sections: &str) -> Process {
     haproxy
 }
 
-/// Waits until the servers of a backend of haproxy show these states and results of their latest check.
+/// Waits until the servers of a backend of haproxy show these states and results of their latest
+/// check.
 #[track_caller]
 pub fn await_checks(backend: &str, wanted: [&str; 3]) {
     poll(&format!("the checks of {backend}"), || checks(backend), |checks| *checks == wanted);

@@ -106,7 +106,8 @@ fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
         site.run("for machine in 1 2 3; do await $machine ready; ctl $machine snapshot; done");
         site.run("./cluster backup");
 
-        // Neither a backup that lacks the command nor an operator who declines leaves the cluster stopped.
+        // Neither a backup that lacks the command nor an operator who declines leaves the cluster
+        // stopped.
         let errors = site.run_to_failure(&format!("./cluster --yes undo {mistake}"));
         assert!(errors.contains("already includes entry"), "{errors}");
         load.await_further_writes();
@@ -213,7 +214,8 @@ impl Load {
         poll("answers to further writes", count, |count| *count >= before + 50);
     }
 
-    /// Checks that no job exists twice. Returns the names of the answered jobs that are not under their ids.
+    /// Checks that no job exists twice. Returns the names of the answered jobs that are not under
+    /// their ids.
     fn missing_jobs(&self) -> BTreeSet<String> {
         self.await_further_writes();
         let answered = self.answered.lock().unwrap().clone();

@@ -63,7 +63,8 @@ fn a_new_machine_that_the_certificate_does_not_name_is_noticed_before_anything_c
     });
 }
 
-/// Adds one seat at a server, and returns the stock. It retries with the same key, also until a new certificate is used.
+/// Adds one seat at a server, and returns the stock. It retries with the same key, also until a new
+/// certificate is used.
 fn restock(site: &Site, pid: u32) -> u64 {
     let script = format!(
         r#"address=$(jq -r '.object.Servers[] | select(.mypid == {pid}).info.clients' config.json)

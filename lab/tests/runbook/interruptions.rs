@@ -9,7 +9,8 @@ const OTHERS_REFUSE: &str =
     "if tar -tf machine-2/var/lib/$name.cluster/record.tar ./unfinished; then
     (./cluster restart 2>&1 || true) | grep 'would interfere'; fi >/dev/null";
 
-/// Runs a command with `bin/interrupting-ssh`. `between` runs after each interruption. Returns the steps of all runs.
+/// Runs a command with `bin/interrupting-ssh`. `between` runs after each interruption. Returns the
+/// steps of all runs.
 fn interrupt_everywhere(site: &Site, command: &str, between: &str) -> String {
     let steps = site.run(&format!(
         r#"rm -rf interruptions steps.log; mkdir interruptions

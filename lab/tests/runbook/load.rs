@@ -34,7 +34,8 @@ impl Load {
         load
     }
 
-    /// Waits for further writes. Returns the keys of all writes that were answered since the last call.
+    /// Waits for further writes. Returns the keys of all writes that were answered since the last
+    /// call.
     pub fn take_answered(&self) -> Vec<u64> {
         let count = || self.answered.lock().unwrap().len();
         let before = count();
@@ -67,14 +68,15 @@ pub fn fill(bytes: usize) {
     for keys in keys.chunks(VALUES_PER_REQUEST) {
         let mut words = vec!["MSET"];
         words.extend(keys.iter().flat_map(|key| [key.as_str(), &value]));
-        // A request is refused or times out whenever the snapshots cannot keep up, which is likely in a debug build.
-        // Storing the same values again is harmless.
+        // A request is refused or times out whenever the snapshots cannot keep up, which is likely
+        // in a debug build. Storing the same values again is harmless.
         let store = || client.request(&words).unwrap();
         poll("the end of an overload", store, |reply| reply == "+OK");
     }
 }
 
-/// Stores values until the cluster keeps refusing them for a while. A short refusal only waits for a snapshot.
+/// Stores values until the cluster keeps refusing them for a while. A short refusal only waits for
+/// a snapshot.
 pub fn fill_until_refused(prefix: &str) {
     const REFUSALS: u32 = 50;
     let mut client = Client::connect(1).unwrap();
@@ -97,7 +99,8 @@ pub fn fill_until_refused(prefix: &str) {
 pub struct Client(BufReader<TcpStream>);
 
 impl Client {
-    /// Connects to a server at its first address, or at its new address once the runbook has moved it.
+    /// Connects to a server at its first address, or at its new address once the runbook has moved
+    /// it.
     pub fn connect(pid: u32) -> io::Result<Self> {
         let connect = |subnet| TcpStream::connect(format!("10.0.{subnet}.{pid}:6379"));
         let stream = connect(0).or_else(|_| connect(1))?;

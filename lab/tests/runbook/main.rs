@@ -1,6 +1,8 @@
-//! Runs the script `./cluster` and the shell blocks in `docs/operating/` against real servers, while clients write.
+//! Runs the script `./cluster` and the shell blocks in `docs/operating/` against real servers,
+//! while clients write.
 //!
-//! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory that contains them.
+//! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory
+//! that contains them.
 
 mod changes;
 mod diagnosis;
@@ -122,7 +124,8 @@ fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
     Site::with(|site| {
         let mut operator = Operator::new(site);
         operator.follow_and_check("First start");
-        // During the rotation, another operator reconfigures the cluster with an older file, which revokes the new key.
+        // During the rotation, another operator reconfigures the cluster with an older file, which
+        // revokes the new key.
         site.run("on 1 cp $config /tmp/older.json; echo patience=20 >>settings");
         let revoke = "on 1 raftctl -d /var/lib/raft-kv/data reconfigure /tmp/older.json";
         site.before_remote_command("systemctl restart", revoke);

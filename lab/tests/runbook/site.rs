@@ -1,7 +1,7 @@
 //! Four machines, and the working directory of their operator.
 //!
-//! Each machine is a container with systemd and sshd, and all share one network namespace. The operator's commands reach
-//! them through ssh and sudo, as in production.
+//! Each machine is a container with systemd and sshd, and all share one network namespace. The
+//! operator's commands reach them through ssh and sudo, as in production.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -29,7 +29,8 @@ const LAB: &str = env!("CARGO_MANIFEST_DIR");
 pub const PASSWORD: &str = "the-password-of-the-clients";
 const SCRIPT_TIMEOUT: &str = "30m";
 
-/// Begins the script of each test. These functions take the number of a machine, and bypass `./cluster`.
+/// Begins the script of each test. These functions take the number of a machine, and bypass
+/// `./cluster`.
 const PRELUDE: &str = r#"set -euo pipefail
     name=$(sed -n 's/^name=//p' settings)
     data=/var/lib/$name/data
@@ -70,7 +71,8 @@ impl Site {
         Self::with_program(&programs().unwrap().join("raft-kv"), &prepare, test);
     }
 
-    /// Runs a test of any program. The script `prepare` calls `raftctl init`, and fills the folder `clients`.
+    /// Runs a test of any program. The script `prepare` calls `raftctl init`, and fills the folder
+    /// `clients`.
     pub fn with_program(program: &Path, prepare: &str, test: impl FnOnce(&Self)) {
         let directory = working_directory(program, prepare);
         let network = Namespace::new().unwrap();
@@ -126,8 +128,8 @@ impl Site {
         ));
     }
 
-    /// Runs a script whenever `./cluster` is about to run ssh with matching arguments, until `ssh-hook` is deleted.
-    /// A `*` in the pattern stands for any text.
+    /// Runs a script whenever `./cluster` is about to run ssh with matching arguments, until
+    /// `ssh-hook` is deleted. A `*` in the pattern stands for any text.
     pub fn before_remote_command(&self, pattern: &str, script: &str) {
         let pattern = pattern.replace('*', "'*'");
         let hook = format!("if [[ $* == *'{pattern}'* ]]; then {script}; fi");
@@ -146,7 +148,8 @@ impl Site {
         ));
     }
 
-    /// Gives a second operator the folder `colleague`, with nothing but the generated files and a way to log in.
+    /// Gives a second operator the folder `colleague`, with nothing but the generated files and a
+    /// way to log in.
     pub fn create_colleague(&self) {
         self.run(
             "rm -rf colleague; mkdir colleague; cd colleague
@@ -167,7 +170,8 @@ impl Site {
         self.run("for machine in 1 2 3; do on $machine systemctl show -P MainPID $name; done")
     }
 
-    /// Adapts commands of the book to this site's program, and answers the questions of `./cluster` in advance.
+    /// Adapts commands of the book to this site's program, and answers the questions of `./cluster`
+    /// in advance.
     pub fn adapt(&self, commands: &str) -> String {
         let commands = commands.replace("board", &self.name).replace("8080", self.port);
         commands.replace("./cluster ", "./cluster --yes ")

@@ -34,7 +34,8 @@ const CHANGES: [&str; 17] = [
     "switch 1 $other",
 ];
 
-/// Matches the first step after a rollback or an undo has taken its backup, and has emptied server 1.
+/// Matches the first step after a rollback or an undo has taken its backup, and has emptied
+/// server 1.
 const BEFORE_SERVER_2_IS_EMPTIED: &str = "10.0.0.2 *--join-only";
 
 #[test]
@@ -296,8 +297,8 @@ fn a_removal_that_would_have_to_wait_is_refused_or_can_be_abandoned() {
     });
 }
 
-/// Interrupts a procedure after its backup, and lets the old cluster answer further commands. A colleague who has no
-/// folder yet then completes it.
+/// Interrupts a procedure after its backup, and lets the old cluster answer further commands. A
+/// colleague who has no folder yet then completes it.
 fn disturb_and_continue(site: &Site, work: &Work, command: &str) {
     site.interrupt(command, BEFORE_SERVER_2_IS_EMPTIED);
     assert_held(site);
@@ -342,7 +343,8 @@ fn revoke_script(site: &Site, folder: &str) {
     site.run(&format!("cd {folder}; sed -i /{SCRIPT}/d clients/tokens; ./cluster push"));
 }
 
-/// Describes all that a command could change: the processes, the files that they read, the records and the directories.
+/// Describes all that a command could change: the processes, the files that they read, the records
+/// and the directories.
 fn fingerprint(site: &Site) -> String {
     let files = site.run(
         "find machine-?/{etc/$name,etc/systemd/system,opt,var/lib/$name.cluster/record.tar} -type f -exec cksum {} + \
@@ -352,7 +354,8 @@ fn fingerprint(site: &Site) -> String {
     files + &site.processes()
 }
 
-/// Checks that each of these commands fails in the colleague's folder with this error, and changes nothing.
+/// Checks that each of these commands fails in the colleague's folder with this error, and changes
+/// nothing.
 #[track_caller]
 fn assert_refused(site: &Site, commands: &[&str], error: &str) {
     site.run("test -e other || { cp $name other; echo >>other; }");
@@ -365,7 +368,8 @@ fn assert_refused(site: &Site, commands: &[&str], error: &str) {
     assert_eq!(fingerprint(site), before);
 }
 
-/// Checks that the colleague sees a procedure of the first operator, and can only begin the allowed commands.
+/// Checks that the colleague sees a procedure of the first operator, and can only begin the allowed
+/// commands.
 #[track_caller]
 fn assert_all_refused_except(site: &Site, unfinished: &str, allowed: &[&str]) {
     let status = colleague(site, "./cluster status 2>&1 || true");

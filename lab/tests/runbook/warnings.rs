@@ -6,7 +6,8 @@ use crate::site::Site;
 
 /// Makes the snapshots of a server fail until its next start.
 ///
-/// The programs of the tests can serialize every state, so this puts broken links at the names of the next temporary files.
+/// The programs of the tests can serialize every state, so this puts broken links at the names of
+/// the next temporary files.
 pub fn break_snapshots_of(site: &Site, pid: u32) {
     site.run(&format!(
         r#"for notes in machine-{pid}$data/*.notes; do

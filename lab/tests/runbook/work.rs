@@ -1,4 +1,5 @@
-//! A cluster of the program `work-queue`, and clients that add jobs, work on them, and follow the feed.
+//! A cluster of the program `work-queue`, and clients that add jobs, work on them, and follow the
+//! feed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ const FIRST_RARE_JOB: u64 = 1_000_000;
 
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Runs a test with a new cluster of the first release. The script `prepare` can edit the files before that.
+/// Runs a test with a new cluster of the first release. The script `prepare` can edit the files
+/// before that.
 pub fn with_work_queue(prepare: &str, test: impl FnOnce(&Site)) {
     let directory = tempfile::tempdir().unwrap();
     let first = directory.path().join("queue");
@@ -97,7 +99,8 @@ pub struct Work {
 }
 
 impl Work {
-    /// Starts clients of the servers on these machines, and waits until they have finished some jobs.
+    /// Starts clients of the servers on these machines, and waits until they have finished some
+    /// jobs.
     pub fn start(machines: &[u32]) -> Self {
         let shared = Arc::<Shared>::default();
         let mut workers = Vec::new();
@@ -135,7 +138,8 @@ impl Work {
         self.shared.answers.lock().refused.len()
     }
 
-    /// Stops the clients, and checks the state on these machines against everything that they were told.
+    /// Stops the clients, and checks the state on these machines against everything that they were
+    /// told.
     #[track_caller]
     pub fn assert_intact(self, machines: &[u32]) {
         assert_eq!(self.violations(machines), [""; 0]);
@@ -226,7 +230,8 @@ impl Caller {
         }
     }
 
-    /// Repeats a command under one id while its outcome is unknown. A restore can make that id expire.
+    /// Repeats a command under one id while its outcome is unknown. A restore can make that id
+    /// expire.
     fn propose(&self, command: &Value) -> Result<Option<(u64, u64)>, ProposeError> {
         let mut result = self.client.propose(command);
         for () in self.rounds().take(20) {

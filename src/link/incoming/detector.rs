@@ -16,12 +16,13 @@ pub(super) struct FailureDetector {
     /// The peer's current process, or `None` if no frame has arrived from the peer yet.
     process: Option<IncarnationNumber>,
     presence: Presence,
-    /// The arrival time of the last frame from the peer. Until the first frame arrives, this is the time at which this
-    /// server began to wait for the peer.
+    /// The arrival time of the last frame from the peer. Until the first frame arrives, this is the
+    /// time at which this server began to wait for the peer.
     heard_at: Duration,
     /// The latest time at which the peer is known to have received a frame from this server.
     confirmed_at: Duration,
-    /// Whether the application has been told that the link is one-way: this server's frames do not reach the peer.
+    /// Whether the application has been told that the link is one-way: this server's frames do not
+    /// reach the peer.
     one_way: bool,
     /// Whether the application has been told that no frame has ever arrived from the peer.
     absent: bool,
@@ -35,7 +36,8 @@ pub(super) enum Transition {
     None,
     /// The peer came up.
     Up,
-    /// The peer stopped responding, or it changed from `Gone` back to `Left` because its frames are arriving again.
+    /// The peer stopped responding, or it changed from `Gone` back to `Left` because its frames are
+    /// arriving again.
     Other,
 }
 
@@ -55,7 +57,8 @@ pub(crate) enum ProcessChange {
     /// Another process took its place.
     Replaced,
     Left,
-    /// Frames from the process still arrive, but it has received nothing from this server for the peer timeout.
+    /// Frames from the process still arrive, but it has received nothing from this server for the
+    /// peer timeout.
     OneWay,
 }
 
@@ -106,7 +109,8 @@ impl FailureDetector {
         now >= self.heard_at + self.peer_timeout
     }
 
-    /// Returns whether the peer has stayed silent ever since it was added, and that was at least a peer timeout ago.
+    /// Returns whether the peer has stayed silent ever since it was added, and that was at least a
+    /// peer timeout ago.
     pub(super) fn is_absent(&self) -> bool {
         self.absent && self.presence == Presence::Awaited
     }
@@ -132,8 +136,9 @@ impl FailureDetector {
         Transition::Up
     }
 
-    /// Records that `process` is the peer's current process from now on, and reports the previous one as replaced. The
-    /// new process is marked as up when `handle_frame` is called for its first frame.
+    /// Records that `process` is the peer's current process from now on, and reports the previous
+    /// one as replaced. The new process is marked as up when `handle_frame` is called for its first
+    /// frame.
     pub(super) fn handle_process(&mut self, process: IncarnationNumber) {
         self.report(ProcessChange::Replaced);
         self.process = Some(process);
@@ -147,8 +152,8 @@ impl FailureDetector {
         }
     }
 
-    /// Marks the peer as having left. Call this once every envelope that the peer sent before its goodbye has entered
-    /// the inbox, so that the `Left` event follows the peer's last message.
+    /// Marks the peer as having left. Call this once every envelope that the peer sent before its
+    /// goodbye has entered the inbox, so that the `Left` event follows the peer's last message.
     pub(super) fn handle_goodbye(&mut self) {
         if !self.presence.has_left() {
             self.presence = Presence::Left;
@@ -156,8 +161,8 @@ impl FailureDetector {
         }
     }
 
-    /// Records the peer's report that it last received a frame from this server `silence` ago. If the link was one-way
-    /// and works in both directions again, the peer is reported as up.
+    /// Records the peer's report that it last received a frame from this server `silence` ago. If
+    /// the link was one-way and works in both directions again, the peer is reported as up.
     pub(super) fn note_confirmation(&mut self, silence: Duration, now: Duration) {
         self.confirmed_at = self.confirmed_at.max(now.saturating_sub(silence));
         let is_up = self.presence == Presence::Up;
@@ -188,9 +193,10 @@ impl FailureDetector {
         transition
     }
 
-    /// Marks the peer as down if it has refused connections for at least the grace period, and has sent nothing
-    /// meanwhile. `refused_for` is the time since the connection closed. Frames that arrived within half a grace period
-    /// of the close are not a sign of life, because they may already have been in flight.
+    /// Marks the peer as down if it has refused connections for at least the grace period, and has
+    /// sent nothing meanwhile. `refused_for` is the time since the connection closed. Frames that
+    /// arrived within half a grace period of the close are not a sign of life, because they may
+    /// already have been in flight.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);
@@ -222,7 +228,8 @@ impl FailureDetector {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns the time at which the peer will count as down or gone, unless another of its frames arrives first.
+    /// Returns the time at which the peer will count as down or gone, unless another of its frames
+    /// arrives first.
     fn down_at(&self) -> Option<Duration> {
         self.presence.listens().then(|| self.heard_at + self.peer_timeout)
     }
@@ -236,8 +243,9 @@ impl FailureDetector {
     /// Returns the time at which to report that this server's frames do not reach the peer.
     fn one_way_at(&self) -> Option<Duration> {
         let two_way = self.presence == Presence::Up && !self.one_way;
-        // The link is one-way only if the peer's frames kept arriving after this server's frames stopped reaching the
-        // peer. If both directions failed at about the same time, the peer will be reported as down instead.
+        // The link is one-way only if the peer's frames kept arriving after this server's frames
+        // stopped reaching the peer. If both directions failed at about the same time, the peer
+        // will be reported as down instead.
         let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
         (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
     }
@@ -256,7 +264,8 @@ impl FailureDetector {
         self.absent = false;
     }
 
-    /// Sets all times to `now`, so that the model checker treats states that differ only in their times as equal.
+    /// Sets all times to `now`, so that the model checker treats states that differ only in their
+    /// times as equal.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.heard_at = now;

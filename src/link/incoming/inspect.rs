@@ -1,4 +1,5 @@
-//! Test-only access to the receiving half. The model checker uses it to inspect states and to compare them.
+//! Test-only access to the receiving half. The model checker uses it to inspect states and to
+//! compare them.
 
 use std::time::Duration;
 
@@ -7,8 +8,9 @@ use crate::link::frame::{Header, Stamp, StreamId};
 use crate::link::{AckTiming, PeerStatus};
 
 impl Incoming {
-    /// Returns the current status if it has been fully reported, so that a test can check that the sending half has the
-    /// same view. Returns `None` while a report is still pending or payloads are waiting for the inbox.
+    /// Returns the current status if it has been fully reported, so that a test can check that the
+    /// sending half has the same view. Returns `None` while a report is still pending or payloads
+    /// are waiting for the inbox.
     pub(crate) fn reported(&self) -> Option<PeerStatus> {
         let pending = self.schedule.is_pending() || self.schedule.poll_timeout().is_some();
         if pending || self.has_arrivals() {
@@ -19,20 +21,22 @@ impl Incoming {
         copy.poll_status()
     }
 
-    /// Returns whether a frame comes from the peer's current process and is not stale. A stale frame is one that the
-    /// peer sent before adding this server back to its configuration.
+    /// Returns whether a frame comes from the peer's current process and is not stale. A stale
+    /// frame is one that the peer sent before adding this server back to its configuration.
     pub(crate) fn is_current(&self, header: &Header) -> bool {
         let Some(process) = &self.process else { return false };
         process.incarnation == header.incarnation && !process.has_resumed_after(header)
     }
 
-    /// Sets all times to `now`, so that the model checker treats states that differ only in their times as equal.
+    /// Sets all times to `now`, so that the model checker treats states that differ only in their
+    /// times as equal.
     pub(crate) fn reset_times(&mut self, now: Duration) {
         self.detector.reset_times(now);
         self.schedule.reset_times(now);
         if let Some(process) = &mut self.process {
             process.delay = Stamp::ZERO;
-            // The model checker uses only the mailbox's stream, so the round-robin position is irrelevant.
+            // The model checker uses only the mailbox's stream, so the round-robin position is
+            // irrelevant.
             process.cursor = StreamId::MAILBOX;
         }
         for replaced in &mut self.replaced {

@@ -13,12 +13,14 @@ pub(super) struct Reassembly {
 }
 
 impl Reassembly {
-    /// Creates an empty buffer for the payload that `fragment` belongs to. The caller must still append the fragment.
+    /// Creates an empty buffer for the payload that `fragment` belongs to. The caller must still
+    /// append the fragment.
     pub(super) fn new(fragment: &Payload) -> Self {
         Self { kind: fragment.kind, whole_len: fragment.whole_len, body: Vec::new() }
     }
 
-    /// Returns whether `fragment` declares the same kind and total length as the payload that is being assembled.
+    /// Returns whether `fragment` declares the same kind and total length as the payload that is
+    /// being assembled.
     pub(super) fn matches(&self, fragment: &Payload) -> bool {
         self.kind == fragment.kind && self.whole_len == fragment.whole_len
     }
@@ -41,8 +43,8 @@ impl Reassembly {
         self.len()
     }
 
-    /// Reserves space for `bytes` more. The buffer grows with the bytes that have really arrived, so that a header that
-    /// claims a huge length cannot cause a huge allocation.
+    /// Reserves space for `bytes` more. The buffer grows with the bytes that have really arrived,
+    /// so that a header that claims a huge length cannot cause a huge allocation.
     fn reserve(&mut self, bytes: usize) {
         if self.body.capacity() - self.body.len() < bytes {
             let left = self.whole_len as usize - self.body.len();
@@ -50,7 +52,8 @@ impl Reassembly {
         }
     }
 
-    /// Returns the complete payload, or `None` if the assembled bytes are not a valid payload of the declared kind.
+    /// Returns the complete payload, or `None` if the assembled bytes are not a valid payload of
+    /// the declared kind.
     pub(super) fn finish(self) -> Option<Payload> {
         wire::whole(self.kind, self.body.into())
     }

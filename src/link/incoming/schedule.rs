@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use crate::link::AckTiming;
 
-/// How long an acknowledgement may be delayed, in the hope that it can piggyback on a frame that is sent anyway.
+/// How long an acknowledgement may be delayed, in the hope that it can piggyback on a frame that is
+/// sent anyway.
 pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 
-/// Tracks when the receiving half must next send a `PeerStatus` to the sending half, and how urgently the
-/// acknowledgement in that status must go out to the peer.
+/// Tracks when the receiving half must next send a `PeerStatus` to the sending half, and how
+/// urgently the acknowledgement in that status must go out to the peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct StatusSchedule {
     /// The urgency of the status that is waiting to be reported, or `None` if no status is due.
     pending: Option<AckTiming>,
-    /// The `heard_at` of the last reported status. As far as the sending half knows, the peer's last frame arrived at
-    /// this time.
+    /// The `heard_at` of the last reported status. As far as the sending half knows, the peer's
+    /// last frame arrived at this time.
     reported_at: Duration,
     /// Whether the sending half has been told that the peer's current process is up.
     announced: bool,
@@ -47,8 +48,8 @@ impl StatusSchedule {
         self.reported_at
     }
 
-    /// Requests that a status be reported to the sending half. If one is already pending, the more urgent of the two
-    /// timings wins.
+    /// Requests that a status be reported to the sending half. If one is already pending, the more
+    /// urgent of the two timings wins.
     pub(super) fn request(&mut self, ack_timing: AckTiming) {
         self.pending = self.pending.max(Some(ack_timing));
     }
@@ -65,8 +66,8 @@ impl StatusSchedule {
         self.acknowledge_at = Some(self.acknowledge_at.map_or(due, |earlier| earlier.min(due)));
     }
 
-    /// Records that a payload of `bytes` entered the inbox. Returns how many bytes entered since the last
-    /// acknowledgement.
+    /// Records that a payload of `bytes` entered the inbox. Returns how many bytes entered since
+    /// the last acknowledgement.
     pub(super) fn count_delivered(&mut self, bytes: usize) -> usize {
         self.unacknowledged += bytes;
         self.unacknowledged
@@ -89,9 +90,9 @@ impl StatusSchedule {
         self.acknowledge_at
     }
 
-    /// Takes the pending request for a status, if there is one, and returns the urgency of its acknowledgement. The
-    /// caller must then report a status to the sending half. `heard_at` is the arrival time of the peer's last frame,
-    /// as given in that status.
+    /// Takes the pending request for a status, if there is one, and returns the urgency of its
+    /// acknowledgement. The caller must then report a status to the sending half. `heard_at` is the
+    /// arrival time of the peer's last frame, as given in that status.
     pub(super) fn poll(&mut self, heard_at: Duration) -> Option<AckTiming> {
         let ack_timing = self.pending.take()?;
         self.announced = true;
@@ -111,7 +112,8 @@ impl StatusSchedule {
         self.reported_at = now;
     }
 
-    /// Sets all times to `now`, so that the model checker treats states that differ only in their times as equal.
+    /// Sets all times to `now`, so that the model checker treats states that differ only in their
+    /// times as equal.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.reported_at = now;

@@ -3,7 +3,8 @@
 use crate::link::frame::Payload;
 use crate::stats::{Dropped, PeerStats};
 
-/// The statistics of one stream. Fields whose names end in `_bytes` count bytes, and all others count envelopes.
+/// The statistics of one stream. Fields whose names end in `_bytes` count bytes, and all others
+/// count envelopes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Counts {
     pub(super) accepted: u64,

@@ -5,7 +5,8 @@
 pub(super) enum Departure {
     /// This server has not left.
     Staying,
-    /// This server removed the peer and then added it again, so the link continues despite the earlier goodbye.
+    /// This server removed the peer and then added it again, so the link continues despite the
+    /// earlier goodbye.
     Resumed,
     /// Nothing more will be pushed. The goodbye follows once all streams are empty.
     GoodbyeDue,
@@ -18,8 +19,8 @@ impl Departure {
         matches!(self, Self::GoodbyeDue | Self::GoodbyeQueued)
     }
 
-    /// Schedules the goodbye to be queued again, because the earlier one was dropped or went to a previous process of
-    /// the peer.
+    /// Schedules the goodbye to be queued again, because the earlier one was dropped or went to a
+    /// previous process of the peer.
     pub(super) fn repeat_goodbye(&mut self) {
         if *self == Self::GoodbyeQueued {
             *self = Self::GoodbyeDue;

@@ -6,11 +6,12 @@ use super::reminder::ReminderTimer;
 use super::streams::Streams;
 use crate::link::frame::{STREAMS, StreamId};
 
-/// Holds the timers for heartbeats and for reminders, which are heartbeats that ask for an overdue acknowledgement. It
-/// also tracks which streams still have to send such a request.
+/// Holds the timers for heartbeats and for reminders, which are heartbeats that ask for an overdue
+/// acknowledgement. It also tracks which streams still have to send such a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Heartbeats {
-    /// The heartbeat interval: the longest time without sending a frame. It also caps the wait between two reminders.
+    /// The heartbeat interval: the longest time without sending a frame. It also caps the wait
+    /// between two reminders.
     interval: Duration,
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,
@@ -34,8 +35,8 @@ impl Heartbeats {
         self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
     }
 
-    /// Returns the time at which the next reminder is due. `timeout` is the wait before the first reminder, and each
-    /// unanswered reminder doubles the wait.
+    /// Returns the time at which the next reminder is due. `timeout` is the wait before the first
+    /// reminder, and each unanswered reminder doubles the wait.
     pub(super) fn reminder_due(&self, timeout: Duration) -> Duration {
         self.reminder.due(timeout, self.interval)
     }
@@ -53,8 +54,8 @@ impl Heartbeats {
         self.reminder.handle_pause(pause);
     }
 
-    /// Starts a reminder: every stream with unacknowledged frames will request an acknowledgement. The wait before the
-    /// next reminder doubles.
+    /// Starts a reminder: every stream with unacknowledged frames will request an acknowledgement.
+    /// The wait before the next reminder doubles.
     pub(super) fn remind(&mut self, streams: &Streams, now: Duration) {
         self.reminder.handle_reminder(now);
         self.request_acks(streams);

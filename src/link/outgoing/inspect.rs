@@ -1,4 +1,5 @@
-//! Test-only access to the sending half. The simulation and the model checker use it to inspect and compare states.
+//! Test-only access to the sending half. The simulation and the model checker use it to inspect and
+//! compare states.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ impl Outgoing {
         self.heartbeats.handle_progress(now);
     }
 
-    /// Records the payloads that were just acknowledged, together with the process of the peer that acknowledged them.
+    /// Records the payloads that were just acknowledged, together with the process of the peer that
+    /// acknowledged them.
     pub(super) fn record_acknowledged(&mut self) {
         let by = self.peer_process().expect("the peer was heard");
         for stream in StreamId::all() {
@@ -28,7 +30,8 @@ impl Outgoing {
         }
     }
 
-    /// Returns the payloads that were acknowledged since the last call, each with the process that acknowledged it.
+    /// Returns the payloads that were acknowledged since the last call, each with the process that
+    /// acknowledged it.
     pub(crate) fn take_acknowledged(&mut self) -> Vec<(IncarnationNumber, Payload)> {
         std::mem::take(&mut self.acknowledged)
     }
@@ -43,8 +46,8 @@ impl Outgoing {
         self.streams[StreamId::MAILBOX].epoch.to_wire()
     }
 
-    /// Returns whether the sending half's view of the peer matches `status`. The comparison ignores `received_ack`,
-    /// `came_up` and the timing fields.
+    /// Returns whether the sending half's view of the peer matches `status`. The comparison ignores
+    /// `received_ack`, `came_up` and the timing fields.
     pub(crate) fn knows(&self, status: &PeerStatus) -> bool {
         let state = |status: &PeerStatus| {
             let PeerStatus { incarnation, presence, max_message, settled, ack_to_send, .. } =

@@ -8,18 +8,18 @@ use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
 use crate::link::{FRAME_OVERHEAD, Limits};
 
-/// When an idle stream queues a payload while another stream is busy, the congestion window is reduced for this long,
-/// so that the quiet stream's payloads do not wait behind much data.
+/// When an idle stream queues a payload while another stream is busy, the congestion window is
+/// reduced for this long, so that the quiet stream's payloads do not wait behind much data.
 const SHARED_FOR: Duration = Duration::from_millis(20);
 
-/// Takes payloads from the streams as long as the congestion window allows, and decides which frames request an
-/// acknowledgement.
+/// Takes payloads from the streams as long as the congestion window allows, and decides which
+/// frames request an acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pacer {
     congestion: CongestionWindow,
-    /// The time until which the congestion window stays reduced because a quiet stream shares the connection with a
-    /// busy one. The smaller window shortens the wait for the quiet stream's payloads, which queue behind all bytes in
-    /// flight.
+    /// The time until which the congestion window stays reduced because a quiet stream shares the
+    /// connection with a busy one. The smaller window shortens the wait for the quiet stream's
+    /// payloads, which queue behind all bytes in flight.
     shared_until: Duration,
     /// Bytes sent since the last frame that requested an acknowledgement.
     bytes_since_ack_request: usize,
@@ -27,7 +27,8 @@ pub(super) struct Pacer {
     ack_requested_at: Duration,
 }
 
-/// The data that the pacer has chosen to send next. `Outgoing` adds the remaining header fields to make a frame of it.
+/// The data that the pacer has chosen to send next. `Outgoing` adds the remaining header fields to
+/// make a frame of it.
 pub(super) struct Transmission {
     pub(super) start: FrameStart,
     pub(super) piece: Piece,
@@ -76,8 +77,8 @@ impl Pacer {
         let wants_ack = piece.payload.kind == Kind::Goodbye
             || self.bytes_since_ack_request >= self.congestion.ack_request_bytes()
             || streams.next_ready(limits).any(is_blocked)
-            // Request an acknowledgement at least once per heartbeat interval, to measure the round trip even if little
-            // is sent.
+            // Request an acknowledgement at least once per heartbeat interval, to measure the round
+            // trip even if little is sent.
             || now >= self.ack_requested_at.saturating_add(limits.heartbeat);
         if wants_ack {
             self.bytes_since_ack_request = 0;
@@ -87,26 +88,28 @@ impl Pacer {
         Some(Transmission { start, piece, wants_ack, is_first })
     }
 
-    /// Whether the next frame of a stream fits into the congestion window. An empty window takes one
-    /// frame whatever its size, so the link cannot stall.
+    /// Whether the next frame of a stream fits into the congestion window. An empty window takes
+    /// one frame whatever its size, so the link cannot stall.
     fn has_capacity_for(&self, streams: &Streams, stream: StreamId, max_frame: usize) -> bool {
         let flight = streams.competing_flight(stream);
         flight == 0 || flight + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
     }
 
-    /// Records that an idle stream has queued a payload while another stream is busy. This reduces the congestion
-    /// window for `SHARED_FOR`, so that the idle stream's payloads wait behind less data.
+    /// Records that an idle stream has queued a payload while another stream is busy. This reduces
+    /// the congestion window for `SHARED_FOR`, so that the idle stream's payloads wait behind less
+    /// data.
     pub(super) fn handle_sharing(&mut self, now: Duration) {
         self.shared_until = now + SHARED_FOR;
     }
 
-    /// Passes an acknowledgement to congestion control. `bytes` is the number of newly acknowledged bytes.
+    /// Passes an acknowledgement to congestion control. `bytes` is the number of newly acknowledged
+    /// bytes.
     pub(super) fn handle_ack(&mut self, ack: &Acknowledgement, bytes: usize, now: Duration) {
         self.congestion.on_ack(ack, bytes, now);
     }
 
-    /// Discards the round-trip measurements in progress when a stream rewinds to resend. An acknowledgement could then
-    /// belong to either copy of a frame.
+    /// Discards the round-trip measurements in progress when a stream rewinds to resend. An
+    /// acknowledgement could then belong to either copy of a frame.
     pub(super) fn handle_resend(&mut self) {
         self.congestion.discard_samples();
         self.bytes_since_ack_request = 0;
@@ -116,8 +119,8 @@ impl Pacer {
         self.congestion.discard_samples();
     }
 
-    /// Resets the congestion window to its initial size. This is used when the network path may have changed, for
-    /// example after a reconnect.
+    /// Resets the congestion window to its initial size. This is used when the network path may
+    /// have changed, for example after a reconnect.
     pub(super) fn restart(&mut self) {
         self.congestion.restart();
     }

@@ -8,7 +8,8 @@ use crate::link::frame::{Acknowledgement, Intake, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
 use crate::stats::PeerState;
 
-/// The state of the peer, as reported by the receiving half, and whether the peer hears this server.
+/// The state of the peer, as reported by the receiving half, and whether the peer hears this
+/// server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PeerView {
     /// The incarnation number of this server's own process.
@@ -26,9 +27,11 @@ pub(super) struct PeerView {
 /// How a status differs from the previous one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerChange {
-    /// Whether the peer has a new process. The first contact with the peer also counts as a restart.
+    /// Whether the peer has a new process. The first contact with the peer also counts as a
+    /// restart.
     pub(super) restarted: bool,
-    /// Whether the peer is back: its frames arrive again after a silence, or it resumed the link after its goodbye.
+    /// Whether the peer is back: its frames arrive again after a silence, or it resumed the link
+    /// after its goodbye.
     pub(super) returned: bool,
     /// Whether the peer lowered its limit for the size of a message.
     pub(super) accepts_less: bool,
@@ -67,8 +70,8 @@ impl PeerView {
         change
     }
 
-    /// Records the time at which the peer last received a frame from this server. The peer's acknowledgement, which
-    /// arrived at `received_at`, says how long ago that was (`silence`).
+    /// Records the time at which the peer last received a frame from this server. The peer's
+    /// acknowledgement, which arrived at `received_at`, says how long ago that was (`silence`).
     pub(super) fn note_confirmation(&mut self, silence: Silence, received_at: Duration) {
         if let Some(silence) = silence.duration() {
             self.confirmed = self.confirmed.max(received_at.saturating_sub(silence));
@@ -104,15 +107,16 @@ impl PeerView {
         self.status.presence.listens()
     }
 
-    /// Returns whether payloads are worth sending: frames from the peer are arriving, and its inbox is open.
+    /// Returns whether payloads are worth sending: frames from the peer are arriving, and its inbox
+    /// is open.
     pub(super) fn accepts_payloads(&self) -> bool {
         self.listens() && self.is_open()
     }
 
     /// Returns whether frames from this server have reached the peer within the last peer timeout.
     ///
-    /// A peer that has just come up is assumed to be reachable for one peer timeout, so that the application can send
-    /// to it as soon as it sees `Event::Up`.
+    /// A peer that has just come up is assumed to be reachable for one peer timeout, so that the
+    /// application can send to it as soon as it sees `Event::Up`.
     pub(super) fn is_reachable(&self, now: Duration) -> bool {
         now < self.unreachable_at()
     }
@@ -123,10 +127,10 @@ impl PeerView {
 
     /// Returns whether the peer accepts envelopes, according to its last acknowledgement.
     ///
-    /// A report that the peer has ended or has removed this server counts only if it is addressed to this server's
-    /// current process. Any other such report may be a late frame that was meant for a previous process, so the peer is
-    /// treated as open. If both servers obeyed late reports, both would stop sending, and neither would ever learn that
-    /// the other is running.
+    /// A report that the peer has ended or has removed this server counts only if it is addressed
+    /// to this server's current process. Any other such report may be a late frame that was meant
+    /// for a previous process, so the peer is treated as open. If both servers obeyed late reports,
+    /// both would stop sending, and neither would ever learn that the other is running.
     pub(super) fn intake(&self) -> Intake {
         let ack = &self.status.received_ack;
         match ack.intake {
@@ -154,8 +158,9 @@ impl PeerView {
         }
     }
 
-    /// Returns whether the peer's frames kept arriving for at least two heartbeat intervals after this server's frames
-    /// stopped reaching the peer. This distinguishes a one-way failure from a link that is cut in both directions.
+    /// Returns whether the peer's frames kept arriving for at least two heartbeat intervals after
+    /// this server's frames stopped reaching the peer. This distinguishes a one-way failure from a
+    /// link that is cut in both directions.
     fn is_one_way(&self) -> bool {
         self.status.heard_at >= self.confirmed_at() + self.heartbeat * 2
     }
@@ -173,7 +178,8 @@ impl PeerView {
         self.status.ack_timing = ack_timing;
     }
 
-    /// Sets all times to `now`, and forgets the last acknowledgement, so that the model checker can compare states.
+    /// Sets all times to `now`, and forgets the last acknowledgement, so that the model checker can
+    /// compare states.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.status.received_ack =

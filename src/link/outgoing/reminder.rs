@@ -4,13 +4,15 @@ use std::time::Duration;
 
 /// The timer for reminders. It works like the probe timeout of QUIC (RFC 9002, §6.2).
 ///
-/// Frames can be lost when a connection breaks, and the peer notices the gap only when a later frame arrives. If an
-/// acknowledgement is overdue, the sender therefore sends a *reminder*: a heartbeat that reveals the gap and requests an
-/// acknowledgement. The wait doubles after each reminder, until the peer acknowledges new data.
+/// Frames can be lost when a connection breaks, and the peer notices the gap only when a later
+/// frame arrives. If an acknowledgement is overdue, the sender therefore sends a *reminder*: a
+/// heartbeat that reveals the gap and requests an acknowledgement. The wait doubles after each
+/// reminder, until the peer acknowledges new data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct ReminderTimer {
-    /// The start of the current wait: the time of the last reminder or the last progress, whichever is later. Progress
-    /// means that new data was acknowledged, or that sending began with nothing in flight.
+    /// The start of the current wait: the time of the last reminder or the last progress, whichever
+    /// is later. Progress means that new data was acknowledged, or that sending began with nothing
+    /// in flight.
     since: Duration,
     /// How many reminders were sent since `handle_progress` last reset the timer.
     reminders: u32,
@@ -30,8 +32,8 @@ impl ReminderTimer {
         self.since += pause;
     }
 
-    /// Returns the time at which the next reminder is due. The wait starts at `timeout` and doubles with each reminder, up to
-    /// `max_timeout`.
+    /// Returns the time at which the next reminder is due. The wait starts at `timeout` and doubles
+    /// with each reminder, up to `max_timeout`.
     pub(super) fn due(&self, timeout: Duration, max_timeout: Duration) -> Duration {
         let doubled = timeout.saturating_mul(1_u32.checked_shl(self.reminders).unwrap_or(u32::MAX));
         self.since + doubled.min(max_timeout)

@@ -11,7 +11,8 @@ use crate::link::Limits;
 use crate::link::frame::{Acknowledgement, Payload, STREAMS, StreamId};
 use crate::stats::PeerStats;
 
-/// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame each.
+/// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame
+/// each.
 ///
 /// The stream of answers stands apart. The others all end in the peer's inbox, and while that is
 /// full, their unacknowledged frames fill the congestion window. Answers pass a full inbox, so they
@@ -69,8 +70,9 @@ impl Streams {
         [answers, others.find(is_ready)].into_iter().flatten()
     }
 
-    /// Whether the stream's next payload is larger than `large` bytes, and must wait because another stream is still
-    /// sending such a payload. The peer thus never has to hold two of them in memory.
+    /// Whether the stream's next payload is larger than `large` bytes, and must wait because
+    /// another stream is still sending such a payload. The peer thus never has to hold two of them
+    /// in memory.
     fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
         let is_sending = |other: StreamId| self[other].has_begun_larger_than(large);
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
@@ -83,8 +85,9 @@ impl Streams {
         }
     }
 
-    /// Queues an empty batch in each stream where envelopes were dropped after the last queued payload. The batch's
-    /// header reports the number of dropped envelopes, so the peer learns of the loss even if nothing else is sent.
+    /// Queues an empty batch in each stream where envelopes were dropped after the last queued
+    /// payload. The batch's header reports the number of dropped envelopes, so the peer learns of
+    /// the loss even if nothing else is sent.
     pub(super) fn queue_markers(&mut self, window: usize) {
         for queue in &mut self.queues {
             if queue.has_missed() && queue.fits(0, window) {
@@ -108,8 +111,8 @@ impl Streams {
         bytes
     }
 
-    /// Handles a peer whose inbox was closed in the middle of a batch: in each stream, counts the envelopes that did
-    /// enter the inbox as acknowledged, and removes them from the batch.
+    /// Handles a peer whose inbox was closed in the middle of a batch: in each stream, counts the
+    /// envelopes that did enter the inbox as acknowledged, and removes them from the batch.
     pub(super) fn acknowledge_entered(&mut self, ack: &Acknowledgement) {
         for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
             queue.acknowledge_entered(progress);
@@ -150,8 +153,8 @@ impl Streams {
         }
     }
 
-    /// Drops every envelope that is restricted to a process other than `process`, which is the peer's current one.
-    /// Returns whether any was dropped.
+    /// Drops every envelope that is restricted to a process other than `process`, which is the
+    /// peer's current one. Returns whether any was dropped.
     pub(super) fn drop_bound_to_others(&mut self, process: IncarnationNumber) -> bool {
         let mut any = false;
         for queue in &mut self.queues {
@@ -160,15 +163,16 @@ impl Streams {
         any
     }
 
-    /// Drops every envelope that is restricted to a single process of the peer. This is called when the peer's process
-    /// has closed its inbox, so those envelopes can never be delivered.
+    /// Drops every envelope that is restricted to a single process of the peer. This is called when
+    /// the peer's process has closed its inbox, so those envelopes can never be delivered.
     pub(super) fn drop_bound_to_closed(&mut self) {
         for queue in &mut self.queues {
             queue.drop_bound_to_closed();
         }
     }
 
-    /// Drops every envelope with a message above `max_message` bytes. Returns whether there was any.
+    /// Drops every envelope with a message above `max_message` bytes. Returns whether there was
+    /// any.
     pub(super) fn drop_too_large(&mut self, max_message: u32) -> bool {
         let mut any = false;
         for queue in &mut self.queues {
@@ -177,8 +181,8 @@ impl Streams {
         any
     }
 
-    /// Empties the streams and resets their statistics when a removed peer is added again. The sequence numbers are
-    /// kept, because the peer may still remember them.
+    /// Empties the streams and resets their statistics when a removed peer is added again. The
+    /// sequence numbers are kept, because the peer may still remember them.
     pub(super) fn revive(&mut self) {
         self.next_stream = StreamId::MAILBOX;
         for queue in &mut self.queues {
@@ -215,8 +219,8 @@ impl Streams {
         self.queues.into_iter().flat_map(SendQueue::into_undelivered)
     }
 
-    /// Forgets times and counts, so that the model checker can compare states. All streams except the mailbox's are
-    /// cleared, because the model checker does not use them.
+    /// Forgets times and counts, so that the model checker can compare states. All streams except
+    /// the mailbox's are cleared, because the model checker does not use them.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.next_stream = StreamId::MAILBOX;

@@ -36,7 +36,8 @@ fn returned(payload: Payload) -> Returned {
     Returned { payload, reason: ReturnReason::PeerDown, bound_to: None }
 }
 
-/// The peer received everything before `next` on the stream of the mailbox, and nothing on the others.
+/// The peer received everything before `next` on the stream of the mailbox, and nothing on the
+/// others.
 fn acked(next: Position) -> [Progress; STREAMS] {
     let mut streams = [Progress::NONE; STREAMS];
     streams[MAILBOX].next = next;
@@ -313,8 +314,8 @@ fn acknowledgement_is_requested_for_each_eighth_of_the_window_and_at_its_end() {
     }
     let frames = std::iter::from_fn(|| outgoing.poll_transmit(at(2)));
     let ack_requests: Vec<bool> = frames.map(|frame| frame.header.wants_ack).collect();
-    // Each frame takes between a tenth and an eighth of the window, so there is no space for a tenth
-    // one.
+    // Each frame takes between a tenth and an eighth of the window, so there is no space for a
+    // tenth one.
     assert_eq!(ack_requests, [false, true, false, true, false, true, false, true, true]);
     assert_eq!(outgoing.poll_transmit(at(3)), None);
     outgoing.handle_status(&ack(4, 2)).unwrap();

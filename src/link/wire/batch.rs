@@ -6,15 +6,16 @@
 //! | 8 or 0 | `msg_id` |
 //! | length | the message |
 //!
-//! Bits 1 and 2 say how to find the `msg_id`. The value 0 means that the `msg_id` follows in 8 bytes, 1 means that it
-//! equals the previous envelope's id, and 2 means that it is one greater than that id. For the first envelope, the
-//! previous id counts as zero. The ids therefore take no space if the application numbers its messages consecutively,
-//! or does not set ids at all.
+//! Bits 1 and 2 say how to find the `msg_id`. The value 0 means that the `msg_id` follows in 8
+//! bytes, 1 means that it equals the previous envelope's id, and 2 means that it is one greater
+//! than that id. For the first envelope, the previous id counts as zero. The ids therefore take no
+//! space if the application numbers its messages consecutively, or does not set ids at all.
 //!
-//! Each envelope occupies one *slot* of its batch. The sender sometimes removes an envelope from a batch, for example
-//! because the peer received that envelope before it restarted. The sender then writes a [`PLACEHOLDER`] into the empty
-//! slot, so the remaining envelopes keep their slot numbers. When the receiver reports that the first 100 slots have
-//! entered its inbox, both servers agree on which envelopes are meant, even if the sender has since removed some.
+//! Each envelope occupies one *slot* of its batch. The sender sometimes removes an envelope from a
+//! batch, for example because the peer received that envelope before it restarted. The sender then
+//! writes a [`PLACEHOLDER`] into the empty slot, so the remaining envelopes keep their slot
+//! numbers. When the receiver reports that the first 100 slots have entered its inbox, both servers
+//! agree on which envelopes are meant, even if the sender has since removed some.
 
 use bytes::Bytes;
 
@@ -37,9 +38,9 @@ const ID_FOLLOWS: u32 = 0;
 const ID_SAME: u32 = 1;
 const ID_NEXT: u32 = 2;
 
-/// Marks a slot whose envelope was taken out of the batch. It uses the one `msg_id` encoding that no envelope uses
-/// (bits 1 and 2 both set), so [`Head::read`] rejects it. Readers therefore need to check for this rare case only after
-/// `Head::read` has failed.
+/// Marks a slot whose envelope was taken out of the batch. It uses the one `msg_id` encoding that
+/// no envelope uses (bits 1 and 2 both set), so [`Head::read`] rejects it. Readers therefore need
+/// to check for this rare case only after `Head::read` has failed.
 const PLACEHOLDER: [u8; 4] = [0b110, 0, 0, 0];
 
 /// The fields that precede a message.
@@ -53,7 +54,8 @@ struct Head {
 }
 
 impl Head {
-    /// Appends this head to the body of a batch. `previous_id` is the `msg_id` of the previous envelope in the batch.
+    /// Appends this head to the body of a batch. `previous_id` is the `msg_id` of the previous
+    /// envelope in the batch.
     #[inline]
     fn write(self, body: &mut Vec<u8>, previous_id: i64) {
         let id = match self.msg_id.wrapping_sub(previous_id) {
@@ -95,8 +97,8 @@ impl Head {
     }
 }
 
-/// Validates the body of a received batch and wraps it in a payload. Returns `None` if the body is malformed.
-/// [`Envelopes`] can read every batch that this function accepts.
+/// Validates the body of a received batch and wraps it in a payload. Returns `None` if the body is
+/// malformed. [`Envelopes`] can read every batch that this function accepts.
 pub(super) fn decode_batch(whole: Bytes) -> Option<Payload> {
     let mut body = &whole[..];
     let mut envelopes = 0_u32;
@@ -134,7 +136,8 @@ pub(crate) struct BatchBuilder {
     delivery: Delivery,
     /// The id of the last envelope.
     previous_id: i64,
-    /// The length of the previous batch, in bytes. The builder reserves this much memory when it starts the next batch.
+    /// The length of the previous batch, in bytes. The builder reserves this much memory when it
+    /// starts the next batch.
     previous_len: usize,
 }
 
@@ -172,8 +175,9 @@ impl BatchBuilder {
 
     /// Returns the finished batch as a payload, and leaves the builder empty.
     ///
-    /// If the buffer is less than half full, its spare capacity is released. This is because the send window limits
-    /// memory by adding up the lengths of the queued payloads, and does not see their unused capacity.
+    /// If the buffer is less than half full, its spare capacity is released. This is because the
+    /// send window limits memory by adding up the lengths of the queued payloads, and does not see
+    /// their unused capacity.
     pub(crate) fn take(&mut self) -> Payload {
         let mut body = std::mem::take(&mut self.body);
         self.previous_len = body.len();
@@ -186,14 +190,15 @@ impl BatchBuilder {
     }
 }
 
-/// The result of `split`: the envelopes that stay in the payload, and those that were taken out. Either part may be
-/// empty.
+/// The result of `split`: the envelopes that stay in the payload, and those that were taken out.
+/// Either part may be empty.
 pub(crate) struct Split {
     pub(crate) kept: Payload,
     pub(crate) taken: Payload,
 }
 
-/// Describes one envelope to the predicate of [`split`], which decides whether to take the envelope out.
+/// Describes one envelope to the predicate of [`split`], which decides whether to take the envelope
+/// out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
     /// The position in the batch, from 0.
@@ -247,12 +252,13 @@ struct Addressing {
     from: Pid,
     incarnation: Incarnation,
     to: Pid,
-    /// Whether this server sent the envelopes itself, and is now handing them back to its application as undeliverable.
-    /// Envelopes that are handed back keep their original delivery options. A broadcast is readdressed to the one peer
-    /// that missed it, so the application can resend it without giving the other peers a duplicate.
+    /// Whether this server sent the envelopes itself, and is now handing them back to its
+    /// application as undeliverable. Envelopes that are handed back keep their original delivery
+    /// options. A broadcast is readdressed to the one peer that missed it, so the application can
+    /// resend it without giving the other peers a duplicate.
     returned: bool,
-    /// The incarnation of the peer that the bound envelopes are meant for. An envelope is bound if the application
-    /// addressed it to one particular process of the peer.
+    /// The incarnation of the peer that the bound envelopes are meant for. An envelope is bound if
+    /// the application addressed it to one particular process of the peer.
     bound_to: Incarnation,
 }
 
@@ -268,8 +274,8 @@ struct Reader {
 }
 
 impl Envelopes {
-    /// Iterates over the envelopes of a received payload. `from` is the sending server, `process` is the incarnation of
-    /// that server, and `to` is this server.
+    /// Iterates over the envelopes of a received payload. `from` is the sending server, `process`
+    /// is the incarnation of that server, and `to` is this server.
     pub(crate) fn received(
         payload: Payload,
         from: Pid,
@@ -281,9 +287,9 @@ impl Envelopes {
         Self::new(payload, ends)
     }
 
-    /// Iterates over the envelopes of a payload that this server queued for sending, in order to report them to the
-    /// application. The envelopes keep their delivery options. If any of them were addressed to one particular process
-    /// of the peer, `bound_to` identifies that process.
+    /// Iterates over the envelopes of a payload that this server queued for sending, in order to
+    /// report them to the application. The envelopes keep their delivery options. If any of them
+    /// were addressed to one particular process of the peer, `bound_to` identifies that process.
     pub(crate) fn returned(
         payload: Payload,
         link: link::Ends,
@@ -319,7 +325,8 @@ impl Envelopes {
         self.batch.slots.saturating_sub(1)
     }
 
-    /// Skips all envelopes whose slot number is less than `slot`, and returns how many were skipped.
+    /// Skips all envelopes whose slot number is less than `slot`, and returns how many were
+    /// skipped.
     pub(crate) fn skip_to(&mut self, slot: u32) -> u64 {
         let mut skipped = 0;
         self.batch.skip_placeholders();
@@ -368,8 +375,8 @@ impl Reader {
 impl Iterator for Envelopes {
     type Item = Envelope;
 
-    // Always inline this function. Without inlining, each envelope costs a function call and two more copies, and
-    // throughput drops by a fifth.
+    // Always inline this function. Without inlining, each envelope costs a function call and two
+    // more copies, and throughput drops by a fifth.
     #[inline(always)]
     fn next(&mut self) -> Option<Envelope> {
         let Addressing { from, incarnation, to: peer, returned, bound_to } = self.ends;

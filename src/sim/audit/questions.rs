@@ -69,8 +69,8 @@ impl QuestionAudit {
         self.question(id).completed = true;
     }
 
-    /// Checks an acknowledged answer. The asker itself must be the process that acknowledged it, and must no longer be
-    /// waiting.
+    /// Checks an acknowledged answer. The asker itself must be the process that acknowledged it,
+    /// and must no longer be waiting.
     pub(crate) fn acknowledge(&mut self, id: QuestionId, by: ProcessId) {
         assert_eq!(by, id.asker, "another process acknowledged the answer to {id:?}");
         assert!(self.question(id).completed, "the answer to {id:?} was lost");

@@ -14,8 +14,8 @@ use crate::sim::message::{QuestionId, Record};
 use crate::sim::plan::NEVER;
 use crate::threads::questions::{Asked, NoAnswer};
 
-/// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so they need numbers
-/// of their own. Each asker uses one number for questions and one for answers.
+/// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
+/// they need numbers of their own. Each asker uses one number for questions and one for answers.
 pub(super) const REPLIES: u32 = 1_000_000;
 const ASKERS: u32 = 1_000_001;
 

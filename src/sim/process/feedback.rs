@@ -29,7 +29,8 @@ impl FeedbackTap {
         (tap, (input_end, output_end))
     }
 
-    /// Whether a message is waiting for the output thread, or that thread will notice that the input thread ended.
+    /// Whether a message is waiting for the output thread, or that thread will notice that the
+    /// input thread ended.
     pub(super) fn is_ready(&self, input_has_ended: bool) -> bool {
         let ended = input_has_ended && self.to_output.is_some();
         ended || !self.from_input.is_empty()

@@ -105,7 +105,8 @@ impl Process {
     /// Records that the output thread ends without applying the last change of the configuration.
     pub(super) fn abandon_change(&mut self, world: &mut Context<'_>) {
         let Some(change) = self.pending_change.take() else { return };
-        // The statistics of an added peer restart when the change is requested, not when it is applied.
+        // The statistics of an added peer restart when the change is requested, not when it is
+        // applied.
         if change.kind == Change::Add && !change.output_done {
             world.audit.link(self.id, change.peer).add_peer();
         }

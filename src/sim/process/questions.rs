@@ -147,7 +147,8 @@ impl Process {
         }
     }
 
-    /// Checks the results that the threads passed to the askers, and that none is missing. Call this after each turn.
+    /// Checks the results that the threads passed to the askers, and that none is missing. Call
+    /// this after each turn.
     pub(super) fn check_answers(&mut self, world: &mut Context<'_>) {
         for passed in self.shared.questions.take_passed() {
             match passed {

@@ -16,8 +16,8 @@ use crate::sim::message::{self, Mode, QuestionId, Record};
 use crate::sim::plan::{LINGER, NEVER};
 use crate::threads::lifecycle::Command;
 
-/// How much longer than the linger time a process may take to end. Its peers must leave first, and its threads need to
-/// wake several times.
+/// How much longer than the linger time a process may take to end. Its peers must leave first, and
+/// its threads need to wake several times.
 const END_SLACK: Duration = Duration::from_millis(1_500);
 
 impl Process {
@@ -81,7 +81,8 @@ impl Process {
             link.reject_too_large(record);
             return;
         }
-        // The output thread must not act on older news than the application had when it sent the envelope.
+        // The output thread must not act on older news than the application had when it sent the
+        // envelope.
         match (reason, link.mode(record)) {
             (ReturnReason::PeerDown, _) => {
                 self.peer_states.check_is_not_just_up(peer, record, world.now);
@@ -240,7 +241,8 @@ impl Process {
         if let Some(inbox) = self.app.inbox.take() {
             self.app.dropped_unread |= !inbox.is_empty();
         }
-        // The documentation of `Mailbox::inbox` names this exception, and says that the server must then be ended.
+        // The documentation of `Mailbox::inbox` names this exception, and says that the server must
+        // then be ended.
         let is_unnoticed = self.input.logic.as_ref().is_some_and(|it| !it.notices_dropped_inbox());
         if is_unnoticed && self.app.dropped_unread {
             self.leave(audit);

@@ -42,8 +42,8 @@ impl World {
         self.processes.iter().map(|process| process.peer_states.early_downs).sum()
     }
 
-    /// Ends all faults, and runs until everything settles. This must take a bounded time and a bounded number of
-    /// frames.
+    /// Ends all faults, and runs until everything settles. This must take a bounded time and a
+    /// bounded number of frames.
     pub(crate) fn heal(&mut self) {
         self.healed = true;
         self.next_fault = NEVER;
@@ -70,8 +70,8 @@ impl World {
 
     /// The longest time from the last fault until everything settles.
     fn recovery_time(&self) -> Duration {
-        // A stuck socket must be replaced first. A process that was wrongly accepted must fall silent. A peer that ends
-        // blocks others until they notice that it is gone.
+        // A stuck socket must be replaced first. A process that was wrongly accepted must fall
+        // silent. A peer that ends blocks others until they notice that it is gone.
         let is_slow =
             |fault| matches!(fault, Fault::Blackhole | Fault::TakeOver | Fault::RemovePeer);
         let slow = self.plan.faults.iter().copied().any(is_slow);
@@ -159,7 +159,8 @@ impl World {
 
     /// Checks that idle servers exchange heartbeats and nothing else.
     pub(crate) fn idle(&mut self) {
-        // First, wait for the last acknowledgements to arrive, and for stuck sockets to be replaced.
+        // First, wait for the last acknowledgements to arrive, and for stuck sockets to be
+        // replaced.
         self.run_for(HEARTBEAT * 5);
         self.network.traffic = Traffic::default();
         self.run_for(HEARTBEAT * 10);

@@ -8,8 +8,8 @@ use crate::report::ShutdownCause;
 use crate::threads::lifecycle::Stage;
 use crate::threads::peers::Peers;
 
-/// How long the input thread waits, before it exits, for the peers to confirm that they have received this server's
-/// last acknowledgement.
+/// How long the input thread waits, before it exits, for the peers to confirm that they have
+/// received this server's last acknowledgement.
 const PARTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The input thread's side of the shutdown, and its timers.
@@ -17,19 +17,21 @@ pub(super) struct Shutdown {
     idle_timeout: Option<Duration>,
     linger: Duration,
     stage: Stage,
-    /// The time from which the idle timeout is measured. It is reset whenever an envelope enters the inbox, and when
-    /// the server leaves the `Open` stage.
+    /// The time from which the idle timeout is measured. It is reset whenever an envelope enters
+    /// the inbox, and when the server leaves the `Open` stage.
     active_at: Duration,
     /// Whether the application has called `join`.
     is_joined: bool,
     /// How many envelopes the application had taken from the inbox at the last turn.
     taken: usize,
-    /// The time since which envelopes have been waiting without the application reading any. This is tracked only after
-    /// the application has called `join`. If the application reads nothing for the whole linger time, the inbox is
-    /// closed, because `join` would otherwise block forever.
+    /// The time since which envelopes have been waiting without the application reading any. This
+    /// is tracked only after the application has called `join`. If the application reads nothing
+    /// for the whole linger time, the inbox is closed, because `join` would otherwise block
+    /// forever.
     unread_since: Option<Duration>,
     /// The time at which the thread finished its own work, and began to wait for the peers to
-    /// [confirm](crate::link::Incoming::is_parting) that they have received this server's last acknowledgement.
+    /// [confirm](crate::link::Incoming::is_parting) that they have received this server's last
+    /// acknowledgement.
     parting_since: Option<Duration>,
 }
 
@@ -62,9 +64,9 @@ impl Shutdown {
         self.is_joined = true;
     }
 
-    /// Tracks whether the application still reads its inbox after calling `join`. Tracking begins only once the last
-    /// outbox is dropped. While an outbox exists, another thread of the application may just be busy with a message,
-    /// and may read the inbox again later.
+    /// Tracks whether the application still reads its inbox after calling `join`. Tracking begins
+    /// only once the last outbox is dropped. While an outbox exists, another thread of the
+    /// application may just be busy with a message, and may read the inbox again later.
     pub(super) fn watch_reader(
         &mut self,
         inbox: &BoundedInbox,
@@ -102,11 +104,12 @@ impl Shutdown {
         now: Duration,
     ) -> Option<ShutdownCause> {
         let is_alone = match self.stage {
-            // In `Open`, the application may still send, so the inbox stays open. In the other two stages, the shutdown
-            // has already closed the inbox.
+            // In `Open`, the application may still send, so the inbox stays open. In the other two
+            // stages, the shutdown has already closed the inbox.
             Stage::Open | Stage::Stopping | Stage::Ending => return None,
-            // In this stage, the server still waits for acknowledgements. A peer that this server has never heard from
-            // may still start and acknowledge its messages, so such a peer does not count as gone.
+            // In this stage, the server still waits for acknowledgements. A peer that this server
+            // has never heard from may still start and acknowledge its messages, so such a peer
+            // does not count as gone.
             Stage::Leaving => peers.iter().all(PeerReceiver::is_gone),
             Stage::Settled => peers.iter().all(|peer| peer.is_gone() || peer.link.is_absent()),
         };
@@ -122,8 +125,9 @@ impl Shutdown {
         }
     }
 
-    /// Returns the time at which the inbox will be closed, either because no new envelope has arrived or because the
-    /// application has stopped reading. Returns `None` if neither of these two timeouts is running.
+    /// Returns the time at which the inbox will be closed, either because no new envelope has
+    /// arrived or because the application has stopped reading. Returns `None` if neither of these
+    /// two timeouts is running.
     pub(super) fn inbox_deadline(
         &self,
         peers: &Peers<PeerReceiver>,
@@ -132,8 +136,8 @@ impl Shutdown {
         [self.idle_deadline(peers, now), self.unread_deadline()].into_iter().flatten().min()
     }
 
-    /// Returns the time at which the idle timeout expires. The timeout does not run while an outbox is open, or while
-    /// received frames are waiting for space in the inbox.
+    /// Returns the time at which the idle timeout expires. The timeout does not run while an outbox
+    /// is open, or while received frames are waiting for space in the inbox.
     fn idle_deadline(&self, peers: &Peers<PeerReceiver>, now: Duration) -> Option<Duration> {
         if self.stage == Stage::Open || has_arrivals(peers, now) {
             return None;
@@ -146,15 +150,16 @@ impl Shutdown {
         self.unread_since.map(|since| since.saturating_add(self.linger))
     }
 
-    /// Returns whether the thread may stop waiting for the peers to confirm this server's last acknowledgement. The
-    /// wait begins with the first call. It ends when no confirmation is outstanding, or after `PARTING_TIMEOUT`.
+    /// Returns whether the thread may stop waiting for the peers to confirm this server's last
+    /// acknowledgement. The wait begins with the first call. It ends when no confirmation is
+    /// outstanding, or after `PARTING_TIMEOUT`.
     pub(super) fn poll_parted(&mut self, peers: &[PeerReceiver], now: Duration) -> bool {
         let since = *self.parting_since.get_or_insert(now);
         !peers.iter().any(|peer| peer.link.is_parting()) || now >= since + PARTING_TIMEOUT
     }
 
-    /// Returns the time at which the thread gives up waiting for the peers to confirm this server's last
-    /// acknowledgement.
+    /// Returns the time at which the thread gives up waiting for the peers to confirm this server's
+    /// last acknowledgement.
     pub(super) fn parting_deadline(&self) -> Option<Duration> {
         self.parting_since.map(|since| since + PARTING_TIMEOUT)
     }

@@ -300,7 +300,8 @@ fn a_process_that_returns_continues_where_it_was_without_duplicates() {
     assert_eq!(read, ["zero", "one", "two", "three"]);
 }
 
-/// A peer may count as up again only after its goodbye is read, and more frames may be queued behind that.
+/// A peer may count as up again only after its goodbye is read, and more frames may be queued
+/// behind that.
 #[test]
 fn frames_after_a_goodbye_enter_without_a_wait_if_the_peer_is_back() {
     let mut bench = Bench::new(&Bounds::default());

@@ -23,13 +23,13 @@ use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
 use crate::transport::Outlet;
 
-/// The minimum byte quota for undeliverable messages that the application has not yet read from its event channel. The
-/// quota is normally computed from the size of the send window. If the window is smaller than this value, the quota is
-/// computed from this value.
+/// The minimum byte quota for undeliverable messages that the application has not yet read from its
+/// event channel. The quota is normally computed from the size of the send window. If the window is
+/// smaller than this value, the quota is computed from this value.
 const MIN_RETURNED: usize = 1024 * 1024;
 
-/// Owns the sending halves of all links. Queues each envelope in the links of its receivers, or returns it to the
-/// application as undeliverable.
+/// Owns the sending halves of all links. Queues each envelope in the links of its receivers, or
+/// returns it to the application as undeliverable.
 pub(crate) struct Dispatcher {
     own: Pid,
     peers: Peers<PeerSender>,
@@ -42,9 +42,10 @@ pub(crate) struct Dispatcher {
     any_unavailable: bool,
     /// Whether envelopes wait for space. They no longer do once the outboxes are closed.
     applies_backpressure: bool,
-    /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. Such a change can make many
-    /// envelopes in the outboxes undeliverable. The thread then exempts those envelopes from the quota of unread
-    /// events, so that the application gets an `Undeliverable` event for each of them.
+    /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. Such a
+    /// change can make many envelopes in the outboxes undeliverable. The thread then exempts those
+    /// envelopes from the quota of unread events, so that the application gets an `Undeliverable`
+    /// event for each of them.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
     /// Reports undeliverable envelopes and receipts.
@@ -57,14 +58,16 @@ pub(crate) struct Dispatcher {
 /// The result of dispatching an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dispatched {
-    /// The envelope was added to the current batch, or was handed back to the application because its receiver is not a
-    /// peer.
+    /// The envelope was added to the current batch, or was handed back to the application because
+    /// its receiver is not a peer.
     Batched,
     /// The envelope was dispatched as a payload of its own.
     Single,
-    /// The envelope was not dispatched, because the current batch is full. It must go into the next batch.
+    /// The envelope was not dispatched, because the current batch is full. It must go into the next
+    /// batch.
     BatchFull,
-    /// The envelope was not dispatched, because it must wait until a receiver's link has the needed space.
+    /// The envelope was not dispatched, because it must wait until a receiver's link has the needed
+    /// space.
     Blocked(Needed),
 }
 
@@ -78,7 +81,8 @@ pub(super) enum Needed {
 }
 
 impl Dispatcher {
-    /// Creates the dispatcher. `outlets` must contain one outlet for each peer, in the order of `shared.plan.peers`.
+    /// Creates the dispatcher. `outlets` must contain one outlet for each peer, in the order of
+    /// `shared.plan.peers`.
     pub(crate) fn new(
         shared: &Shared,
         outlets: Vec<Box<dyn Outlet>>,
@@ -170,8 +174,8 @@ impl Dispatcher {
                 on_refusal(Refusal { peer: peer.pid(), refuses_for });
             }
             peer.transmit(now);
-            // Publish the counters before reporting events, so that the statistics already include an envelope by the
-            // time the application sees an event about it.
+            // Publish the counters before reporting events, so that the statistics already include
+            // an envelope by the time the application sees an event about it.
             peer.publish(now);
             if peer.poll_availability_change(now) {
                 self.has_peer_change |= self.events.admit_peer_change();
@@ -182,15 +186,16 @@ impl Dispatcher {
         self.rejections.report(now);
     }
 
-    /// Returns whether a peer may have gone down, stopped, restarted or been removed since the last call.
+    /// Returns whether a peer may have gone down, stopped, restarted or been removed since the last
+    /// call.
     pub(super) fn take_peer_change(&mut self) -> bool {
         std::mem::take(&mut self.has_peer_change)
     }
 
     /// Returns the time at which [`serve`](Self::serve) must be called again.
     pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
-        // `serve` normally schedules each peer for a later time. A peer whose connection has just broken is still due,
-        // and must be served again at once.
+        // `serve` normally schedules each peer for a later time. A peer whose connection has just
+        // broken is still due, and must be served again at once.
         let at_once = self.peers.due(now).next().map(|_| now);
         let due = [at_once, self.rejections.poll_timeout(), self.peers.poll_timeout(now)];
         due.into_iter().flatten().min()
@@ -232,7 +237,8 @@ impl Dispatcher {
         self.packer.limit_copies();
     }
 
-    /// Looks up the receivers of an envelope. Returns `None` if the envelope is addressed to a pid that is not a peer.
+    /// Looks up the receivers of an envelope. Returns `None` if the envelope is addressed to a pid
+    /// that is not a peer.
     #[inline]
     fn addressee(&self, to: Recipient) -> Option<Addressee> {
         match to {
@@ -241,8 +247,8 @@ impl Dispatcher {
         }
     }
 
-    /// Prepares for a new batch. For each receiver in `to`, records the maximum size of a batch, and whether the link
-    /// has space for a batch of that size on `stream`.
+    /// Prepares for a new batch. For each receiver in `to`, records the maximum size of a batch,
+    /// and whether the link has space for a batch of that size on `stream`.
     pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
         self.any_full = false;
@@ -269,17 +275,19 @@ impl Dispatcher {
             self.return_unaddressed(envelope.clone());
             return Dispatched::Batched;
         };
-        // Read pending feedback now, before the code below checks whether the envelope is meant for the peer's current
-        // process. Feedback can reveal that the peer has restarted. If the feedback were read after the check, an
-        // envelope for the old process could pass the check and then end up in a batch for the new process.
+        // Read pending feedback now, before the code below checks whether the envelope is meant for
+        // the peer's current process. Feedback can reveal that the peer has restarted. If the
+        // feedback were read after the check, an envelope for the old process could pass the check
+        // and then end up in a batch for the new process.
         if self.any_unavailable {
             self.refresh_capacities(stream, now);
         }
         if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee) {
             self.flush(stream, now);
-            // The peer may have restarted, and the application may already be replying to the new process, while the
-            // news of the restart is still in the feedback channel. Read the feedback first, so that such a reply is
-            // not rejected as being addressed to the wrong process.
+            // The peer may have restarted, and the application may already be replying to the new
+            // process, while the news of the restart is still in the feedback channel. Read the
+            // feedback first, so that such a reply is not rejected as being addressed to the wrong
+            // process.
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
         }
@@ -299,9 +307,9 @@ impl Dispatcher {
 
     /// Reads pending feedback from the input thread, and measures the peers' capacities again.
     ///
-    /// This is needed because the application may already have seen [`Event::Up`] for a peer that the output thread
-    /// still believes to be down. If the application reacts by sending to that peer, the envelope must not be rejected
-    /// as undeliverable.
+    /// This is needed because the application may already have seen [`Event::Up`] for a peer that
+    /// the output thread still believes to be down. If the application reacts by sending to that
+    /// peer, the envelope must not be rejected as undeliverable.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;
@@ -318,9 +326,9 @@ impl Dispatcher {
         self.any_full && self.applies_backpressure && addressee.indices(self.peers.len()).any(waits)
     }
 
-    /// Checks an envelope that is addressed to one particular process of a peer. Returns `true` if that process is the
-    /// peer's current process and is receiving. Only then may the envelope join a batch, because
-    /// a batch is bound to the process that is current when it is queued.
+    /// Checks an envelope that is addressed to one particular process of a peer. Returns `true` if
+    /// that process is the peer's current process and is receiving. Only then may the envelope join
+    /// a batch, because a batch is bound to the process that is current when it is queued.
     #[inline]
     fn is_for_current_process(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let Addressee::One(peer) = addressee else { return false };
@@ -373,10 +381,11 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // Use the capacity that was measured when the batch began, even if space has become free since. An envelope
-            // sent with `or_return` joins a batch even when the link is full, and is supposed to be handed back to the
-            // application here. With a fresh measurement, it could take the freed space ahead of ordinary envelopes
-            // that are already waiting.
+            // Use the capacity that was measured when the batch began, even if space has become
+            // free since. An envelope sent with `or_return` joins a batch even when the link is
+            // full, and is supposed to be handed back to the application here. With a fresh
+            // measurement, it could take the freed space ahead of ordinary envelopes that are
+            // already waiting.
             self.peers[at].link.push_batch(payload, stream, self.capacities[at], now);
         });
     }

@@ -1,5 +1,5 @@
-//! Test-only access to the output thread. The simulation inspects the thread's state, and the model checker saves and
-//! restores that state.
+//! Test-only access to the output thread. The simulation inspects the thread's state, and the model
+//! checker saves and restores that state.
 
 use std::time::Duration;
 
@@ -12,9 +12,10 @@ use crate::link::wire::Envelopes;
 use crate::message::Envelope;
 use crate::threads::lifecycle::{Stage, Step};
 
-/// A copy of the output thread's state, for a server with exactly one peer. The model checker compares these copies to
-/// recognize states that it has already visited, and restores them to explore further. The copy omits the contents of
-/// the thread's channels, and all its timestamps are set to one fixed value.
+/// A copy of the output thread's state, for a server with exactly one peer. The model checker
+/// compares these copies to recognize states that it has already visited, and restores them to
+/// explore further. The copy omits the contents of the thread's channels, and all its timestamps
+/// are set to one fixed value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Snapshot {
     pub(crate) link: Outgoing,
@@ -36,8 +37,8 @@ pub(crate) struct Blocked<'a> {
 }
 
 impl Output {
-    /// Returns whether a message is queued in any channel that the thread would wait on, in which case the wait would
-    /// end at once. A disconnected channel does not count as ready here.
+    /// Returns whether a message is queued in any channel that the thread would wait on, in which
+    /// case the wait would end at once. A disconnected channel does not count as ready here.
     pub(crate) fn is_ready(&self, wait: Wait) -> bool {
         !self.dispatcher.feedback().is_empty()
             || !self.intake.new_outboxes().is_empty()
@@ -90,8 +91,8 @@ impl Output {
         blocked
     }
 
-    /// Returns a copy of the thread's state. All timestamps in the copy are set to `now`, so that states which differ
-    /// only in their timing compare as equal.
+    /// Returns a copy of the thread's state. All timestamps in the copy are set to `now`, so that
+    /// states which differ only in their timing compare as equal.
     pub(crate) fn snapshot(&self, now: Duration) -> Snapshot {
         assert!(!self.has_deferred(), "a snapshot cannot contain deferred envelopes");
         let mut link = self.link().clone();
@@ -99,8 +100,9 @@ impl Output {
         Snapshot { link, stage: self.stage() }
     }
 
-    /// Restores a newly created thread to the state in `snapshot`. `control` lists the shutdown stages that the output
-    /// thread had sent and the input thread had not yet received. They are put back into the control channel.
+    /// Restores a newly created thread to the state in `snapshot`. `control` lists the shutdown
+    /// stages that the output thread had sent and the input thread had not yet received. They are
+    /// put back into the control channel.
     pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Stage], now: Duration) {
         let peer = &mut self.dispatcher.peers_mut()[0];
         peer.link = snapshot.link.clone();
@@ -132,7 +134,8 @@ impl Output {
         &self.dispatcher.peers()[0].link
     }
 
-    /// Returns whether the shutdown has stopped waiting for acknowledgements while some were still outstanding.
+    /// Returns whether the shutdown has stopped waiting for acknowledgements while some were still
+    /// outstanding.
     pub(crate) fn has_given_up(&self) -> bool {
         matches!(self.stage(), Stage::Settled | Stage::Ending) && !self.link().is_settled()
     }

@@ -14,7 +14,8 @@ use crate::message::Envelope;
 use crate::threads::counters::Counters;
 use crate::threads::shared::Shared;
 
-/// If one turn takes at least this many envelopes, the application is assumed to be sending in bulk.
+/// If one turn takes at least this many envelopes, the application is assumed to be sending in
+/// bulk.
 const BULK: usize = 256;
 
 /// Once a turn has taken this many bytes, it leaves the remaining outboxes for the next turn.
@@ -63,7 +64,8 @@ impl OutboxIntake {
     pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         self.taken = Taken::default();
         self.add_new_outboxes();
-        // The outbox that goes first gets the most of the free space, so rotate the order to be fair.
+        // The outbox that goes first gets the most of the free space, so rotate the order to be
+        // fair.
         let first = self.next_outbox;
         self.next_outbox = first.wrapping_add(1);
         for position in 0..self.outboxes.len() {
@@ -92,9 +94,10 @@ impl OutboxIntake {
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Exempts all envelopes that are currently in the outboxes from the quota of unread events. If they turn out to be
-    /// undeliverable, the application then gets an `Undeliverable` event for each of them, however many there are. Call
-    /// this when a peer may have gone down, stopped, restarted or been removed.
+    /// Exempts all envelopes that are currently in the outboxes from the quota of unread events. If
+    /// they turn out to be undeliverable, the application then gets an `Undeliverable` event for
+    /// each of them, however many there are. Call this when a peer may have gone down, stopped,
+    /// restarted or been removed.
     pub(super) fn protect_contents(&mut self) {
         self.add_new_outboxes();
         for outbox in &mut self.outboxes {
@@ -102,9 +105,9 @@ impl OutboxIntake {
         }
     }
 
-    /// Waits briefly for the outbox to fill up, if the application is sending in bulk through a single outbox. Waiting
-    /// produces larger batches, which cost less per envelope. It also keeps this thread from contending with the
-    /// application for the channel.
+    /// Waits briefly for the outbox to fill up, if the application is sending in bulk through a
+    /// single outbox. Waiting produces larger batches, which cost less per envelope. It also keeps
+    /// this thread from contending with the application for the channel.
     pub(super) fn let_fill(&self) {
         let is_bulk = self.taken.envelopes >= BULK && self.taken.outboxes == 1;
         if !is_bulk {
@@ -115,14 +118,15 @@ impl OutboxIntake {
         }
     }
 
-    /// Returns the index and the channel of each outbox that the thread should wait on. An outbox is left out while
-    /// envelopes that were already taken from it are still waiting to be dispatched.
+    /// Returns the index and the channel of each outbox that the thread should wait on. An outbox
+    /// is left out while envelopes that were already taken from it are still waiting to be
+    /// dispatched.
     pub(super) fn sources(&self) -> impl Iterator<Item = (usize, &Receiver<Envelope>)> {
         self.outboxes.iter().enumerate().filter_map(|(at, outbox)| Some((at, outbox.source()?)))
     }
 
-    /// Stores an envelope that the thread received from one of the [`sources`](Self::sources) while it was waiting. The
-    /// next turn dispatches the envelope. `at` is the index of the outbox.
+    /// Stores an envelope that the thread received from one of the [`sources`](Self::sources) while
+    /// it was waiting. The next turn dispatches the envelope. `at` is the index of the outbox.
     pub(super) fn handle_received(&mut self, at: usize, envelope: Envelope) {
         self.outboxes[at].handle_received(envelope);
     }
@@ -140,7 +144,8 @@ impl OutboxIntake {
         self.outboxes.is_empty() && self.new_outboxes.is_empty()
     }
 
-    /// Closes the outboxes to new envelopes. The envelopes that are already in the outboxes will still be sent.
+    /// Closes the outboxes to new envelopes. The envelopes that are already in the outboxes will
+    /// still be sent.
     pub(super) fn close(&mut self) {
         self.add_new_outboxes();
         self.new_outboxes = never();
@@ -163,7 +168,8 @@ impl OutboxIntake {
         dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {
             while outbox.has_deferred() {
-                // The application must learn of each undeliverable envelope, however many there are.
+                // The application must learn of each undeliverable envelope, however many there
+                // are.
                 dispatcher.events().lift_quota();
                 outbox.dispatch(dispatcher, now);
             }
@@ -187,8 +193,8 @@ impl OutboxIntake {
             if !self.any_stall {
                 return;
             }
-            // No outbox is blocked any more. Run the loop below one last time, so that each peer records the end of its
-            // stall.
+            // No outbox is blocked any more. Run the loop below one last time, so that each peer
+            // records the end of its stall.
             self.any_stall = false;
         }
         for peer in 0..dispatcher.peers().len() {

@@ -13,9 +13,9 @@ use crate::threads::back_off::back_off;
 use crate::threads::output::dispatcher::{Dispatched, Dispatcher, Needed};
 use crate::threads::output::packer::MAX_BATCH;
 
-/// The maximum number of envelopes that one turn takes from an outbox. Normally the thread stops taking envelopes when
-/// the batch is full. Envelopes for an unknown peer never enter a batch, however, so without this limit an endless
-/// stream of them would keep the turn going forever.
+/// The maximum number of envelopes that one turn takes from an outbox. Normally the thread stops
+/// taking envelopes when the batch is full. Envelopes for an unknown peer never enter a batch,
+/// however, so without this limit an endless stream of them would keep the turn going forever.
 const MAX_PER_TURN: usize = MAX_BATCH / ENVELOPE_OVERHEAD;
 
 /// The receiving end of an outbox.
@@ -25,13 +25,15 @@ pub(crate) struct OutboxReceiver {
     /// If set, every envelope from this outbox goes to this peer, whatever its own `to` says.
     peer: Option<Pid>,
     stream: StreamId,
-    /// Envelopes that were taken from the channel but not yet dispatched, for example because a link is full.
+    /// Envelopes that were taken from the channel but not yet dispatched, for example because a
+    /// link is full.
     deferred: VecDeque<Envelope>,
     /// How much space the first deferred envelope needs, if it is blocked by a full link.
     waits_for: Option<Needed>,
-    /// How many of the next envelopes are exempt from the quota of unread events. If an exempt envelope is
-    /// undeliverable, the application gets an `Undeliverable` event even if the quota is used up. The exemption covers
-    /// the envelopes that were in the outbox when a peer last went down, stopped, restarted or was removed.
+    /// How many of the next envelopes are exempt from the quota of unread events. If an exempt
+    /// envelope is undeliverable, the application gets an `Undeliverable` event even if the quota
+    /// is used up. The exemption covers the envelopes that were in the outbox when a peer last went
+    /// down, stopped, restarted or was removed.
     protected: usize,
     has_ended: bool,
 }
@@ -57,8 +59,8 @@ impl OutboxReceiver {
         }
     }
 
-    /// Dispatches envelopes from this outbox, up to about one frame's worth. Stops early if the link to a receiver is
-    /// full.
+    /// Dispatches envelopes from this outbox, up to about one frame's worth. Stops early if the
+    /// link to a receiver is full.
     pub(super) fn dispatch(&mut self, dispatcher: &mut Dispatcher, now: Duration) -> Amount {
         let Some(first) = self.next() else { return Amount::default() };
         self.deferred.push_front(first);
@@ -91,8 +93,8 @@ impl OutboxReceiver {
         Amount { envelopes, bytes }
     }
 
-    /// Exempts the envelopes that are currently in the outbox from the quota of unread events, so that the application
-    /// is told about each one that turns out to be undeliverable.
+    /// Exempts the envelopes that are currently in the outbox from the quota of unread events, so
+    /// that the application is told about each one that turns out to be undeliverable.
     pub(super) fn protect_contents(&mut self) {
         self.protected = self.deferred.len() + self.envelopes.len();
     }
@@ -112,8 +114,8 @@ impl OutboxReceiver {
         }
     }
 
-    /// Stores an envelope that the thread received from the [`source`](Self::source) while it was waiting. The next
-    /// turn dispatches the envelope.
+    /// Stores an envelope that the thread received from the [`source`](Self::source) while it was
+    /// waiting. The next turn dispatches the envelope.
     pub(super) fn handle_received(&mut self, envelope: Envelope) {
         self.deferred.push_back(addressed(envelope, self.peer));
     }
@@ -131,9 +133,10 @@ impl OutboxReceiver {
         self.has_ended
     }
 
-    /// Closes the outbox, and moves its envelopes from the channel to `deferred`. The number of moved envelopes is
-    /// limited to twice the channel's capacity, because an application that keeps sending could otherwise keep this
-    /// method running forever. Any envelopes that remain in the channel are discarded, and their number is returned.
+    /// Closes the outbox, and moves its envelopes from the channel to `deferred`. The number of
+    /// moved envelopes is limited to twice the channel's capacity, because an application that
+    /// keeps sending could otherwise keep this method running forever. Any envelopes that remain in
+    /// the channel are discarded, and their number is returned.
     pub(super) fn close(&mut self) -> usize {
         let limit = 2 * self.envelopes.len().max(self.envelopes.capacity().unwrap_or_default());
         for envelope in self.envelopes.try_iter().take(limit) {
@@ -148,13 +151,15 @@ impl OutboxReceiver {
         self.waits_for.is_some()
     }
 
-    /// Returns whether the first deferred envelope was blocked by a full link, and still does not fit.
+    /// Returns whether the first deferred envelope was blocked by a full link, and still does not
+    /// fit.
     pub(super) fn is_still_blocked(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
         let mut peers = 0..dispatcher.peers().len();
         peers.any(|peer| self.is_blocked_by(peer, dispatcher, now))
     }
 
-    /// Returns whether the first deferred envelope is waiting for space in the link to the peer at index `peer`.
+    /// Returns whether the first deferred envelope is waiting for space in the link to the peer at
+    /// index `peer`.
     pub(super) fn is_blocked_by(
         &self,
         peer: usize,
@@ -166,13 +171,14 @@ impl OutboxReceiver {
         dispatcher.blocks(peer, first, needed, self.stream, now)
     }
 
-    /// Returns the channel on which the thread should wait for new envelopes. Returns `None` while there are deferred
-    /// envelopes, because those must be dispatched before the thread takes more.
+    /// Returns the channel on which the thread should wait for new envelopes. Returns `None` while
+    /// there are deferred envelopes, because those must be dispatched before the thread takes more.
     pub(super) fn source(&self) -> Option<&Receiver<Envelope>> {
         self.deferred.is_empty().then_some(&self.envelopes)
     }
 
-    /// Waits briefly for the application to fill half of the channel. Gives up early if the application sends slowly.
+    /// Waits briefly for the application to fill half of the channel. Gives up early if the
+    /// application sends slowly.
     pub(super) fn let_fill(&self) {
         back_off(|| self.envelopes.len(), self.envelopes.capacity().unwrap_or_default() / 2);
     }

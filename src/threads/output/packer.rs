@@ -10,9 +10,9 @@ use crate::message::Envelope;
 /// The largest batch of envelopes in one frame, in bytes.
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
-/// A message of at least this many bytes is sent in a frame of its own, which avoids copying it. Smaller messages are
-/// copied into batches, because the copy is cheaper than an extra frame: every frame wakes five threads on its way to
-/// the receiver.
+/// A message of at least this many bytes is sent in a frame of its own, which avoids copying it.
+/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame: every
+/// frame wakes five threads on its way to the receiver.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// The value that replaces `MIN_SINGLE` once the windows no longer limit what is queued.
@@ -20,21 +20,22 @@ const MIN_SINGLE_AT_SHUTDOWN: usize = 1024;
 
 /// Packs envelopes into as few batches as their order allows.
 ///
-/// As long as all envelopes are broadcasts, they are encoded once, in a batch that all peers share. After the first
-/// envelope for a single peer, each peer gets a separate batch, and further broadcasts are copied into every separate
-/// batch. This keeps broadcasts and direct messages in order, while both still travel in large frames.
+/// As long as all envelopes are broadcasts, they are encoded once, in a batch that all peers share.
+/// After the first envelope for a single peer, each peer gets a separate batch, and further
+/// broadcasts are copied into every separate batch. This keeps broadcasts and direct messages in
+/// order, while both still travel in large frames.
 #[derive(Debug)]
 pub(crate) struct Packer {
     shared: BatchBuilder,
     /// One separate batch for each peer, which is sent after the shared batch.
     separate: Vec<BatchBuilder>,
-    /// Whether an envelope for a single peer has been pushed since the last flush. If so, nothing more may be added to
-    /// the shared batch.
+    /// Whether an envelope for a single peer has been pushed since the last flush. If so, nothing
+    /// more may be added to the shared batch.
     separated: bool,
     /// The total size of the batches, in bytes.
     bytes: usize,
-    /// The maximum size of a batch for each peer, in bytes. `limit` is the smallest of these sizes, and applies to
-    /// broadcasts.
+    /// The maximum size of a batch for each peer, in bytes. `limit` is the smallest of these sizes,
+    /// and applies to broadcasts.
     limits: Vec<usize>,
     limit: usize,
     /// The upper bound for `limit` and for every entry of `limits`.
@@ -102,13 +103,15 @@ impl Packer {
         self.limits.resize(peers, self.max_batch);
     }
 
-    /// Limits the batches of a peer to `bytes`, or to `max_batch` if that is smaller. Returns the resulting limit.
+    /// Limits the batches of a peer to `bytes`, or to `max_batch` if that is smaller. Returns the
+    /// resulting limit.
     pub(crate) fn set_limit(&mut self, peer: usize, bytes: usize) -> usize {
         self.limits[peer] = bytes.min(self.max_batch);
         self.limits[peer]
     }
 
-    /// Sets the size limit for broadcasts to the smallest limit of any peer. Call this after `set_limit`.
+    /// Sets the size limit for broadcasts to the smallest limit of any peer. Call this after
+    /// `set_limit`.
     pub(crate) fn share_limits(&mut self) {
         self.limit = self.limits.iter().copied().fold(self.max_batch, usize::min);
     }

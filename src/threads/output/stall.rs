@@ -26,8 +26,9 @@ impl Stall {
         Self { stall_after, since: None, before: Duration::ZERO, reported: false }
     }
 
-    /// Records whether the peer currently blocks an outbox. Returns `Stalled` when the peer has been blocking
-    /// for `stall_after`. Returns `Flowing` when a peer that was reported as stalled stops blocking.
+    /// Records whether the peer currently blocks an outbox. Returns `Stalled` when the peer has
+    /// been blocking for `stall_after`. Returns `Flowing` when a peer that was reported as stalled
+    /// stops blocking.
     pub(super) fn update(&mut self, blocks_outbox: bool, now: Duration) -> Option<StallChange> {
         if blocks_outbox {
             self.since.get_or_insert(now);
@@ -46,8 +47,8 @@ impl Stall {
         Some(StallChange::Flowing)
     }
 
-    /// Returns the time at which the peer must be reported as stalled if it keeps blocking. Returns `None` if the peer
-    /// is not blocking, or has already been reported.
+    /// Returns the time at which the peer must be reported as stalled if it keeps blocking. Returns
+    /// `None` if the peer is not blocking, or has already been reported.
     pub(super) fn due(&self) -> Option<Duration> {
         if self.reported {
             return None;

@@ -77,7 +77,8 @@ fn news(number: u64, presence: Presence) -> Feedback {
     Feedback { peer: PEER, status }
 }
 
-/// Fills the outbox with messages of 1 MiB, which share their memory, and lets the thread take what it can.
+/// Fills the outbox with messages of 1 MiB, which share their memory, and lets the thread take what
+/// it can.
 fn fill_outbox(server: &mut ServerParts) {
     let message = bytes::Bytes::from(vec![0; 1 << 20]);
     while server.mailbox.outbox.try_send(Envelope::to(PEER, message.clone())).is_ok() {}
@@ -132,8 +133,8 @@ fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_tur
     assert_eq!(stats.sent, 1);
 }
 
-/// The news can arrive while the thread serves another outbox. If this one still counted as blocked,
-/// the thread would go to sleep instead of returning the reply.
+/// The news can arrive while the thread serves another outbox. If this one still counted as
+/// blocked, the thread would go to sleep instead of returning the reply.
 #[test]
 fn a_blocked_reply_stops_waiting_when_its_process_is_replaced() {
     let limits = Limits { window: 1 << 20, max_message: 1 << 20, ..Limits::TEST };

@@ -9,12 +9,12 @@ use std::time::Duration;
 /// often it ran.
 pub(super) const OF_THIS_THREAD: &str = "/proc/thread-self/schedstat";
 
-/// The minimum time between two reads of the `schedstat` file. Reads are rate-limited because each one takes about a
-/// microsecond.
+/// The minimum time between two reads of the `schedstat` file. Reads are rate-limited because each
+/// one takes about a microsecond.
 const PERIOD: Duration = Duration::from_millis(2);
 
-/// Measures how long a thread was ready to run but had to wait, because other threads occupied the processors or
-/// because the process had used up its CPU quota.
+/// Measures how long a thread was ready to run but had to wait, because other threads occupied the
+/// processors or because the process had used up its CPU quota.
 #[derive(Debug)]
 pub(super) struct RunDelay {
     file: File,
@@ -23,15 +23,16 @@ pub(super) struct RunDelay {
 }
 
 impl RunDelay {
-    /// Opens the `schedstat` file at `path`. Returns `None` if the system does not provide the file.
+    /// Opens the `schedstat` file at `path`. Returns `None` if the system does not provide the
+    /// file.
     pub(super) fn open(path: &Path, now: Duration) -> Option<Self> {
         let file = File::open(path).ok()?;
         let total = read(&file)?;
         Some(Self { file, total, read_at: now })
     }
 
-    /// Returns how long the thread has waited for a processor since the file was last read. If the last read was less
-    /// than [`PERIOD`] ago, returns zero without reading the file.
+    /// Returns how long the thread has waited for a processor since the file was last read. If the
+    /// last read was less than [`PERIOD`] ago, returns zero without reading the file.
     pub(super) fn growth(&mut self, now: Duration) -> Duration {
         if now < self.read_at + PERIOD {
             return Duration::ZERO;
@@ -43,8 +44,8 @@ impl RunDelay {
     }
 }
 
-/// Reads the time that the thread has spent waiting for a processor. This is the second of the three numbers in a
-/// `schedstat` file, in nanoseconds.
+/// Reads the time that the thread has spent waiting for a processor. This is the second of the
+/// three numbers in a `schedstat` file, in nanoseconds.
 fn read(file: &File) -> Option<Duration> {
     let mut text = [0; 64];
     let length = file.read_at(&mut text, 0).ok()?;

@@ -1,25 +1,28 @@
 //! How long the asker of a question waits for the answer.
 //!
-//! The library chooses the `msg_id` of a question. The lower 32 bits hold a number with which the asking server matches
-//! the answer to the question. The upper 32 bits say how long the asker waits.
+//! The library chooses the `msg_id` of a question. The lower 32 bits hold a number with which the
+//! asking server matches the answer to the question. The upper 32 bits say how long the asker
+//! waits.
 //!
-//! The clocks of two servers cannot be compared, so while the question is in flight, the upper bits hold the remaining
-//! time in milliseconds. When the question enters the inbox, the receiving server converts the remaining time into a
-//! deadline on its own clock.
+//! The clocks of two servers cannot be compared, so while the question is in flight, the upper bits
+//! hold the remaining time in milliseconds. When the question enters the inbox, the receiving
+//! server converts the remaining time into a deadline on its own clock.
 
 use std::time::{Duration, Instant};
 
 use crate::message::Envelope;
 
-/// The value of `deadline` which means that the asker waits without a time limit, or that the limit is unknown.
+/// The value of `deadline` which means that the asker waits without a time limit, or that the limit
+/// is unknown.
 const FOREVER: u32 = u32::MAX;
 
 /// The `msg_id` of a question.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QuestionId {
     pub(crate) number: u32,
-    /// How long the asker waits, in milliseconds. While the question is in flight, this is the remaining time. Once it
-    /// has entered the inbox, this is a deadline on the receiver's `DeadlineClock`.
+    /// How long the asker waits, in milliseconds. While the question is in flight, this is the
+    /// remaining time. Once it has entered the inbox, this is a deadline on the receiver's
+    /// `DeadlineClock`.
     deadline: u32,
 }
 
@@ -50,8 +53,8 @@ impl QuestionId {
     }
 }
 
-/// The millisecond clock on which a server measures the deadlines of received questions. Its value has 32 bits, so it
-/// wraps around to zero after 49 days.
+/// The millisecond clock on which a server measures the deadlines of received questions. Its value
+/// has 32 bits, so it wraps around to zero after 49 days.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeadlineClock(Instant);
 
@@ -65,7 +68,8 @@ impl DeadlineClock {
         u32::from_be_bytes([a, b, c, d])
     }
 
-    /// Converts the remaining time in the id of a question that has just arrived into a deadline on this clock.
+    /// Converts the remaining time in the id of a question that has just arrived into a deadline on
+    /// this clock.
     pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
         match id.deadline {
             FOREVER => id,

@@ -3,7 +3,8 @@
 use super::{AskResult, Asked, Passed, Questions};
 
 impl Questions {
-    /// Returns the answers and undeliverable questions that were logged since the last call, in order.
+    /// Returns the answers and undeliverable questions that were logged since the last call, in
+    /// order.
     pub(crate) fn take_passed(&self) -> Vec<Passed> {
         std::mem::take(&mut self.state().passed)
     }
@@ -14,8 +15,8 @@ impl Questions {
 }
 
 impl Asked {
-    /// Returns the answer, or the reason why the question failed, without blocking. Returns `None` if there is no
-    /// result yet, or if an earlier call has already returned the result.
+    /// Returns the answer, or the reason why the question failed, without blocking. Returns `None`
+    /// if there is no result yet, or if an earlier call has already returned the result.
     pub(crate) fn poll(&self) -> Option<AskResult> {
         self.answer.try_recv().ok()
     }

@@ -197,7 +197,8 @@ fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
     assert_eq!(events[0], ConnectionEvent::Failed(ConnectionFailure::Silent));
 }
 
-/// Otherwise two distant servers replace their connections in turn, each before the other one is connected.
+/// Otherwise two distant servers replace their connections in turn, each before the other one is
+/// connected.
 #[test]
 fn a_distant_peer_gets_time_to_make_its_own_connection() {
     let mut bench = Bench::new(Remote::Blackhole, 7);
@@ -302,7 +303,8 @@ struct Distant {
 }
 
 impl Distant {
-    /// Returns a connector whose handshakes take this many round trips, and the limits of its attempts.
+    /// Returns a connector whose handshakes take this many round trips, and the limits of its
+    /// attempts.
     fn connector(round_trip: Duration, handshake_trips: u32) -> (Connector, Receiver<Timeouts>) {
         let needs = Timeouts { connect: round_trip, handshake: round_trip * handshake_trips };
         let (sender, attempts) = unbounded();

@@ -12,7 +12,8 @@ use crate::transport::memory::network::{ConnectionId, Ends, Route};
 use crate::transport::memory::{MemoryInlet, MemoryOutlet, Owner, Sent};
 use crate::transport::{Binding, Dialer, Outlet};
 
-/// Makes the server `own` listen at `url` in the simulated network, and returns that server's transport.
+/// Makes the server `own` listen at `url` in the simulated network, and returns that server's
+/// transport.
 pub(crate) fn listen(network: &Driver, own: Pid, url: &str) -> io::Result<Binding> {
     let (inlet, waker, arrivals) = MemoryInlet::new();
     let url = Arc::<str>::from(url);
@@ -58,7 +59,8 @@ impl Dialer for NetworkDialer {
     }
 }
 
-/// A handle to the connection to one peer. Dropping the handle removes the connection from the network.
+/// A handle to the connection to one peer. Dropping the handle removes the connection from the
+/// network.
 struct Connection {
     network: Driver,
     id: ConnectionId,

@@ -10,8 +10,9 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::transport::memory::network::Network;
 
-/// A shared handle to a simulated network. Each thread that uses the network also delivers the frames that are due at
-/// that moment. A timer thread handles the events that become due later, and exits when the last handle is dropped.
+/// A shared handle to a simulated network. Each thread that uses the network also delivers the
+/// frames that are due at that moment. A timer thread handles the events that become due later, and
+/// exits when the last handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Driver {
     network: Arc<Mutex<Network>>,
@@ -37,7 +38,8 @@ impl Driver {
         if self.has_timer { Ok(()) } else { Err(error()) }
     }
 
-    /// Calls `change` with the locked network and the current time, and then handles all events that are due.
+    /// Calls `change` with the locked network and the current time, and then handles all events
+    /// that are due.
     pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Network, Duration) -> T) -> T {
         let mut network = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         let before = network.poll_timeout();
@@ -45,8 +47,8 @@ impl Driver {
         let result = change(&mut network, now);
         while network.deliver(now).is_some() {}
         if network.poll_timeout().is_some_and(|next| before.is_none_or(|before| next < before)) {
-            // The next event is now due earlier than the timer thread expects, so wake that thread. If the channel is
-            // full, a wake-up is already pending.
+            // The next event is now due earlier than the timer thread expects, so wake that thread.
+            // If the channel is full, a wake-up is already pending.
             let _ = self.wake_timer.try_send(());
         }
         result

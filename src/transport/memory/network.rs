@@ -1,8 +1,8 @@
 //! A network within one process, as a state machine without a clock and without threads.
 //!
-//! The caller passes in the time as `now`, and calls [`Network::deliver`] at the time that [`Network::poll_timeout`]
-//! returns. The simulation drives the network in virtual time. With the feature `testing`, a `Driver` drives it in real
-//! time.
+//! The caller passes in the time as `now`, and calls [`Network::deliver`] at the time that
+//! [`Network::poll_timeout`] returns. The simulation drives the network in virtual time. With the
+//! feature `testing`, a `Driver` drives it in real time.
 
 mod line;
 mod route;
@@ -25,8 +25,9 @@ use crate::transport::ConnectionEvent;
 /// The time after which an attempt to connect fails if it gets no answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// [`Network::heal`] drops every frame in flight that would need at least this much longer to arrive. Frames that were
-/// delayed by a fault therefore cannot turn up long after the network has healed.
+/// [`Network::heal`] drops every frame in flight that would need at least this much longer to
+/// arrive. Frames that were delayed by a fault therefore cannot turn up long after the network has
+/// healed.
 const HEALED: Duration = Duration::from_millis(20);
 
 /// The listening servers, their connections, and the frames in flight.
@@ -35,18 +36,19 @@ pub(crate) struct Network {
     lines: BTreeMap<Route, Line>,
     listeners: BTreeMap<Arc<str>, Arrivals>,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// The future events, ordered by time. The second part of the key is a sequence number, which keeps simultaneous
-    /// events in the order in which they were scheduled.
+    /// The future events, ordered by time. The second part of the key is a sequence number, which
+    /// keeps simultaneous events in the order in which they were scheduled.
     events: BTreeMap<(Duration, u64), NetworkEvent>,
-    /// The last number that was assigned. This counter supplies both the sequence numbers of events and the ids of
-    /// connections.
+    /// The last number that was assigned. This counter supplies both the sequence numbers of events
+    /// and the ids of connections.
     last_number: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConnectionId(u64);
 
-/// Describes the two ends of a connection: which server connects to which peer, and at what address.
+/// Describes the two ends of a connection: which server connects to which peer, and at what
+/// address.
 pub(crate) struct Ends {
     pub(crate) route: Route,
     pub(crate) address: Arc<str>,
@@ -58,8 +60,8 @@ pub(crate) struct Ends {
 struct Connection {
     ends: Ends,
     is_open: bool,
-    /// The time at which the current connection attempt times out. It is set only while an attempt is waiting on a line
-    /// that is cut.
+    /// The time at which the current connection attempt times out. It is set only while an attempt
+    /// is waiting on a line that is cut.
     deadline: Option<Duration>,
 }
 
@@ -69,8 +71,8 @@ enum NetworkEvent {
 }
 
 impl Network {
-    /// Creates a network without faults. If faults are injected later, `seed` determines which frames are lost or
-    /// delayed.
+    /// Creates a network without faults. If faults are injected later, `seed` determines which
+    /// frames are lost or delayed.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -82,8 +84,8 @@ impl Network {
         }
     }
 
-    /// Returns the line that carries frames from one server to another, so that the caller can change the line's
-    /// faults.
+    /// Returns the line that carries frames from one server to another, so that the caller can
+    /// change the line's faults.
     pub(crate) fn line(&mut self, route: Route) -> &mut Line {
         self.lines.entry(route).or_insert_with(|| Line::new(self.seed, route))
     }
@@ -115,8 +117,8 @@ impl Network {
         id
     }
 
-    /// Tries to open a connection, and reports the result to its owner. If the connection is open, it
-    /// is closed first.
+    /// Tries to open a connection, and reports the result to its owner. If the connection is open,
+    /// it is closed first.
     pub(crate) fn connect(&mut self, id: ConnectionId, now: Duration) {
         let Some(Connection { ends, .. }) = self.connections.get(&id) else { return };
         let route = ends.route;
@@ -159,8 +161,8 @@ impl Network {
         }
     }
 
-    /// Breaks the connections from one server to another, as a TCP reset would. Each frame in flight on that route is
-    /// dropped with probability `loss`.
+    /// Breaks the connections from one server to another, as a TCP reset would. Each frame in
+    /// flight on that route is dropped with probability `loss`.
     pub(crate) fn reset(&mut self, route: Route, loss: f64) {
         let line = self.lines.entry(route).or_insert_with(|| Line::new(self.seed, route));
         line.forget_order();
@@ -196,8 +198,8 @@ impl Network {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Handles the events that are due at `now`, but stops as soon as one frame has been delivered, and returns that
-    /// frame's header. Returns `None` once no more events are due.
+    /// Handles the events that are due at `now`, but stops as soon as one frame has been delivered,
+    /// and returns that frame's header. Returns `None` once no more events are due.
     pub(crate) fn deliver(&mut self, now: Duration) -> Option<Header> {
         while self.poll_timeout().is_some_and(|at| at <= now) {
             let ((at, _), event) = self.events.pop_first()?;
@@ -218,8 +220,8 @@ impl Network {
         None
     }
 
-    /// Reports to the connection's owner that the attempt with the deadline `at` has timed out. Does nothing if a newer
-    /// attempt has replaced that one.
+    /// Reports to the connection's owner that the attempt with the deadline `at` has timed out.
+    /// Does nothing if a newer attempt has replaced that one.
     fn expire(&mut self, id: ConnectionId, at: Duration) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.deadline == Some(at) {

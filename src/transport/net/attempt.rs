@@ -1,7 +1,7 @@
 //! Makes a connection to a peer.
 //!
-//! An [`Attempt`] looks up the host name, connects to each address in turn, and lets an [`Opener`] complete the
-//! handshake. These steps block, so each attempt runs on a thread of its own.
+//! An [`Attempt`] looks up the host name, connects to each address in turn, and lets an [`Opener`]
+//! complete the handshake. These steps block, so each attempt runs on a thread of its own.
 
 use std::io;
 use std::iter;
@@ -18,7 +18,8 @@ use crate::stats::ConnectionFailure;
 use crate::trace::log;
 use crate::transport::Timeouts;
 
-/// The maximum number of addresses that are used from the DNS answer for one host name. No real server needs more.
+/// The maximum number of addresses that are used from the DNS answer for one host name. No real
+/// server needs more.
 const MAX_ADDRESSES: usize = 64;
 
 /// An attempt to connect to a peer.
@@ -31,8 +32,8 @@ pub(crate) struct Attempt {
     pub(super) keys: Option<Arc<Keyring>>,
     /// The address of the last successful connection, which is tried first.
     pub(super) last: Option<Candidate>,
-    /// How often an address accepted a connection that then failed to reach the peer. The list of addresses is rotated
-    /// by this number, so that such an address is not tried first every time.
+    /// How often an address accepted a connection that then failed to reach the peer. The list of
+    /// addresses is rotated by this number, so that such an address is not tried first every time.
     pub(super) skipped: usize,
 }
 
@@ -49,12 +50,13 @@ impl Attempt {
         Self { peer, url: url.to_owned(), opener, keys, last: None, skipped: 0 }
     }
 
-    /// Tries each of the peer's addresses in turn, and returns the first connection that succeeds. If all addresses
-    /// fail, the reported cause is the first refusal, or the last failure if no address refused.
+    /// Tries each of the peer's addresses in turn, and returns the first connection that succeeds.
+    /// If all addresses fail, the reported cause is the first refusal, or the last failure if no
+    /// address refused.
     pub(super) fn run(&self, timeouts: Timeouts) -> Outcome {
         let mut failure = ConnectionFailure::Name;
-        // Try the last known address first, and query DNS only if that address fails. DNS may be slow, and the peer has
-        // probably not moved.
+        // Try the last known address first, and query DNS only if that address fails. DNS may be
+        // slow, and the peer has probably not moved.
         let others = iter::once_with(|| self.resolve()).flatten();
         let others = others.filter(|candidate| Some(candidate) != self.last.as_ref());
         for candidate in self.last.iter().cloned().chain(others) {
@@ -71,8 +73,8 @@ impl Attempt {
         Err(failure)
     }
 
-    /// Returns the peer's addresses in the order in which to try them, or an empty list if the lookup fails. Blocks
-    /// until DNS answers.
+    /// Returns the peer's addresses in the order in which to try them, or an empty list if the
+    /// lookup fails. Blocks until DNS answers.
     fn resolve(&self) -> Vec<Candidate> {
         let mut candidates = match endpoints(&self.url) {
             Ok(candidates) => candidates,
@@ -115,12 +117,13 @@ pub(crate) fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
     Ok(addresses.into_iter().map(endpoint).collect())
 }
 
-/// Looks up a `host:port`, and blocks until DNS answers. On success, the result contains at least one address. The
-/// addresses are sorted, with IPv4 first, because DNS may return them in a different order each time.
+/// Looks up a `host:port`, and blocks until DNS answers. On success, the result contains at least
+/// one address. The addresses are sorted, with IPv4 first, because DNS may return them in a
+/// different order each time.
 fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = authority.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
-    // Remove the brackets around an IPv6 address. `to_socket_addrs` then also resolves the interface name in a
-    // link-local address, such as `fe80::1%eth0`.
+    // Remove the brackets around an IPv6 address. `to_socket_addrs` then also resolves the
+    // interface name in a link-local address, such as `fe80::1%eth0`.
     let host = host.trim_matches(['[', ']']);
     let port: u16 = port.parse().map_err(io::Error::other)?;
     let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.take(MAX_ADDRESSES).collect();
@@ -134,9 +137,10 @@ fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
 /// Connects to `address`, and returns the socket in blocking mode.
 fn connect(address: &SockAddr, timeout: Duration) -> io::Result<Socket> {
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
-    // If the target is an unused port on this machine, the kernel may pick that same port as the source port, and the
-    // socket then connects to itself. The check below treats this as a refusal. `SO_REUSEADDR` ensures that such a
-    // socket does not prevent the peer from binding the port when it starts.
+    // If the target is an unused port on this machine, the kernel may pick that same port as the
+    // source port, and the socket then connects to itself. The check below treats this as a
+    // refusal. `SO_REUSEADDR` ensures that such a socket does not prevent the peer from binding the
+    // port when it starts.
     socket.set_reuse_address(true)?;
     socket.connect_timeout(address, timeout)?;
     if socket.local_addr()? == *address {

@@ -11,13 +11,13 @@ pub(crate) const LISTEN_BACKLOG: i32 = 1_024;
 /// The time between two attempts to bind to an address.
 const BIND_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long to wait for an IPv6 address to become available on this machine. After an interface comes up, its addresses
-/// cannot be bound for up to two seconds, while the kernel checks that no other machine uses them (duplicate address
-/// detection).
+/// How long to wait for an IPv6 address to become available on this machine. After an interface
+/// comes up, its addresses cannot be bound for up to two seconds, while the kernel checks that no
+/// other machine uses them (duplicate address detection).
 const TENTATIVE: Duration = Duration::from_secs(3);
 
-/// Calls `bind`, and returns its result. If the call fails because `endpoint` is an IPv6 address that is not available
-/// on this machine yet, this function retries for a few seconds.
+/// Calls `bind`, and returns its result. If the call fails because `endpoint` is an IPv6 address
+/// that is not available on this machine yet, this function retries for a few seconds.
 pub(crate) fn when_available(endpoint: &str, bind: impl Fn() -> io::Result<()>) -> io::Result<()> {
     let is_ipv6 = endpoint.starts_with("tcp://[");
     let deadline = Instant::now() + TENTATIVE;
@@ -31,9 +31,9 @@ pub(crate) fn when_available(endpoint: &str, bind: impl Fn() -> io::Result<()>) 
     }
 }
 
-/// Replaces the name of a network interface by its number: `[fe80::1%eth0]` becomes `[fe80::1%2]`. This is necessary
-/// because neither the bundled libzmq nor the parser of `SocketAddr` understands interface names. An endpoint without
-/// an interface is returned unchanged.
+/// Replaces the name of a network interface by its number: `[fe80::1%eth0]` becomes `[fe80::1%2]`.
+/// This is necessary because neither the bundled libzmq nor the parser of `SocketAddr` understands
+/// interface names. An endpoint without an interface is returned unchanged.
 pub(crate) fn with_zone_index(endpoint: &str) -> io::Result<String> {
     let Some((address, port)) = endpoint
         .strip_prefix("tcp://[")

@@ -10,14 +10,15 @@ use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 
-/// Performs the transport's handshake on new connections to one peer. The methods run on the background thread of a
-/// connection attempt, so they may block.
+/// Performs the transport's handshake on new connections to one peer. The methods run on the
+/// background thread of a connection attempt, so they may block.
 pub(crate) trait Opener: Send + Sync {
-    /// Called after each successful lookup of the peer's url, with all the addresses that were found.
+    /// Called after each successful lookup of the peer's url, with all the addresses that were
+    /// found.
     fn handle_resolved(&self, _candidates: &[Candidate]) {}
 
-    /// Completes a handshake within `timeout`. The caller passes a `socket` that is in blocking mode and already
-    /// connected to `candidate`.
+    /// Completes a handshake within `timeout`. The caller passes a `socket` that is in blocking
+    /// mode and already connected to `candidate`.
     fn open(
         &self,
         socket: Socket,
@@ -29,18 +30,20 @@ pub(crate) trait Opener: Send + Sync {
 
 /// A connection whose handshake succeeded.
 pub(crate) trait Connection: Send {
-    /// Does any pending work, such as writing buffered frames. Returns whether the connection is still open.
+    /// Does any pending work, such as writing buffered frames. Returns whether the connection is
+    /// still open.
     fn poll(&mut self, now: Duration) -> bool;
 
-    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the connection needs to be polled
-    /// earlier, the transport wakes the output thread.
+    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the connection
+    /// needs to be polled earlier, the transport wakes the output thread.
     fn poll_timeout(&self) -> Option<Duration>;
 
-    /// Returns whether the keys with which both ends authenticated are still valid according to `keys`.
+    /// Returns whether the keys with which both ends authenticated are still valid according to
+    /// `keys`.
     fn matches(&self, keys: &Keyring) -> bool;
 
-    /// Sends a frame, or silently drops it if too much data is already queued. An error means that the connection is
-    /// lost.
+    /// Sends a frame, or silently drops it if too much data is already queued. An error means that
+    /// the connection is lost.
     fn send(&mut self, frame: Frame) -> io::Result<()>;
 
     /// Closes the connection. Waiting frames may still be sent for up to `linger`.
@@ -66,7 +69,8 @@ impl From<io::Error> for OpenError {
     fn from(source: io::Error) -> Self {
         use io::ErrorKind as Kind;
         let cause = match source.kind() {
-            // `NotFound` means that there is no socket file at the path of an `ipc://` url, so no server listens there.
+            // `NotFound` means that there is no socket file at the path of an `ipc://` url, so no
+            // server listens there.
             Kind::ConnectionRefused | Kind::NotFound => ConnectionFailure::Refused,
             // A blocking socket reports its timeout as `WouldBlock`.
             Kind::TimedOut | Kind::WouldBlock => ConnectionFailure::Unanswered,

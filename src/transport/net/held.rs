@@ -3,18 +3,21 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Counts the bytes of the frame bodies that a connection has queued but not yet written to the kernel.
+/// Counts the bytes of the frame bodies that a connection has queued but not yet written to the
+/// kernel.
 ///
-/// The link's send window alone does not bound this queue. A faulty peer could acknowledge frames without reading them,
-/// and each acknowledgement would let the link queue more frames. So the connection [drops](Self::admits) a body that
-/// would exceed the limit.
+/// The link's send window alone does not bound this queue. A faulty peer could acknowledge frames
+/// without reading them, and each acknowledgement would let the link queue more frames. So the
+/// connection [drops](Self::admits) a body that would exceed the limit.
 ///
-/// After one body is dropped, all later bodies are dropped too, until the queue is empty. There are two reasons. First,
-/// the peer cannot use the later bodies without the dropped one. Second, a body may be a slice of a large message, and
-/// then keeps the whole message in memory although only the slice is counted. Admitting scattered slices of many
-/// messages could therefore use far more memory than the limit.
+/// After one body is dropped, all later bodies are dropped too, until the queue is empty. There are
+/// two reasons. First, the peer cannot use the later bodies without the dropped one. Second, a body
+/// may be a slice of a large message, and then keeps the whole message in memory although only the
+/// slice is counted. Admitting scattered slices of many messages could therefore use far more
+/// memory than the limit.
 pub(crate) struct Held {
-    /// The number of queued bytes. The counter does not synchronize any other data, so relaxed ordering is enough.
+    /// The number of queued bytes. The counter does not synchronize any other data, so relaxed
+    /// ordering is enough.
     bytes: Arc<AtomicUsize>,
     /// The limit in bytes. A single body may exceed it.
     limit: usize,
@@ -39,7 +42,8 @@ impl Held {
         self.bytes.load(Ordering::Relaxed) == 0
     }
 
-    /// Returns whether another body of `len` bytes may be queued. An empty queue admits a body of any size.
+    /// Returns whether another body of `len` bytes may be queued. An empty queue admits a body of
+    /// any size.
     pub(crate) fn admits(&mut self, len: usize) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         self.full = bytes > 0 && (self.full || bytes.saturating_add(len) > self.limit);

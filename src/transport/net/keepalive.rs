@@ -1,5 +1,6 @@
-//! The TCP keepalive settings, which determine when the kernel closes a silent connection. Without keepalive, a
-//! connection that the other side abandoned during a network partition could stay open here forever.
+//! The TCP keepalive settings, which determine when the kernel closes a silent connection. Without
+//! keepalive, a connection that the other side abandoned during a network partition could stay open
+//! here forever.
 
 /// How long a connection must be idle before the kernel sends the first keepalive, in seconds.
 pub(crate) const IDLE_SECONDS: u8 = 30;

@@ -9,14 +9,16 @@ use crate::spawn::spawn;
 use crate::trace::Scope;
 use crate::transport::Timeouts;
 
-/// How many attempts may be queued for the standby thread. Further attempts fail, and the connector retries them later.
+/// How many attempts may be queued for the standby thread. Further attempts fail, and the connector
+/// retries them later.
 const CAPACITY: usize = 256;
 
 /// Starts each attempt on a thread of its own, so that a slow one delays no other.
 ///
-/// Spawning a thread can fail, for example because the application starts a thread for each client and has reached the
-/// system's limit. So that the server can still reconnect, the launcher starts a standby thread in advance, which runs
-/// such attempts one after another. The standby thread exits when the last clone of the launcher is dropped.
+/// Spawning a thread can fail, for example because the application starts a thread for each client
+/// and has reached the system's limit. So that the server can still reconnect, the launcher starts
+/// a standby thread in advance, which runs such attempts one after another. The standby thread
+/// exits when the last clone of the launcher is dropped.
 #[derive(Clone)]
 pub(crate) struct Launcher {
     standby: Sender<Job>,
@@ -44,18 +46,20 @@ impl Launcher {
         Ok(Self { standby, notify })
     }
 
-    /// Starts an attempt, and returns the channel on which its outcome will arrive. If no thread can be spawned and the
-    /// standby thread's queue is full, the attempt does not run, and the returned channel is disconnected.
+    /// Starts an attempt, and returns the channel on which its outcome will arrive. If no thread
+    /// can be spawned and the standby thread's queue is full, the attempt does not run, and the
+    /// returned channel is disconnected.
     pub(super) fn launch(&self, attempt: Attempt, timeouts: Timeouts) -> Receiver<Outcome> {
         let (outcome, receiver) = bounded(1);
         let name = format!("connect-{}", attempt.peer);
         let notify = self.notify.clone();
         let job = Job { attempt, timeouts, scope: Scope::current(), outcome, notify };
-        // `spawn` consumes its closure even if it fails, so give it a copy and keep the job for the standby thread.
+        // `spawn` consumes its closure even if it fails, so give it a copy and keep the job for the
+        // standby thread.
         let copy = job.clone();
         if spawn(&name, move || copy.run()).is_err() {
-            // If the queue is full, the job is dropped. The outlet then finds `receiver` disconnected, and reports a
-            // failure.
+            // If the queue is full, the job is dropped. The outlet then finds `receiver`
+            // disconnected, and reports a failure.
             let _ = self.standby.try_send(job);
         }
         receiver
@@ -65,8 +69,8 @@ impl Launcher {
 impl Job {
     fn run(self) {
         let outcome = self.scope.within(|| self.attempt.run(self.timeouts));
-        // Sending fails if the server has stopped or has started a newer attempt. The outcome is not needed in either
-        // case.
+        // Sending fails if the server has stopped or has started a newer attempt. The outcome is
+        // not needed in either case.
         let _ = self.outcome.send(outcome);
         let _ = self.notify.try_send(());
     }

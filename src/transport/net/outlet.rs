@@ -15,12 +15,13 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
-/// How long Linux may need to detect that the network drops large packets, and to switch to smaller ones (TCP MTU
-/// probing). This takes seconds because probing begins only after repeated retransmission timeouts, each twice as long
-/// as the previous one.
+/// How long Linux may need to detect that the network drops large packets, and to switch to smaller
+/// ones (TCP MTU probing). This takes seconds because probing begins only after repeated
+/// retransmission timeouts, each twice as long as the previous one.
 const MTU_PROBING: Duration = Duration::from_secs(10);
 
-/// Holds the connection to one peer. Each connection attempt runs on a background [thread](Launcher).
+/// Holds the connection to one peer. Each connection attempt runs on a background
+/// [thread](Launcher).
 pub(crate) struct NetOutlet {
     attempt: Attempt,
     /// Receives the result of the attempt in progress.
@@ -80,8 +81,8 @@ impl Outlet for NetOutlet {
         self.attempt.skipped += 1;
     }
 
-    /// Stores the keys for future attempts. Asks the caller to reconnect, unless there is a connection whose keys are
-    /// still valid.
+    /// Stores the keys for future attempts. Asks the caller to reconnect, unless there is a
+    /// connection whose keys are still valid.
     fn handle_keys(&mut self, keys: &Arc<Keyring>) -> bool {
         self.attempt.keys = Some(Arc::clone(keys));
         let connection = self.connection.as_ref();

@@ -8,13 +8,14 @@ use rustix::io::Errno;
 
 /// The lock on the path of an `ipc://` url. Only one server at a time can hold it.
 ///
-/// The existence of a socket file does not show whether a server is listening on it, because a crashed process leaves
-/// its socket file behind. A starting server therefore replaces any socket file that it finds. To keep it from
-/// replacing the socket of a running server, each server first locks a separate file, `PATH.lock`. The kernel releases
-/// this lock when the process ends, even in a crash.
+/// The existence of a socket file does not show whether a server is listening on it, because a
+/// crashed process leaves its socket file behind. A starting server therefore replaces any socket
+/// file that it finds. To keep it from replacing the socket of a running server, each server first
+/// locks a separate file, `PATH.lock`. The kernel releases this lock when the process ends, even in
+/// a crash.
 ///
-/// The lock file is never removed. Otherwise two servers could both hold the lock: one on the removed file, which it
-/// had already opened, and the other on a new file at the same path.
+/// The lock file is never removed. Otherwise two servers could both hold the lock: one on the
+/// removed file, which it had already opened, and the other on a new file at the same path.
 #[derive(Debug)]
 pub(crate) struct PathLock(OwnedFd);
 
@@ -28,8 +29,8 @@ impl PathLock {
     pub(crate) fn take(url: &str) -> io::Result<Option<Self>> {
         let Some(path) = url.strip_prefix("ipc://") else { return Ok(None) };
         let path = format!("{path}.lock");
-        // Make the file accessible only to its owner, so that no other user can take the lock. Do not follow a symbolic
-        // link.
+        // Make the file accessible only to its owner, so that no other user can take the lock. Do
+        // not follow a symbolic link.
         let flags = OFlags::CREATE | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let file = open(&path, flags, Mode::RUSR | Mode::WUSR);
         let file =
@@ -47,9 +48,9 @@ impl PathLock {
 
 impl Drop for PathLock {
     fn drop(&mut self) {
-        // Unlock explicitly. Closing the file would not release the lock while a forked child that has not called
-        // `exec` yet still has the file open. An error is ignored, because closing the file is the only fallback, and
-        // happens next anyway.
+        // Unlock explicitly. Closing the file would not release the lock while a forked child that
+        // has not called `exec` yet still has the file open. An error is ignored, because closing
+        // the file is the only fallback, and happens next anyway.
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }

@@ -24,7 +24,8 @@ pub(super) struct TlsOpener {
     pub(super) url: String,
     pub(super) watcher: Arc<Watcher>,
     pub(super) addresses: PeerAddresses,
-    /// How many encrypted bytes may wait for space in the socket. A single frame may exceed this limit.
+    /// How many encrypted bytes may wait for space in the socket. A single frame may exceed this
+    /// limit.
     pub(super) max_held: usize,
 }
 
@@ -61,8 +62,8 @@ impl Opener for TlsOpener {
     }
 }
 
-/// Runs the TLS handshake, and blocks until each side has accepted the other's key. Fails if this takes longer than
-/// `timeout`.
+/// Runs the TLS handshake, and blocks until each side has accepted the other's key. Fails if this
+/// takes longer than `timeout`.
 fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Result<()> {
     let deadline = Instant::now() + timeout;
     socket.set_write_timeout(Some(timeout))?;
@@ -70,22 +71,22 @@ fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Res
     while !client.is_confirmed() {
         send_output(socket, client)?;
         let left = deadline.saturating_duration_since(Instant::now());
-        // Treat less than a millisecond as expired. A very short socket timeout could be rounded down to zero, which
-        // means "wait forever".
+        // Treat less than a millisecond as expired. A very short socket timeout could be rounded
+        // down to zero, which means "wait forever".
         if left < Duration::from_millis(1) {
             return Err(io::ErrorKind::TimedOut.into());
         }
         match socket.set_read_timeout(Some(left)) {
-            // On macOS, setting any socket option fails once the peer has closed the connection. Ignore that error and
-            // read anyway. A read on a closed connection cannot block, and it may return the TLS alert that says why
-            // the peer rejected this server.
+            // On macOS, setting any socket option fails once the peer has closed the connection.
+            // Ignore that error and read anyway. A read on a closed connection cannot block, and it
+            // may return the TLS alert that says why the peer rejected this server.
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
             result => result?,
         }
         let len = stream::read(socket, &mut buffer)?;
         if let Err(error) = client.handle_bytes(&buffer[..len]) {
-            // Try to send the peer a TLS alert. A failure to send it is ignored, because `error` is the real reason why
-            // the handshake failed.
+            // Try to send the peer a TLS alert. A failure to send it is ignored, because `error` is
+            // the real reason why the handshake failed.
             let _ = send_output(socket, client);
             return Err(error);
         }
@@ -105,8 +106,8 @@ struct TlsConnection {
     /// The encrypted frames that did not fit into the socket. They must be kept, because TLS does
     /// not tolerate lost bytes.
     backlog: VecDeque<Unsent>,
-    /// Limits the size of `backlog`. Frames that exceed the limit are dropped before encryption, so the TLS stream has
-    /// no gap.
+    /// Limits the size of `backlog`. Frames that exceed the limit are dropped before encryption, so
+    /// the TLS stream has no gap.
     held: Held,
     is_lost: bool,
 }
@@ -121,8 +122,8 @@ struct Unsent {
 impl TlsConnection {
     /// Handles an event of the socket. Fails if the connection is lost.
     fn handle_event(&mut self) -> io::Result<()> {
-        // After the handshake, the peer sends no data on this connection, except possibly a fatal TLS alert. So any
-        // incoming byte means that the connection has failed.
+        // After the handshake, the peer sends no data on this connection, except possibly a fatal
+        // TLS alert. So any incoming byte means that the connection has failed.
         match stream::read(self.socket.socket(), &mut [0]) {
             Ok(_) => Err(io::ErrorKind::InvalidData.into()),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.flush(),
@@ -140,8 +141,8 @@ impl TlsConnection {
         self.flush()
     }
 
-    /// Writes as much of the backlog as the socket accepts. If some bytes remain, asks the input thread to report when
-    /// the socket is writable again.
+    /// Writes as much of the backlog as the socket accepts. If some bytes remain, asks the input
+    /// thread to report when the socket is writable again.
     fn flush(&mut self) -> io::Result<()> {
         while let Some(unsent) = self.backlog.front_mut() {
             let mut rest = &unsent.bytes[unsent.written..];
@@ -183,7 +184,7 @@ impl Connection for TlsConnection {
         sent
     }
 
-    /// Closes the socket at once, ignoring `linger`. The kernel still sends the bytes that were already written to the
-    /// socket, but the frames in the backlog are discarded.
+    /// Closes the socket at once, ignoring `linger`. The kernel still sends the bytes that were
+    /// already written to the socket, but the frames in the backlog are discarded.
     fn close(self: Box<Self>, _linger: Duration) {}
 }

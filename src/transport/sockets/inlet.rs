@@ -1,8 +1,9 @@
 //! Receives the frames of all peers.
 //!
-//! During a turn of its loop, the input thread reads only authenticated connections. Between two turns, the inlet
-//! accepts a few new connections, and advances a single handshake by one step. Because this work is bounded, a flood of
-//! new connections can delay the peers' frames only briefly.
+//! During a turn of its loop, the input thread reads only authenticated connections. Between two
+//! turns, the inlet accepts a few new connections, and advances a single handshake by one step.
+//! Because this work is bounded, a flood of new connections can delay the peers' frames only
+//! briefly.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -27,38 +28,40 @@ use crate::transport::{Inlet, Received, Rejected};
 /// The token of the waker. No socket uses it.
 const WAKER: Token = Token(usize::MAX);
 
-/// The maximum number of socket events that one wait collects. Any remaining events are collected by the next wait.
+/// The maximum number of socket events that one wait collects. Any remaining events are collected
+/// by the next wait.
 const EVENTS_AT_ONCE: usize = 1_024;
 
-/// The maximum number of bytes that the inlet reads from one authenticated connection before it moves on to the next
-/// connection.
+/// The maximum number of bytes that the inlet reads from one authenticated connection before it
+/// moves on to the next connection.
 const READ_BYTES: usize = 128 << 10;
 
-/// The maximum number of bytes that the inlet reads from an unauthenticated connection in one handshake step. A real
-/// peer's whole handshake is smaller than this.
+/// The maximum number of bytes that the inlet reads from an unauthenticated connection in one
+/// handshake step. A real peer's whole handshake is smaller than this.
 const HANDSHAKE_READ_BYTES: usize = 2 << 10;
 
-/// The maximum number of socket reads in one call of `receive`. Without a limit, a peer could keep the call from
-/// returning by sending bytes that never complete a frame.
+/// The maximum number of socket reads in one call of `receive`. Without a limit, a peer could keep
+/// the call from returning by sending bytes that never complete a frame.
 const READS_AT_ONCE: usize = 256;
 
 /// The maximum number of connections that are accepted between two turns of the input thread.
 const ACCEPTS_AT_ONCE: usize = 16;
 
-/// The limit for the queue of rejections that the input thread has not collected yet. While the queue is full, the
-/// inlet stops accepting connections and advancing handshakes.
+/// The limit for the queue of rejections that the input thread has not collected yet. While the
+/// queue is full, the inlet stops accepting connections and advancing handshakes.
 const MAX_REJECTIONS: usize = 64;
 
 /// The listener and the incoming connections, which an [`Acceptor`] authenticates and decrypts.
 pub(super) struct TlsInlet {
     poll: Poll,
     events: Events,
-    /// The output thread uses this waker to wake the input thread. The inlet keeps a reference so that the waker stays
-    /// open after the output thread exits, because closing the waker would cancel a wake-up that is still pending.
+    /// The output thread uses this waker to wake the input thread. The inlet keeps a reference so
+    /// that the waker stays open after the output thread exits, because closing the waker would
+    /// cancel a wake-up that is still pending.
     waker: Arc<mio::Waker>,
     listener: Listener,
-    /// The sockets of the incoming connections. Whenever the acceptor has no pending actions, this map contains exactly
-    /// the connections that the acceptor tracks.
+    /// The sockets of the incoming connections. Whenever the acceptor has no pending actions, this
+    /// map contains exactly the connections that the acceptor tracks.
     connections: BTreeMap<Token, AcceptedSocket>,
     acceptor: Acceptor<Token>,
     lookup: Lookup,
@@ -70,8 +73,9 @@ pub(super) struct TlsInlet {
 
 struct AcceptedSocket {
     socket: Socket,
-    /// Whether an event has reported that the connection was closed or has failed. That event is not repeated, so the
-    /// inlet must keep reading the remaining bytes until a read reports the end.
+    /// Whether an event has reported that the connection was closed or has failed. That event is
+    /// not repeated, so the inlet must keep reading the remaining bytes until a read reports the
+    /// end.
     is_ending: bool,
 }
 
@@ -110,9 +114,9 @@ impl TlsInlet {
         match stream::read(&connection.socket, &mut self.buffer[..limit]) {
             Ok(len) => {
                 self.acceptor.handle_bytes(id, &self.buffer[..len], Instant::now());
-                // Schedule another read if the buffer was filled, because more bytes may be waiting, or if the
-                // connection is closing. Otherwise the socket is drained, and new bytes will trigger a new event: see
-                // epoll(7).
+                // Schedule another read if the buffer was filled, because more bytes may be
+                // waiting, or if the connection is closing. Otherwise the socket is drained, and
+                // new bytes will trigger a new event: see epoll(7).
                 if len == limit || connection.is_ending {
                     self.acceptor.handle_readable(id);
                 }
@@ -124,7 +128,8 @@ impl TlsInlet {
         }
     }
 
-    /// Closes handshakes that have timed out, accepts a few new connections, and advances one handshake by one step.
+    /// Closes handshakes that have timed out, accepts a few new connections, and advances one
+    /// handshake by one step.
     fn serve_unauthenticated(&mut self) {
         if self.rejections.len() >= MAX_REJECTIONS {
             return;
@@ -166,8 +171,8 @@ impl TlsInlet {
         }
     }
 
-    /// Sends handshake bytes to a client. A handshake is small enough to fit into the socket's send buffer, so any
-    /// write error is treated as a lost connection.
+    /// Sends handshake bytes to a client. A handshake is small enough to fit into the socket's send
+    /// buffer, so any write error is treated as a lost connection.
     fn send(&mut self, id: Token, mut bytes: &[u8]) {
         let Some(connection) = self.connections.get(&id) else { return };
         if stream::write(&connection.socket, &mut bytes).is_err() {
@@ -175,7 +180,8 @@ impl TlsInlet {
         }
     }
 
-    /// Closes a connection, and removes it from the acceptor. Closing the socket also deregisters it from `poll`.
+    /// Closes a connection, and removes it from the acceptor. Closing the socket also deregisters
+    /// it from `poll`.
     fn forget(&mut self, id: Token) {
         self.connections.remove(&id);
         self.acceptor.handle_lost(id);
@@ -197,8 +203,9 @@ impl TlsInlet {
             if error.kind() != io::ErrorKind::Interrupted {
                 return Err(error);
             }
-            // The interruption may mean that the process was suspended and has just resumed. Poll again without
-            // blocking, so that the next turn reads the bytes that arrived during the pause.
+            // The interruption may mean that the process was suspended and has just resumed. Poll
+            // again without blocking, so that the next turn reads the bytes that arrived during the
+            // pause.
             timeout = Some(Duration::ZERO);
         }
         for event in &self.events {

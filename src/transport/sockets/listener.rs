@@ -12,8 +12,9 @@ use super::stream;
 use crate::trace::log;
 use crate::transport::net::{PathLock, bind};
 
-/// How long to wait before retrying after `accept` has failed, for example because the process is out of file
-/// descriptors. A timer is necessary because no event signals that descriptors are available again.
+/// How long to wait before retrying after `accept` has failed, for example because the process is
+/// out of file descriptors. A timer is necessary because no event signals that descriptors are
+/// available again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A non-blocking socket that listens at a port or at a path.
@@ -66,8 +67,8 @@ impl Listener {
         }
     }
 
-    /// Returns the time at which to call [`accept`](Self::accept) again, or `None` if the caller can wait for a socket
-    /// event.
+    /// Returns the time at which to call [`accept`](Self::accept) again, or `None` if the caller
+    /// can wait for a socket event.
     pub(super) fn poll_timeout(&self, now: Instant) -> Option<Instant> {
         match self.state {
             State::Drained => None,
@@ -76,9 +77,9 @@ impl Listener {
         }
     }
 
-    /// Accepts the next connection, if there is one. Errors are never fatal, and the listener just tries again. This is
-    /// because they can have temporary causes, such as a client that aborts, or another thread that uses up the file
-    /// descriptors.
+    /// Accepts the next connection, if there is one. Errors are never fatal, and the listener just
+    /// tries again. This is because they can have temporary causes, such as a client that aborts,
+    /// or another thread that uses up the file descriptors.
     pub(super) fn accept(&mut self, now: Instant) -> Option<Accepted> {
         if now < self.poll_timeout(now)? {
             return None;
@@ -110,8 +111,9 @@ impl Listener {
     }
 }
 
-/// Binds a Unix socket to `path`, and first removes any socket file that is already there. The caller must hold the
-/// path's lock, which proves that such a file was left behind by a server that is no longer running.
+/// Binds a Unix socket to `path`, and first removes any socket file that is already there. The
+/// caller must hold the path's lock, which proves that such a file was left behind by a server that
+/// is no longer running.
 fn bind_path(path: &str) -> io::Result<Socket> {
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
         fs::remove_file(path)?;
@@ -127,16 +129,16 @@ fn bind_port(endpoint: &str) -> io::Result<Socket> {
     if address.is_ipv6() {
         socket.set_only_v6(false)?;
     }
-    // Allow binding even if connections of the server's previous process still occupy the port, as they do in
-    // TIME-WAIT.
+    // Allow binding even if connections of the server's previous process still occupy the port, as
+    // they do in TIME-WAIT.
     socket.set_reuse_address(true)?;
     stream::set_tcp_options(&socket)?;
     bind::when_available(endpoint, || socket.bind(&address.into()))?;
     Ok(socket)
 }
 
-/// Parses an endpoint. The host `*` stands for all IPv4 and IPv6 addresses, or for all IPv4 addresses if the machine
-/// does not support IPv6.
+/// Parses an endpoint. The host `*` stands for all IPv4 and IPv6 addresses, or for all IPv4
+/// addresses if the machine does not support IPv6.
 fn parse(endpoint: &str) -> io::Result<SocketAddr> {
     let authority = endpoint.strip_prefix("tcp://").unwrap_or(endpoint);
     let Some(port) = authority.strip_prefix("*:") else {

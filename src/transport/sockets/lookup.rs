@@ -1,10 +1,11 @@
 //! Looks up the current addresses of peers.
 //!
-//! Handshakes from the known addresses of peers get priority, so the server needs to keep those addresses up to date.
-//! Outgoing connection attempts resolve a peer's url too, but that is not enough, because the server stops connecting
-//! to a peer that has shut down. If that peer restarts at a new address, its handshakes have no priority, and a flood
-//! of other connections could lock it out. The acceptor therefore requests a lookup when a connection arrives from an
-//! unknown address.
+//! Handshakes from the known addresses of peers get priority, so the server needs to keep those
+//! addresses up to date. Outgoing connection attempts resolve a peer's url too, but that is not
+//! enough, because the server stops connecting to a peer that has shut down. If that peer restarts
+//! at a new address, its handshakes have no priority, and a flood of other connections could lock
+//! it out. The acceptor therefore requests a lookup when a connection arrives from an unknown
+//! address.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};
@@ -14,7 +15,8 @@ use crate::trace::log;
 use crate::transport::net::{Candidate, endpoints};
 use crate::transport::tls::PeerAddresses;
 
-/// Updates the addresses of peers on a thread of its own, so that the input thread never waits for DNS.
+/// Updates the addresses of peers on a thread of its own, so that the input thread never waits for
+/// DNS.
 pub(super) struct Lookup {
     addresses: PeerAddresses,
     thread: Option<JoinHandle<()>>,
@@ -25,7 +27,8 @@ impl Lookup {
         Self { addresses, thread: None }
     }
 
-    /// Starts to look up these urls in the background. Does nothing if the previous lookup is still running.
+    /// Starts to look up these urls in the background. Does nothing if the previous lookup is still
+    /// running.
     pub(super) fn start(&mut self, urls: Vec<(Pid, String)>) {
         if self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
             return;
@@ -33,7 +36,8 @@ impl Lookup {
         let addresses = self.addresses.clone();
         let run = move || {
             for (peer, url) in urls {
-                // If the lookup fails, keep the peer's previous addresses, which are still the best guess.
+                // If the lookup fails, keep the peer's previous addresses, which are still the best
+                // guess.
                 if let Ok(candidates) = endpoints(&url) {
                     addresses.set_resolved(peer, ip_addresses(&candidates));
                 }
@@ -46,8 +50,8 @@ impl Lookup {
     }
 }
 
-/// Returns the IP addresses of the candidates. IPv4-mapped addresses are converted to plain IPv4, as the listener does
-/// for incoming connections, so that the two can be compared.
+/// Returns the IP addresses of the candidates. IPv4-mapped addresses are converted to plain IPv4,
+/// as the listener does for incoming connections, so that the two can be compared.
 pub(super) fn ip_addresses(candidates: &[Candidate]) -> Vec<IpAddr> {
     let addresses = candidates.iter().filter_map(|candidate| candidate.address.as_socket());
     addresses.map(|address| address.ip().to_canonical()).collect()

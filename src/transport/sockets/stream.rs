@@ -8,15 +8,15 @@ use socket2::Socket;
 
 use crate::transport::net::keepalive;
 
-/// The flags for `send`. Writing to a closed connection must not raise SIGPIPE. On macOS no flag is needed, because
-/// `socket2` sets the option `SO_NOSIGPIPE` on each socket.
+/// The flags for `send`. Writing to a closed connection must not raise SIGPIPE. On macOS no flag is
+/// needed, because `socket2` sets the option `SO_NOSIGPIPE` on each socket.
 #[cfg(not(target_vendor = "apple"))]
 const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const SEND_FLAGS: SendFlags = SendFlags::empty();
 
-/// Disables Nagle's algorithm and enables keepalive on a TCP socket. Accepted sockets inherit these options from their
-/// listener.
+/// Disables Nagle's algorithm and enables keepalive on a TCP socket. Accepted sockets inherit these
+/// options from their listener.
 pub(super) fn set_tcp_options(socket: &Socket) -> io::Result<()> {
     let seconds = |count: u8| Duration::from_secs(count.into());
     socket.set_tcp_nodelay(true)?;
@@ -38,8 +38,8 @@ pub(super) fn read(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> 
     }
 }
 
-/// Writes all of `bytes`, or fails with `WouldBlock` if the socket's send buffer fills up first. In both cases, `bytes`
-/// is advanced so that it contains only the unwritten rest.
+/// Writes all of `bytes`, or fails with `WouldBlock` if the socket's send buffer fills up first. In
+/// both cases, `bytes` is advanced so that it contains only the unwritten rest.
 pub(super) fn write(socket: &Socket, bytes: &mut &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         let written = rustix::io::retry_on_intr(|| send(socket, bytes, SEND_FLAGS))?;

@@ -1,7 +1,8 @@
 //! Lets the input thread watch the sockets of the output thread.
 //!
-//! The output thread blocks on channels, so it cannot wait for a socket at the same time. The input thread therefore
-//! wakes the output thread when an outgoing socket becomes writable again or is closed.
+//! The output thread blocks on channels, so it cannot wait for a socket at the same time. The input
+//! thread therefore wakes the output thread when an outgoing socket becomes writable again or is
+//! closed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,9 +15,10 @@ use mio::unix::SourceFd;
 use mio::{Interest, Registry, Token};
 use socket2::Socket;
 
-/// Returns the token that identifies a socket in mio's events. The token is the socket's descriptor number, so it is
-/// unique among open sockets. If the number is reused, a late event for the closed socket is attributed to the new
-/// socket. This is harmless, because it only causes an unnecessary read.
+/// Returns the token that identifies a socket in mio's events. The token is the socket's descriptor
+/// number, so it is unique among open sockets. If the number is reused, a late event for the closed
+/// socket is attributed to the new socket. This is harmless, because it only causes an unnecessary
+/// read.
 pub(super) fn token(socket: &impl AsFd) -> Token {
     Token(socket.as_fd().as_raw_fd().unsigned_abs() as usize)
 }
@@ -58,14 +60,15 @@ pub(super) struct Watched {
 }
 
 impl Watched {
-    /// Registers the socket with the input thread, which then reports when the socket becomes readable or is closed.
+    /// Registers the socket with the input thread, which then reports when the socket becomes
+    /// readable or is closed.
     pub(super) fn new(socket: Socket, watcher: Arc<Watcher>) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let token = token(&socket);
         let descriptor = socket.as_raw_fd();
         let has_event = Arc::default();
-        // Insert the flag before registering the socket. Otherwise the input thread could get an event, find no flag,
-        // and discard the event.
+        // Insert the flag before registering the socket. Otherwise the input thread could get an
+        // event, find no flag, and discard the event.
         watcher.flags().insert(token, Arc::clone(&has_event));
         let watched = Self { socket, watcher, has_event, interest: Interest::READABLE };
         watched.watcher.registry.register(&mut SourceFd(&descriptor), token, watched.interest)?;
@@ -81,13 +84,14 @@ impl Watched {
         self.has_event.swap(false, Ordering::SeqCst)
     }
 
-    /// Asks for an event when the socket becomes writable. If the socket is already writable, the event fires at once.
+    /// Asks for an event when the socket becomes writable. If the socket is already writable, the
+    /// event fires at once.
     pub(super) fn watch_writable(&mut self) -> io::Result<()> {
         self.set_interest(Interest::READABLE | Interest::WRITABLE)
     }
 
-    /// Stops asking for an event when the socket becomes writable. Otherwise a Unix socket would cause an unnecessary
-    /// wake-up each time the other side reads.
+    /// Stops asking for an event when the socket becomes writable. Otherwise a Unix socket would
+    /// cause an unnecessary wake-up each time the other side reads.
     pub(super) fn ignore_writable(&mut self) -> io::Result<()> {
         self.set_interest(Interest::READABLE)
     }
@@ -103,7 +107,8 @@ impl Watched {
 }
 
 impl Drop for Watched {
-    /// Removes the socket's flag. There is no need to deregister the socket, because closing it does that.
+    /// Removes the socket's flag. There is no need to deregister the socket, because closing it
+    /// does that.
     fn drop(&mut self) {
         self.watcher.flags().remove(&token(&self.socket));
     }

@@ -18,40 +18,41 @@ use crate::key::Keyring;
 use crate::link::wire;
 use crate::transport::{Received, Rejected};
 
-/// How long a server that starts with an empty peer list postpones incoming handshakes. The application is probably
-/// about to add the peers, and until it does, the server would reject their keys. The delay ends early once a peer is
-/// added.
+/// How long a server that starts with an empty peer list postpones incoming handshakes. The
+/// application is probably about to add the peers, and until it does, the server would reject their
+/// keys. The delay ends early once a peer is added.
 pub(super) const START_GRACE: Duration = Duration::from_secs(1);
 
-/// The shortest time between two DNS lookups of the peers' urls. Lookups are rate-limited because any connection from
-/// an unknown address triggers one.
+/// The shortest time between two DNS lookups of the peers' urls. Lookups are rate-limited because
+/// any connection from an unknown address triggers one.
 pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How many authenticated connections one peer may have open. A peer uses only one at a time, but its earlier
-/// connections may still look open here if this server never learned that they were closed.
+/// How many authenticated connections one peer may have open. A peer uses only one at a time, but
+/// its earlier connections may still look open here if this server never learned that they were
+/// closed.
 pub(super) const CONNECTIONS_PER_PEER: usize = 4;
 
-/// Authenticates incoming connections, and decrypts their frames. The caller owns the sockets, and identifies each
-/// connection by a value of type `Id`.
+/// Authenticates incoming connections, and decrypts their frames. The caller owns the sockets, and
+/// identifies each connection by a value of type `Id`.
 ///
-/// The acceptor decides which connection the caller reads next: see [`poll_readable`](Self::poll_readable)
-/// and [`poll_handshake`](Self::poll_handshake).
+/// The acceptor decides which connection the caller reads next: see
+/// [`poll_readable`](Self::poll_readable) and [`poll_handshake`](Self::poll_handshake).
 ///
-/// After each call of a `handle_*` method, the caller must collect all resulting [actions](Self::poll_action) and
-/// [frames](Self::poll_frame).
+/// After each call of a `handle_*` method, the caller must collect all resulting
+/// [actions](Self::poll_action) and [frames](Self::poll_frame).
 pub(crate) struct Acceptor<Id> {
     keys: Arc<Keyring>,
     max_body: usize,
-    /// How many handshakes may be in progress, in addition to one for each peer. The limit applies separately to
-    /// connections from the peers' addresses and to connections from elsewhere.
+    /// How many handshakes may be in progress, in addition to one for each peer. The limit applies
+    /// separately to connections from the peers' addresses and to connections from elsewhere.
     spare_slots: usize,
     addresses: PeerAddresses,
     /// The urls of the peers are not looked up before this time.
     next_lookup: Instant,
     /// All unauthenticated connections.
     admission: PendingConnections<Id>,
-    /// The TLS state of each unauthenticated connection. An entry is created only when the connection's first bytes are
-    /// read.
+    /// The TLS state of each unauthenticated connection. An entry is created only when the
+    /// connection's first bytes are read.
     handshakes: BTreeMap<Id, Box<Handshake>>,
     /// Handshakes are postponed until this time. See `START_GRACE`.
     opens_at: Instant,
@@ -117,15 +118,15 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Registers a new, unauthenticated connection. If this exceeds the limit on handshakes in progress, an older
-    /// unauthenticated connection is closed.
+    /// Registers a new, unauthenticated connection. If this exceeds the limit on handshakes in
+    /// progress, an older unauthenticated connection is closed.
     pub(crate) fn handle_connected(&mut self, id: Id, address: Option<IpAddr>, now: Instant) {
         let is_peer = address.is_some_and(|address| self.addresses.contains(address, &self.keys));
         let origin = if is_peer { Origin::PeerAddress } else { Origin::Elsewhere };
         self.admission.insert(id, Source { origin, address }, now);
         if address.is_some() && !is_peer {
-            // The address is unknown, but a peer may have moved to it. Resolve the peers' urls again, so that the next
-            // connection from such a peer is recognized and gets priority.
+            // The address is unknown, but a peer may have moved to it. Resolve the peers' urls
+            // again, so that the next connection from such a peer is recognized and gets priority.
             self.request_lookup(now);
         }
         let slots = self.spare_slots + self.keys.peers.len();
@@ -134,7 +135,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Records that a connection needs to be read, because it has received bytes or the other side has closed it.
+    /// Records that a connection needs to be read, because it has received bytes or the other side
+    /// has closed it.
     pub(crate) fn handle_readable(&mut self, id: Id) {
         let Some(connection) = self.established.get_mut(&id) else {
             self.admission.handle_readable(id);
@@ -153,9 +155,10 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         Some(id)
     }
 
-    /// Returns a time slice, which permits the caller to read once from one unauthenticated connection. The caller must
-    /// pass the slice to [`end_slice`](Self::end_slice) after handling the bytes. Returns `None` if no such connection
-    /// is readable, or if handshakes are postponed or have used up their share of the thread's time.
+    /// Returns a time slice, which permits the caller to read once from one unauthenticated
+    /// connection. The caller must pass the slice to [`end_slice`](Self::end_slice) after handling
+    /// the bytes. Returns `None` if no such connection is readable, or if handshakes are postponed
+    /// or have used up their share of the thread's time.
     pub(crate) fn poll_handshake(&mut self, now: Instant) -> Option<TimeSlice<Id>> {
         if now < self.opens_at {
             return None;
@@ -163,7 +166,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         self.admission.poll_slice(now)
     }
 
-    /// Ends a time slice from `poll_handshake`, and deducts its duration from the time budget for handshakes.
+    /// Ends a time slice from `poll_handshake`, and deducts its duration from the time budget for
+    /// handshakes.
     pub(crate) fn end_slice(&mut self, slice: TimeSlice<Id>, now: Instant) {
         self.admission.end_slice(slice, now);
     }
@@ -195,8 +199,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Replaces the keyring. Closes every connection that was authenticated with a key that is no longer listed, and
-    /// drops the queued frames from those connections.
+    /// Replaces the keyring. Closes every connection that was authenticated with a key that is no
+    /// longer listed, and drops the queued frames from those connections.
     pub(crate) fn handle_keys(&mut self, keys: Arc<Keyring>, now: Instant) {
         self.frames.retain(|frame| frame.peer.is_listed(&keys));
         let revoked = self.established.iter().filter(|(_, it)| !it.peer.is_listed(&keys));
@@ -217,14 +221,14 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Returns whether the caller has more input to process: either a decrypted frame is queued, or an established
-    /// connection is readable.
+    /// Returns whether the caller has more input to process: either a decrypted frame is queued, or
+    /// an established connection is readable.
     pub(crate) fn has_input(&self) -> bool {
         !self.frames.is_empty() || !self.readable.is_empty()
     }
 
-    /// Returns the time at which the caller must next call [`handle_timeout`](Self::handle_timeout) and
-    /// [`poll_handshake`](Self::poll_handshake).
+    /// Returns the time at which the caller must next call [`handle_timeout`](Self::handle_timeout)
+    /// and [`poll_handshake`](Self::poll_handshake).
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let due = self.admission.poll_timeout()?;
         Some(due.max(self.opens_at))
@@ -283,8 +287,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Frees a slot for a new connection from `peer`. If the peer already has `CONNECTIONS_PER_PEER` connections,
-    /// closes the one that has been idle the longest.
+    /// Frees a slot for a new connection from `peer`. If the peer already has
+    /// `CONNECTIONS_PER_PEER` connections, closes the one that has been idle the longest.
     fn free_slot_for(&mut self, peer: Pid) {
         let connections = self.established.iter().filter(|(_, it)| it.peer.pid == peer);
         if connections.clone().count() < CONNECTIONS_PER_PEER {

@@ -1,12 +1,13 @@
-//! Protects the server against floods of unauthenticated connections. This module decides which of these connections
-//! are kept open, and when each may use CPU time for its handshake.
+//! Protects the server against floods of unauthenticated connections. This module decides which of
+//! these connections are kept open, and when each may use CPU time for its handshake.
 //!
-//! There are two pools, one for each [`Origin`]: connections from known addresses of peers, and connections from
-//! elsewhere. Each pool has its own connection limit and its own CPU time budget, so a flood from elsewhere cannot
-//! evict or starve a handshake from a peer's address.
+//! There are two pools, one for each [`Origin`]: connections from known addresses of peers, and
+//! connections from elsewhere. Each pool has its own connection limit and its own CPU time budget,
+//! so a flood from elsewhere cannot evict or starve a handshake from a peer's address.
 //!
-//! Within a pool, the address with the most connections is the first to have a connection evicted, and the last to get
-//! CPU time. A flood from a few addresses therefore cannot lock out even a peer whose address is not known yet.
+//! Within a pool, the address with the most connections is the first to have a connection evicted,
+//! and the last to get CPU time. A flood from a few addresses therefore cannot lock out even a peer
+//! whose address is not known yet.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,12 +16,13 @@ use std::time::{Duration, Instant};
 
 use crate::transport::ACCEPT_TIMEOUT;
 
-/// Determines how much CPU time an idle pool can save up for a burst of handshakes: its share of this period. For
-/// example, a pool that is entitled to a tenth of the thread's time can use 50 ms at once.
+/// Determines how much CPU time an idle pool can save up for a burst of handshakes: its share of
+/// this period. For example, a pool that is entitled to a tenth of the thread's time can use 50 ms
+/// at once.
 const BURST: Duration = Duration::from_millis(500);
 
-/// The most that a pool is charged for one handshake step. A step never needs this much CPU time, so a longer
-/// measurement means that the thread was descheduled during the step.
+/// The most that a pool is charged for one handshake step. A step never needs this much CPU time,
+/// so a longer measurement means that the thread was descheduled during the step.
 const LONGEST_SLICE: Duration = Duration::from_millis(5);
 
 /// Where a connection comes from.
@@ -31,8 +33,9 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// Returns how much wall-clock time the pool needs to earn `slice` of CPU time. Handshakes from the peers'
-    /// addresses may use a quarter of the thread's time, and handshakes from elsewhere may use a tenth.
+    /// Returns how much wall-clock time the pool needs to earn `slice` of CPU time. Handshakes from
+    /// the peers' addresses may use a quarter of the thread's time, and handshakes from elsewhere
+    /// may use a tenth.
     fn cost(self, slice: Duration) -> Duration {
         match self {
             Self::PeerAddress => slice * 4,
@@ -56,9 +59,11 @@ pub(crate) struct TimeSlice<Id> {
     began: Instant,
 }
 
-/// All unauthenticated connections of a server. The caller identifies each connection by a value of type `Id`.
+/// All unauthenticated connections of a server. The caller identifies each connection by a value of
+/// type `Id`.
 pub(super) struct PendingConnections<Id> {
-    /// The source of each connection in the two pools. It is used to find a connection's pool and queue from its id.
+    /// The source of each connection in the two pools. It is used to find a connection's pool and
+    /// queue from its id.
     sources: BTreeMap<Id, Source>,
     peer_addresses: Pool<Id>,
     elsewhere: Pool<Id>,
@@ -87,7 +92,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         self.sources.get(&id).copied()
     }
 
-    /// Returns the connection to evict if the pool for `origin` holds more than `slots` connections.
+    /// Returns the connection to evict if the pool for `origin` holds more than `slots`
+    /// connections.
     pub(super) fn surplus(&mut self, origin: Origin, slots: usize) -> Option<Id> {
         self.pool(origin).surplus(slots)
     }
@@ -120,8 +126,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         self.pool(slice.origin).charge(slice.origin.cost(length), slice.began);
     }
 
-    /// Returns the earliest time at which a handshake times out, or at which a readable connection may get a time
-    /// slice.
+    /// Returns the earliest time at which a handshake times out, or at which a readable connection
+    /// may get a time slice.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let due = [self.peer_addresses.poll_timeout(), self.elsewhere.poll_timeout()];
         due.into_iter().flatten().min()
@@ -141,9 +147,9 @@ struct Pool<Id> {
     queues: BTreeMap<Option<IpAddr>, VecDeque<Slot<Id>>>,
     /// The number of connections in all queues.
     len: usize,
-    /// Implements the pool's CPU time budget as a token bucket. Each handshake step moves this time forward by the
-    /// step's cost. While this time is more than [`BURST`] in the future, the budget is used up, and no connection in
-    /// the pool is read.
+    /// Implements the pool's CPU time budget as a token bucket. Each handshake step moves this time
+    /// forward by the step's cost. While this time is more than [`BURST`] in the future, the budget
+    /// is used up, and no connection in the pool is read.
     paid_until: Instant,
 }
 
@@ -178,8 +184,8 @@ impl<Id: Copy + Ord> Pool<Id> {
         self.queues.values().filter_map(VecDeque::front)
     }
 
-    /// Returns the connection to evict if the pool holds more than `slots` connections. It picks the address that has
-    /// the most connections, and returns that address's oldest connection.
+    /// Returns the connection to evict if the pool holds more than `slots` connections. It picks
+    /// the address that has the most connections, and returns that address's oldest connection.
     fn surplus(&self, slots: usize) -> Option<Id> {
         if self.len <= slots {
             return None;
@@ -191,15 +197,16 @@ impl<Id: Copy + Ord> Pool<Id> {
 
     fn mark_readable(&mut self, address: Option<IpAddr>, id: Id) {
         let Some(queue) = self.queues.get_mut(&address) else { return };
-        // Search from the back, because the connection that has become readable is usually one of the newest.
+        // Search from the back, because the connection that has become readable is usually one of
+        // the newest.
         if let Some(slot) = queue.iter_mut().rfind(|slot| slot.id == id) {
             slot.is_readable = true;
         }
     }
 
-    /// Returns the connection to read next, or `None` if the pool's time budget is used up. Among the addresses that
-    /// have a readable connection, it picks the one with the fewest connections, and returns that address's oldest
-    /// readable connection.
+    /// Returns the connection to read next, or `None` if the pool's time budget is used up. Among
+    /// the addresses that have a readable connection, it picks the one with the fewest connections,
+    /// and returns that address's oldest readable connection.
     fn take_readable(&mut self, now: Instant) -> Option<Id> {
         if self.paid_until > now + BURST {
             return None;
@@ -224,8 +231,8 @@ impl<Id: Copy + Ord> Pool<Id> {
         if !needs_slice {
             return Some(deadline);
         }
-        // The subtraction can fail just after the machine has booted, because an `Instant` may be unable to represent a
-        // time before the boot.
+        // The subtraction can fail just after the machine has booted, because an `Instant` may be
+        // unable to represent a time before the boot.
         let next_slice = self.paid_until.checked_sub(BURST).unwrap_or(self.paid_until);
         Some(deadline.min(next_slice))
     }

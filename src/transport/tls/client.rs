@@ -28,14 +28,14 @@ impl Client {
         let config = config::client(keys, peer).map_err(io::Error::other)?;
         let name = server_name(url);
         let mut tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
-        // Remove the limit on rustls's send buffer, so that a frame of any size fits. Memory stays bounded, because
-        // `encrypt` empties the buffer after each frame.
+        // Remove the limit on rustls's send buffer, so that a frame of any size fits. Memory stays
+        // bounded, because `encrypt` empties the buffer after each frame.
         tls.set_buffer_limit(None);
         Ok(Self { tls, own_key: keys.secret.public_key(), peer, is_confirmed: false })
     }
 
-    /// Continues the handshake with bytes received from the peer. After an error, `take_output` may return a TLS alert
-    /// to send to the peer.
+    /// Continues the handshake with bytes received from the peer. After an error, `take_output` may
+    /// return a TLS alert to send to the peer.
     pub(crate) fn handle_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
         decrypt(&mut self.tls, bytes, |plaintext| {
             self.is_confirmed = plaintext == [CONFIRMATION];
@@ -53,16 +53,17 @@ impl Client {
         self.is_confirmed
     }
 
-    /// Returns whether an error from [`handle_bytes`](Self::handle_bytes) means that the peer rejected this server's
-    /// key. An `access_denied` alert counts only if the peer has already proved its identity, because until then anyone
-    /// could have sent the alert.
+    /// Returns whether an error from [`handle_bytes`](Self::handle_bytes) means that the peer
+    /// rejected this server's key. An `access_denied` alert counts only if the peer has already
+    /// proved its identity, because until then anyone could have sent the alert.
     pub(crate) fn is_denial(&self, error: &io::Error) -> bool {
         let cause = error.get_ref().and_then(|error| error.downcast_ref());
         let is_denied = cause == Some(&Error::AlertReceived(AlertDescription::AccessDenied));
         is_denied && proven_key(&self.tls).is_some()
     }
 
-    /// Returns whether the keys with which both ends authenticated are still valid according to `keys`.
+    /// Returns whether the keys with which both ends authenticated are still valid according to
+    /// `keys`.
     pub(crate) fn matches(&self, keys: &Keyring) -> bool {
         let peer = proven_key(&self.tls).and_then(|key| keys.owner(key));
         peer == Some(self.peer) && keys.secret.public_key() == self.own_key
@@ -73,8 +74,8 @@ impl Client {
         let header = wire::encode_header(&frame.header, &frame.payload);
         let body = frame.payload.body;
         let prefix = framing::prefix(&body)?;
-        // Pass all three parts in one vectored write, so that rustls does not create a separate TLS record for each
-        // part.
+        // Pass all three parts in one vectored write, so that rustls does not create a separate TLS
+        // record for each part.
         let mut parts = &mut [&prefix[..], &header, &body].map(IoSlice::new)[..];
         while !parts.is_empty() {
             match self.tls.writer().write_vectored(parts)? {
@@ -92,8 +93,8 @@ fn server_name(url: &str) -> ServerName<'static> {
     let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
     match authority.map(|(host, _port)| ServerName::try_from(host)) {
         Some(Ok(name)) => name.to_owned(),
-        // The url has no usable host name, but rustls requires a server name. Pass a placeholder IP address, for which
-        // rustls omits the SNI extension.
+        // The url has no usable host name, but rustls requires a server name. Pass a placeholder IP
+        // address, for which rustls omits the SNI extension.
         Some(Err(_)) | None => Ipv4Addr::UNSPECIFIED.into(),
     }
 }

@@ -20,22 +20,23 @@ use rustls::{
 use crate::id::Pid;
 use crate::key::{Keyring, PublicKey};
 
-/// The error for a key that is not in the keyring. rustls reports it to the other side as the alert `access_denied`.
+/// The error for a key that is not in the keyring. rustls reports it to the other side as the alert
+/// `access_denied`.
 pub(super) const UNLISTED_KEY: Error =
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
-/// The cryptographic algorithms that connections use. They are chosen here, so that they do not depend on which rustls
-/// provider the application has installed as its default.
+/// The cryptographic algorithms that connections use. They are chosen here, so that they do not
+/// depend on which rustls provider the application has installed as its default.
 #[expect(
     deprecated,
     reason = "`ring` builds quickly. docs/operating/security.md says that it is not post-quantum"
 )]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
-    // Every TLS 1.3 implementation must support this cipher suite (RFC 8446, §9.1). Its 128-bit security level matches
-    // that of the Ed25519 keys.
+    // Every TLS 1.3 implementation must support this cipher suite (RFC 8446, §9.1). Its 128-bit
+    // security level matches that of the Ed25519 keys.
     let cipher_suites = vec![cipher_suite::TLS13_AES_128_GCM_SHA256];
-    // Offer only one key exchange group. If there were several, an attacker could pick the one that costs this server
-    // the most CPU time.
+    // Offer only one key exchange group. If there were several, an attacker could pick the one that
+    // costs this server the most CPU time.
     let kx_groups = vec![kx_group::X25519];
     Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring::default_provider() })
 });
@@ -64,8 +65,8 @@ pub(super) fn server(keys: &Arc<Keyring>) -> Result<ServerConfig, Error> {
     Ok(config)
 }
 
-/// Implements the methods that rustls's client and server verifier traits have in common. These methods check that the
-/// other side holds the secret key for the public key that it presented.
+/// Implements the methods that rustls's client and server verifier traits have in common. These
+/// methods check that the other side holds the secret key for the public key that it presented.
 macro_rules! verify_ed25519_signatures {
     () => {
         fn verify_tls12_signature(

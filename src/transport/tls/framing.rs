@@ -35,8 +35,9 @@ impl Deframer {
         Self { max_body, head: Vec::new(), body: Vec::new() }
     }
 
-    /// Consumes `bytes`, and calls `handle` with the header and the body of each frame that is now complete. Fails if a
-    /// length prefix exceeds `max_body`. The length is checked before any memory is allocated for the body.
+    /// Consumes `bytes`, and calls `handle` with the header and the body of each frame that is now
+    /// complete. Fails if a length prefix exceeds `max_body`. The length is checked before any
+    /// memory is allocated for the body.
     pub(crate) fn push(
         &mut self,
         mut bytes: &[u8],
@@ -58,8 +59,8 @@ impl Deframer {
     }
 }
 
-/// Moves bytes from the front of `bytes` to `buffer`, until `buffer` holds `len` bytes or the input runs out. Returns
-/// whether `buffer` is complete.
+/// Moves bytes from the front of `bytes` to `buffer`, until `buffer` holds `len` bytes or the input
+/// runs out. Returns whether `buffer` is complete.
 fn fill(buffer: &mut Vec<u8>, len: usize, bytes: &mut &[u8]) -> bool {
     let missing = len - buffer.len();
     let (taken, rest) = bytes.split_at(missing.min(bytes.len()));

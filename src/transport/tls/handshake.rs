@@ -14,8 +14,8 @@ use crate::key::{Keyring, PublicKey};
 /// How many bytes a client may send before it is authenticated. A peer needs less than 1 KiB.
 const MAX_BYTES: usize = 16 * 1024;
 
-/// The first byte of ZMTP, the wire protocol of libzmq. A client that starts with this byte is probably a server that
-/// was configured without keys.
+/// The first byte of ZMTP, the wire protocol of libzmq. A client that starts with this byte is
+/// probably a server that was configured without keys.
 const ZMTP_SIGNATURE: u8 = 0xff;
 
 /// A connection whose client is not authenticated yet.
@@ -43,17 +43,18 @@ impl Handshake {
         Ok(Self { tls, received_bytes: 0 })
     }
 
-    /// Continues the handshake with `bytes`, and advances the slice past the bytes that were consumed. Returns the
-    /// peer's identity once the handshake is complete. The bytes to send to the client are stored in `reply`. The
-    /// caller should send them even after an error, because they may contain a TLS alert.
+    /// Continues the handshake with `bytes`, and advances the slice past the bytes that were
+    /// consumed. Returns the peer's identity once the handshake is complete. The bytes to send to
+    /// the client are stored in `reply`. The caller should send them even after an error, because
+    /// they may contain a TLS alert.
     pub(super) fn handle_bytes(
         &mut self,
         bytes: &mut &[u8],
         keys: &Keyring,
         reply: &mut Vec<u8>,
     ) -> Result<Option<PeerIdentity>, Rejection> {
-        // The client speaks libzmq's protocol. Reject it without sending a TLS alert, because libzmq would mistake the
-        // alert for a greeting of its own protocol.
+        // The client speaks libzmq's protocol. Reject it without sending a TLS alert, because
+        // libzmq would mistake the alert for a greeting of its own protocol.
         if self.received_bytes == 0 && bytes.first() == Some(&ZMTP_SIGNATURE) {
             return Err(Rejection::OtherSecurity);
         }
@@ -82,8 +83,8 @@ impl Handshake {
             }
             feed(&mut self.tls, bytes)?;
         }
-        // rustls verified the key against the keyring as it was when the handshake began. Check it against the current
-        // keyring too, because the key may have been revoked since then.
+        // rustls verified the key against the keyring as it was when the handshake began. Check it
+        // against the current keyring too, because the key may have been revoked since then.
         let identify = |key| keys.owner(key).map(|pid| PeerIdentity { pid, key });
         let peer = proven_key(&self.tls).and_then(identify);
         let peer = peer.ok_or_else(|| io::Error::other(UNLISTED_KEY))?;
@@ -92,8 +93,9 @@ impl Handshake {
     }
 }
 
-/// Returns the rejection reason to report for a handshake error. An alert from the client always counts as a generic
-/// handshake failure, whatever reason it states, because an unauthenticated client can send any alert.
+/// Returns the rejection reason to report for a handshake error. An alert from the client always
+/// counts as a generic handshake failure, whatever reason it states, because an unauthenticated
+/// client can send any alert.
 fn rejection(error: &io::Error) -> Rejection {
     match error.get_ref().and_then(|error| error.downcast_ref()) {
         Some(Error::InvalidCertificate(_) | Error::NoCertificatesPresented) => {

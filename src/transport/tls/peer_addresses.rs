@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::id::Pid;
 use crate::key::Keyring;
 
-/// The known IP addresses of all peers. A handshake from one of these addresses gets priority over other handshakes. An
-/// address is never used for authentication.
+/// The known IP addresses of all peers. A handshake from one of these addresses gets priority over
+/// other handshakes. An address is never used for authentication.
 ///
-/// All clones share the same map. Background threads resolve the peers' urls and store the results here, so that the
-/// input thread never waits for DNS.
+/// All clones share the same map. Background threads resolve the peers' urls and store the results
+/// here, so that the input thread never waits for DNS.
 #[derive(Clone, Default)]
 pub(crate) struct PeerAddresses(Arc<Mutex<BTreeMap<Pid, Addresses>>>);
 
@@ -20,8 +20,8 @@ struct Addresses {
     url: Option<String>,
     /// The addresses to which `url` last resolved.
     resolved: Vec<IpAddr>,
-    /// The source address of the peer's last authenticated connection. If the peer is behind NAT, this address may not
-    /// be among those in `resolved`.
+    /// The source address of the peer's last authenticated connection. If the peer is behind NAT,
+    /// this address may not be among those in `resolved`.
     authenticated: Option<IpAddr>,
 }
 

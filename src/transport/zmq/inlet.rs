@@ -20,8 +20,8 @@ const RECEIVE_HWM: i32 = 256;
 /// A DEALER socket that receives each frame as one message.
 pub(super) struct ZmqInlet {
     listener: Listener,
-    /// The header part of the last received message. It is kept because libzmq attaches the sender's address to it,
-    /// which `last_address` returns.
+    /// The header part of the last received message. It is kept because libzmq attaches the
+    /// sender's address to it, which `last_address` returns.
     last: Option<zmq::Message>,
 }
 
@@ -39,8 +39,8 @@ impl ZmqInlet {
         Ok(Self { listener, last: None })
     }
 
-    /// Receives the body that follows `header`, or returns an empty body if the message has only one part. A message
-    /// with more than two parts is consumed, and reported as a `DecodeError`.
+    /// Receives the body that follows `header`, or returns an empty body if the message has only
+    /// one part. A message with more than two parts is consumed, and reported as a `DecodeError`.
     fn receive_body(&self, header: &zmq::Message) -> io::Result<Result<Bytes, DecodeError>> {
         if !header.get_more() {
             return Ok(Ok(Bytes::new()));

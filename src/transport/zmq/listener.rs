@@ -18,12 +18,13 @@ use crate::transport::net::{PathLock, bind};
 /// How long to wait for libzmq to release the address after the socket is unbound.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How many file descriptors must be free when the server starts. This is checked in advance, because libzmq aborts the
-/// process if it cannot open the descriptors for its own threads.
+/// How many file descriptors must be free when the server starts. This is checked in advance,
+/// because libzmq aborts the process if it cannot open the descriptors for its own threads.
 const DESCRIPTORS: usize = 16;
 
-/// How many threads the process must be able to spawn when the server starts: two for libzmq and two for the server.
-/// This is checked in advance, because libzmq aborts the process if it cannot spawn its threads.
+/// How many threads the process must be able to spawn when the server starts: two for libzmq and
+/// two for the server. This is checked in advance, because libzmq aborts the process if it cannot
+/// spawn its threads.
 const THREADS: usize = 4;
 
 /// A bound socket on which the input thread can wait.
@@ -53,16 +54,16 @@ impl Listener {
         let endpoint = bind::with_zone_index(endpoint)?;
         let socket = context.socket(zmq::DEALER)?;
         set_common(&socket, &endpoint)?;
-        // With IPv6 enabled, libzmq binds `*` to all IPv4 and IPv6 addresses. It falls back to IPv4 if the machine does
-        // not support IPv6.
+        // With IPv6 enabled, libzmq binds `*` to all IPv4 and IPv6 addresses. It falls back to IPv4
+        // if the machine does not support IPv6.
         socket.set_ipv6(endpoint.starts_with("tcp://[") || endpoint.starts_with("tcp://*"))?;
         socket.set_backlog(bind::LISTEN_BACKLOG)?;
         set_options(&socket)?;
         let monitor = SocketMonitor::start(&context, &socket)?;
         let lock = PathLock::take(&endpoint)?;
         bind::when_available(&endpoint, || Ok(socket.bind(&endpoint)?))?;
-        // Construct the listener before the last fallible step. If that step fails, the listener's `drop` unbinds the
-        // socket and stops the monitor.
+        // Construct the listener before the last fallible step. If that step fails, the listener's
+        // `drop` unbinds the socket and stops the monitor.
         let mut listener = Self {
             _context: context,
             socket,
@@ -89,9 +90,9 @@ impl Listener {
 
     /// Blocks until a message or a monitor event arrives, the waker fires, or `timeout` expires.
     ///
-    /// This polls the sockets' raw file descriptors, which takes one system call, whereas polling the libzmq sockets
-    /// takes five. The descriptors are edge-triggered, so the caller must first read all pending messages and
-    /// rejections. Otherwise the wait may miss new ones.
+    /// This polls the sockets' raw file descriptors, which takes one system call, whereas polling
+    /// the libzmq sockets takes five. The descriptors are edge-triggered, so the caller must first
+    /// read all pending messages and rejections. Otherwise the wait may miss new ones.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         if let Some(descriptors) = &mut self.descriptors {
             descriptors.check();
@@ -120,11 +121,11 @@ impl Listener {
 
     /// Closes all connections, and releases the address.
     fn unbind(&mut self) -> io::Result<()> {
-        // `descriptors` holds a duplicate of the listening descriptor. Close the duplicate first, because it would keep
-        // the address in use.
+        // `descriptors` holds a duplicate of the listening descriptor. Close the duplicate first,
+        // because it would keep the address in use.
         self.descriptors = None;
-        // Ask libzmq for the endpoint's name, which may differ from the one passed to `bind`. For example, libzmq
-        // replaces `*` by an address.
+        // Ask libzmq for the endpoint's name, which may differ from the one passed to `bind`. For
+        // example, libzmq replaces `*` by an address.
         let name = self.socket.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;
         self.socket.unbind(&name)?;
         self.monitor.await_closed(CLOSE_TIMEOUT)
@@ -132,8 +133,9 @@ impl Listener {
 }
 
 impl Drop for Listener {
-    /// Unbinds explicitly to release the address. Terminating the libzmq context would release the address too, but
-    /// that may happen much later, because running connection attempts keep the context alive.
+    /// Unbinds explicitly to release the address. Terminating the libzmq context would release the
+    /// address too, but that may happen much later, because running connection attempts keep the
+    /// context alive.
     fn drop(&mut self) {
         // If this fails, libzmq releases the address a moment later.
         let _ = self.unbind();
@@ -151,8 +153,8 @@ fn check_free_descriptors() -> io::Result<()> {
     Ok(())
 }
 
-/// Fails unless the process can spawn `count` more threads. Each thread spawns the next one and waits for it, so
-/// that all of them exist at the same time.
+/// Fails unless the process can spawn `count` more threads. Each thread spawns the next one and
+/// waits for it, so that all of them exist at the same time.
 fn check_free_threads(count: usize) -> io::Result<()> {
     if count == 0 {
         return Ok(());
@@ -166,9 +168,9 @@ pub(super) fn peer_address(message: &mut zmq::Message) -> Option<IpAddr> {
     message.gets("Peer-Address").and_then(parse_address)
 }
 
-/// Parses a peer's address in libzmq's format, and returns the plain IP address. libzmq writes an IPv4 address as
-/// `::ffff:10.0.0.1` if the server also listens on IPv6, and appends the interface to a link-local address, as in
-/// `fe80::1%eth0`.
+/// Parses a peer's address in libzmq's format, and returns the plain IP address. libzmq writes an
+/// IPv4 address as `::ffff:10.0.0.1` if the server also listens on IPv6, and appends the interface
+/// to a link-local address, as in `fe80::1%eth0`.
 fn parse_address(text: &str) -> Option<IpAddr> {
     let (address, _) = text.split_once('%').unwrap_or((text, ""));
     address.parse().ok().map(|address: IpAddr| address.to_canonical())

@@ -8,8 +8,8 @@ use zmq::SocketEvent;
 
 use super::socket::{next_part, poll};
 
-/// The in-process address at which libzmq publishes the events. A fixed name is enough, because the name is local to a
-/// libzmq context, and a context has at most one listening socket.
+/// The in-process address at which libzmq publishes the events. A fixed name is enough, because the
+/// name is local to a libzmq context, and a context has at most one listening socket.
 const ENDPOINT: &str = "inproc://monitor";
 
 /// The events that libzmq reports.
@@ -17,16 +17,17 @@ const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32
     | SocketEvent::LISTENING as i32
     | SocketEvent::CLOSED as i32;
 
-/// How long to wait for the `LISTENING` event after a successful `bind`. This is only a safeguard, because libzmq sends
-/// the event before `bind` returns.
+/// How long to wait for the `LISTENING` event after a successful `bind`. This is only a safeguard,
+/// because libzmq sends the event before `bind` returns.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Follows the events of one socket.
 pub(super) struct SocketMonitor {
     events: zmq::Socket,
-    /// Whether `events` may have something to read. While this is false, `next_event` skips the read, which saves a
-    /// system call. The flag stays true until a read finds nothing, because the file descriptor of `events` is
-    /// edge-triggered, and signals new events only after such a read.
+    /// Whether `events` may have something to read. While this is false, `next_event` skips the
+    /// read, which saves a system call. The flag stays true until a read finds nothing, because the
+    /// file descriptor of `events` is edge-triggered, and signals new events only after such a
+    /// read.
     is_ready: bool,
 }
 
@@ -41,21 +42,23 @@ impl SocketMonitor {
         Ok(Self { events, is_ready: true })
     }
 
-    /// Stops the monitor. The caller must do this before closing the socket. Otherwise libzmq's I/O thread could block
-    /// forever while it tries to report an event to a monitor that no longer reads.
+    /// Stops the monitor. The caller must do this before closing the socket. Otherwise libzmq's I/O
+    /// thread could block forever while it tries to report an event to a monitor that no longer
+    /// reads.
     pub(super) fn stop(socket: &zmq::Socket) {
-        // Replace the monitor by one that subscribes to no events. An error is harmless, because libzmq stops the old
-        // monitor before it sets up the new one.
+        // Replace the monitor by one that subscribes to no events. An error is harmless, because
+        // libzmq stops the old monitor before it sets up the new one.
         let _ = socket.monitor(&format!("{ENDPOINT}-none"), 0);
     }
 
-    /// Consumes pending events, up to and including the next failed handshake. Returns whether a failed handshake was
-    /// found.
+    /// Consumes pending events, up to and including the next failed handshake. Returns whether a
+    /// failed handshake was found.
     pub(super) fn poll_failed_handshake(&mut self) -> bool {
         self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL).is_some()
     }
 
-    /// Waits for the `LISTENING` event that follows `bind`, and returns the file descriptor on which libzmq listens.
+    /// Waits for the `LISTENING` event that follows `bind`, and returns the file descriptor on
+    /// which libzmq listens.
     pub(super) fn await_listening(&mut self) -> io::Result<RawFd> {
         self.await_event(SocketEvent::LISTENING, LISTEN_TIMEOUT)
     }
@@ -90,8 +93,8 @@ impl SocketMonitor {
         }
     }
 
-    /// Discards pending events until it finds one of the kind `wanted`, and returns that event's value. Returns `None`
-    /// if no such event is pending.
+    /// Discards pending events until it finds one of the kind `wanted`, and returns that event's
+    /// value. Returns `None` if no such event is pending.
     fn skip_to(&mut self, wanted: SocketEvent) -> Option<i32> {
         loop {
             let (event, value) = self.next_event()?;

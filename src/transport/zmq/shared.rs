@@ -8,13 +8,14 @@ use bytes::Bytes;
 
 use crate::transport::net::{Counted, Held};
 
-/// The size of libzmq's read buffer, in bytes. A small received message points into this buffer, and keeps the whole
-/// buffer allocated.
+/// The size of libzmq's read buffer, in bytes. A small received message points into this buffer,
+/// and keeps the whole buffer allocated.
 const READ: usize = 8 * 1024;
 
-/// Converts a received message into `Bytes`. A large message is wrapped without a copy. A small message is copied,
-/// because it would otherwise keep libzmq's whole read buffer allocated until the application consumes the message.
-/// Flow control does not count the read buffer, so it would not limit that memory.
+/// Converts a received message into `Bytes`. A large message is wrapped without a copy. A small
+/// message is copied, because it would otherwise keep libzmq's whole read buffer allocated until
+/// the application consumes the message. Flow control does not count the read buffer, so it would
+/// not limit that memory.
 pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
     struct Owner(zmq::Message);
 
@@ -32,13 +33,14 @@ pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
 
 /// Keeps a frame's body alive, and counted in `Held`, for as long as libzmq uses the body's bytes.
 struct Lent {
-    /// Declared before `_counted`, so that the body is released before its bytes are subtracted from the count.
+    /// Declared before `_counted`, so that the body is released before its bytes are subtracted
+    /// from the count.
     _body: Bytes,
     _counted: Counted,
 }
 
-/// Sends `body` as the last part of a message, without copying it. The body's bytes are counted in `held` until libzmq
-/// releases the body.
+/// Sends `body` as the last part of a message, without copying it. The body's bytes are counted in
+/// `held` until libzmq releases the body.
 #[allow(unsafe_code, reason = "only libzmq's C interface accepts shared memory")]
 pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Result<()> {
     let data = body.as_ptr();
@@ -49,16 +51,17 @@ pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Re
     // `hint` is alive, wherever `hint` is stored. libzmq only reads them, since the message is
     // sent.
     //
-    // Once `zmq_msg_init_data` succeeds, the message owns `hint`. libzmq calls `release` exactly once, when it drops
-    // its last reference to the message. The call happens on this thread or on a thread of libzmq, at the latest when
-    // libzmq closes the socket or terminates the context. If the process exits first, `release` is never called.
+    // Once `zmq_msg_init_data` succeeds, the message owns `hint`. libzmq calls `release` exactly
+    // once, when it drops its last reference to the message. The call happens on this thread or on
+    // a thread of libzmq, at the latest when libzmq closes the socket or terminates the context. If
+    // the process exits first, `release` is never called.
     //
-    // It is sound for `release` to run late and on another thread: the box borrows nothing, both its fields are `Send`,
-    // and `release` uses neither the socket nor the context.
+    // It is sound for `release` to run late and on another thread: the box borrows nothing, both
+    // its fields are `Send`, and `release` uses neither the socket nor the context.
     //
-    // `message` does not move between its initialization and `zmq_msg_send`, which empties it. If the initialization
-    // fails, this function still owns `hint`, and frees it. If the send fails, this function still owns the message,
-    // and closes it.
+    // `message` does not move between its initialization and `zmq_msg_send`, which empties it. If
+    // the initialization fails, this function still owns `hint`, and frees it. If the send fails,
+    // this function still owns the message, and closes it.
     unsafe {
         let data = data.cast_mut().cast::<c_void>();
         let rc = zmq_sys::zmq_msg_init_data(
@@ -86,7 +89,7 @@ pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Re
 unsafe extern "C" fn release(_data: *mut c_void, hint: *mut c_void) {
     // SAFETY: `hint` is the box that `send` made, and libzmq calls this function once.
     let lent = unsafe { Box::from_raw(hint.cast::<Lent>()) };
-    // The body may wrap a buffer type of the application, whose `Drop` could panic. Catch the panic, because it must
-    // not unwind into C.
+    // The body may wrap a buffer type of the application, whose `Drop` could panic. Catch the
+    // panic, because it must not unwind into C.
     let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(lent)));
 }

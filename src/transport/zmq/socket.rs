@@ -26,8 +26,8 @@ pub(super) fn poll(items: &mut [zmq::PollItem<'_>], timeout: Option<Duration>) -
     }
 }
 
-/// Receives the next part of a multipart message. This never blocks, because libzmq delivers the first part only once
-/// all parts have arrived.
+/// Receives the next part of a multipart message. This never blocks, because libzmq delivers the
+/// first part only once all parts have arrived.
 pub(super) fn next_part(socket: &zmq::Socket) -> zmq::Result<zmq::Message> {
     uninterrupted(|| socket.recv_msg(0))
 }

@@ -9,8 +9,9 @@ use crate::transport::Waker;
 
 /// A self-pipe: writing to one socket wakes the thread that polls the other socket.
 ///
-/// Each clone keeps both sockets open, so either thread may exit first. If the writer were closed, the reader would
-/// always be readable, and every wait would return at once. If the reader were closed, `wake` would raise SIGPIPE.
+/// Each clone keeps both sockets open, so either thread may exit first. If the writer were closed,
+/// the reader would always be readable, and every wait would return at once. If the reader were
+/// closed, `wake` would raise SIGPIPE.
 #[derive(Clone, Debug)]
 pub(crate) struct ZmqWaker {
     writer: Arc<UnixStream>,
@@ -19,8 +20,8 @@ pub(crate) struct ZmqWaker {
 
 impl Waker for ZmqWaker {
     fn wake(&self) {
-        // The write fails if the socket's buffer is full. No wake-up is lost, because the unread bytes already wake the
-        // input thread.
+        // The write fails if the socket's buffer is full. No wake-up is lost, because the unread
+        // bytes already wake the input thread.
         let _ = (&*self.writer).write_all(&[1]);
     }
 }

@@ -1,6 +1,7 @@
 //! **Bounded shutdown.** A server waits for acknowledgements only for its linger time.
 //!
-//! The simulation checks the times. Here, a linger time of a day shows that a server does not wait at all.
+//! The simulation checks the times. Here, a linger time of a day shows that a server does not wait
+//! at all.
 
 use std::thread;
 use std::time::Duration;

@@ -39,7 +39,8 @@ fn undeliverable_messages_are_returned() {
     assert_eq!(peer.dropped.total(), 2);
 }
 
-/// The outbox holds 25 times as much as the quota of events. The application reads its events only at the end.
+/// The outbox holds 25 times as much as the quota of events. The application reads its events only
+/// at the end.
 #[test]
 fn all_that_an_outbox_holds_returns_when_its_peer_stops() {
     const CHUNKS: i64 = 200;

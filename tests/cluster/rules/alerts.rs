@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use super::{rules, test_rules};
 
-/// Series in the notation of `promtool`, each followed by `: ` and its values. There is one value per minute, so
-/// `1x20` is a constant, and `0+60x20` grows by one per second. A series belongs to the job `shop` and the
-/// instance `a`, unless it names others.
+/// Series in the notation of `promtool`, each followed by `: ` and its values. There is one value
+/// per minute, so `1x20` is a constant, and `0+60x20` grows by one per second. A series belongs to
+/// the job `shop` and the instance `a`, unless it names others.
 type Situation = &'static [&'static str];
 
 /// The time at which the alerts are checked.
@@ -260,7 +260,8 @@ const SERVICES: &[Case] = &[
             "raft_service_request_seconds_bucket{path='/v1/query',le='+Inf'}: 0+1000x20",
         ],
     },
-    // The clock of `promtool` starts at 0. The certificates expire after 10 days, 20 days and 10 minutes.
+    // The clock of `promtool` starts at 0. The certificates expire after 10 days, 20 days and 10
+    // minutes.
     Case {
         alert: "RaftServiceCertificateExpiresSoon",
         fires: &["raft_service_certificate_expiry_timestamp_seconds{}: 864000x20"],

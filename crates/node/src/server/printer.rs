@@ -34,8 +34,8 @@ impl Printer {
         self.print(text, "listening", &[("url", json!(url))]);
     }
 
-    /// Prints that a peer is up before its first message, and that it left after its last one. For that, the caller
-    /// must receive the envelopes before the events.
+    /// Prints that a peer is up before its first message, and that it left after its last one. For
+    /// that, the caller must receive the envelopes before the events.
     pub fn traffic(&mut self, envelopes: &[Envelope], events: &[Event]) {
         let mut departures = Vec::new();
         for (index, event) in events.iter().enumerate() {

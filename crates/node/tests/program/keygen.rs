@@ -137,7 +137,8 @@ fn a_second_replacement_needs_the_first_one_finished() {
 fn no_secret_key_is_left_if_the_configuration_cannot_be_written() {
     let site = with_keys();
     let before = site.read("config.json");
-    // The file's name is already as long as a name can be, so the longer name of its temporary replacement is rejected.
+    // The file's name is already as long as a name can be, so the longer name of its temporary
+    // replacement is rejected.
     let longest = format!("{}.json", "x".repeat(250));
     fs::rename(site.config_file(), site.path(&longest)).unwrap();
     let replace = &format!("keygen --pid 2 --replace --config {longest}");

@@ -50,7 +50,8 @@ fn a_server_whose_stdout_is_blocked_ends_at_the_first_sigterm() {
     let output = BlockedOutput::fill();
     let mut command = site.node_command(&["--pid=1", "--stay", "--linger=0.1", "--log=text"]);
     let mut blocked = Process::spawn(command.stdout(output.stdio()));
-    // The program handles signals before it starts the server, which writes the first line of the log.
+    // The program handles signals before it starts the server, which writes the first line of the
+    // log.
     blocked.stderr.until("INFO");
     blocked.signal(Signal::TERM);
     blocked.stderr.until("nothing reads stdout");

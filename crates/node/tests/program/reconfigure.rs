@@ -125,8 +125,8 @@ fn a_watched_configuration_is_read_when_it_changes() {
     assert_eq!(stderr.len(), 1, "the error was reported more than once: {stderr:#?}");
 }
 
-/// Kubernetes mounts a `ConfigMap` this way: the file is a link into a directory that is a link too, and changes the link to
-/// the directory.
+/// Kubernetes mounts a `ConfigMap` this way: the file is a link into a directory that is a link
+/// too, and changes the link to the directory.
 #[test]
 fn a_watched_configuration_may_be_behind_links() {
     let site = Site::empty();

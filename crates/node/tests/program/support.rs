@@ -15,7 +15,8 @@ pub(crate) const NODE: &str = env!("CARGO_BIN_EXE_node");
 
 /// The ways to run `node` at a site.
 pub(crate) trait RunNode {
-    /// Returns `node` with these arguments. It leads a process group, so signals also reach its children.
+    /// Returns `node` with these arguments. It leads a process group, so signals also reach its
+    /// children.
     fn node_command(&self, arguments: &[&str]) -> Command;
 
     fn node(&self, arguments: &[&str]) -> Process {
@@ -74,7 +75,8 @@ pub(crate) fn supervised() -> (Site, Process) {
 /// Waits until the process at the other end exits.
 pub(crate) fn wait_for_the_end_of(mut connection: UnixStream) {
     match connection.set_read_timeout(Some(BOUND)) {
-        // macOS refuses this if the other end has closed the connection already. The read cannot block then.
+        // macOS refuses this if the other end has closed the connection already. The read cannot
+        // block then.
         Err(error) if error.kind() == ErrorKind::InvalidInput => {}
         result => result.unwrap(),
     }

@@ -44,7 +44,8 @@ fn messages_from(peer: u32, server: &Finished) -> Vec<(Value, String)> {
         .collect()
 }
 
-/// The linger time is longer than the test waits, so the server must not wait for its peer to leave.
+/// The linger time is longer than the test waits, so the server must not wait for its peer to
+/// leave.
 #[test]
 fn the_end_of_the_input_ends_a_server_whose_peer_stays() {
     let site = Site::of(&[1, 2]);

@@ -164,8 +164,8 @@ fn get_expire(key: &Bytes, options: &[Bytes]) -> Result<Operation, Error> {
     Ok(Operation::GetExpire(key.clone(), expiry))
 }
 
-/// Interprets a time by the name of its command or option. `P…` means milliseconds, and `…AT` means since 1970.
-/// Returns `None` if the time is out of range.
+/// Interprets a time by the name of its command or option. `P…` means milliseconds, and `…AT` means
+/// since 1970. Returns `None` if the time is out of range.
 fn expiry(name: &str, time: i64) -> Option<Expiry> {
     let unit = if name.starts_with('p') { Unit::Millis } else { Unit::Seconds };
     let millis = time.checked_mul(unit.millis())?;

@@ -1,4 +1,5 @@
-//! Tests what the comparison with Redis in `lab/` cannot show: exact times, limits, and options of later versions.
+//! Tests what the comparison with Redis in `lab/` cannot show: exact times, limits, and options of
+//! later versions.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -281,7 +282,8 @@ fn the_gap_before_a_distant_offset_takes_its_memory_at_once() {
     store.apply(Proposal::Large(command), &at(0));
     let gap = &store.data(&"sparse".into()).unwrap()[4_000_000..];
 
-    // The file contains eight bytes for each page. Their two highest bits say whether it is in memory or swapped out.
+    // The file contains eight bytes for each page. Their two highest bits say whether it is in
+    // memory or swapped out.
     let page = gap.as_ptr().addr() / 4_096;
     let mut flags = [0; 8];
     File::open("/proc/self/pagemap").unwrap().read_exact_at(&mut flags, 8 * page as u64).unwrap();

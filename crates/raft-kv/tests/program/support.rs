@@ -35,7 +35,8 @@ pub fn connect(server: &Server) -> Client {
 pub struct Client(pub BufReader<TcpStream>);
 
 impl Client {
-    /// Sends requests that are separated by semicolons, as one pipeline. Returns all replies in one line.
+    /// Sends requests that are separated by semicolons, as one pipeline. Returns all replies in one
+    /// line.
     pub fn send(&mut self, requests: &str) -> String {
         self.write(&format!("{requests};PING;"));
         self.receive()

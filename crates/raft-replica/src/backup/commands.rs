@@ -27,7 +27,8 @@ pub struct LoggedCommand {
     pub command: Vec<u8>,
 }
 
-/// An iterator over the commands of a backup, in the order of the log. It ends after its first error.
+/// An iterator over the commands of a backup, in the order of the log. It ends after its first
+/// error.
 pub struct LoggedCommands<R> {
     /// `None` after the end of the backup, or after an error.
     backup: Option<Reader<R>>,
@@ -46,8 +47,8 @@ impl<R: Read> LoggedCommands<R> {
         Ok(Self { backup: Some(backup), decoder, first_index, batch: vec::IntoIter::default() })
     }
 
-    /// Returns the first index after the snapshot. Commands with a lower index cannot be listed, because the backup
-    /// contains only their effects on the state.
+    /// Returns the first index after the snapshot. Commands with a lower index cannot be listed,
+    /// because the backup contains only their effects on the state.
     pub fn first_index(&self) -> u64 {
         self.first_index
     }
@@ -84,8 +85,9 @@ impl<R> fmt::Debug for LoggedCommands<R> {
     }
 }
 
-/// Extracts the commands from the entries after a snapshot, and determines the outcome of each command. The caller must
-/// pass in every entry, in log order, because an outcome depends on the request ids of earlier commands.
+/// Extracts the commands from the entries after a snapshot, and determines the outcome of each
+/// command. The caller must pass in every entry, in log order, because an outcome depends on the
+/// request ids of earlier commands.
 pub(super) struct EntryDecoder {
     requests: RequestReplay,
 }
@@ -95,8 +97,8 @@ impl EntryDecoder {
         Self { requests: RequestReplay::new(snapshot, limits) }
     }
 
-    /// Processes the next entry. Returns how many of its commands have the outcome `Applied` and an `Entry::index` of
-    /// at least `from`.
+    /// Processes the next entry. Returns how many of its commands have the outcome `Applied` and an
+    /// `Entry::index` of at least `from`.
     pub(super) fn count_applied(&mut self, checked: &CheckedEntry, from: u64) -> u64 {
         let commands = self.commands_of(checked);
         let applied = commands.iter().filter(|command| command.outcome == CommandOutcome::Applied);

@@ -2,10 +2,11 @@
 //!
 //! # Invariant
 //!
-//! **The new cluster never applies a dropped command that has a request id.** Clients retry such commands, and one of
-//! them may be the very mistake that the restore is meant to undo. To prevent that, the new cluster raises its *request
-//! floor* to the greatest dropped id. It refuses every id at or below the floor, unless the id is in its table of
-//! request ids. Retries of kept commands are not affected, because their ids are still in that table.
+//! **The new cluster never applies a dropped command that has a request id.** Clients retry such
+//! commands, and one of them may be the very mistake that the restore is meant to undo. To prevent
+//! that, the new cluster raises its *request floor* to the greatest dropped id. It refuses every id
+//! at or below the floor, unless the id is in its table of request ids. Retries of kept commands
+//! are not affected, because their ids are still in that table.
 //!
 //! The invariant has one exception, for ids with a timestamp in the future: see [`Cutter::refuse`].
 
@@ -30,25 +31,28 @@ pub(crate) enum Extent {
     NoState,
 }
 
-/// Describes the point at which the kept part of a backup ends. The new cluster continues from there.
+/// Describes the point at which the kept part of a backup ends. The new cluster continues from
+/// there.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cut {
     /// The log index of the last entry that is kept.
     pub last_kept: Index,
     /// The version of the cluster at that index.
     pub version: u32,
-    /// The new cluster must refuse all unknown request ids up to this one, because their commands may have been
-    /// dropped.
+    /// The new cluster must refuse all unknown request ids up to this one, because their commands
+    /// may have been dropped.
     pub request_floor: Option<RequestId>,
 }
 
-/// Decides which entries of a backup a restore keeps. The caller must pass in every entry, in log order.
+/// Decides which entries of a backup a restore keeps. The caller must pass in every entry, in log
+/// order.
 #[derive(Debug)]
 pub(super) struct Cutter {
     extent: Extent,
     /// The time of the new cluster's first entry.
     now: Timestamp,
-    /// The range of `Entry::index` values in the entries that were passed to `keep` so far. It is empty at first.
+    /// The range of `Entry::index` values in the entries that were passed to `keep` so far. It is
+    /// empty at first.
     seen: RangeInclusive<u64>,
     is_dropping: bool,
     cut: Cut,
@@ -72,7 +76,8 @@ impl Cutter {
         cutter
     }
 
-    /// Returns the part of the entry `next` that the restore keeps: all of it, only its first commands, or nothing.
+    /// Returns the part of the entry `next` that the restore keeps: all of it, only its first
+    /// commands, or nothing.
     pub(super) fn keep(&mut self, next: CheckedEntry) -> Option<LogEntry> {
         self.seen = *self.seen.start()..=*next.indexes.end();
         let width = next.indexes.clone().count();
@@ -85,9 +90,9 @@ impl Cutter {
         };
         let kept = if kept_width < width {
             self.drop_rest(&next, kept_width);
-            // Keep the commands before the cut, because clients may already have received responses to them. Truncating
-            // the entry does not violate Log Matching: the restored server compacts it into a snapshot before adding a
-            // member, so it is never replicated.
+            // Keep the commands before the cut, because clients may already have received responses
+            // to them. Truncating the entry does not violate Log Matching: the restored server
+            // compacts it into a snapshot before adding a member, so it is never replicated.
             next.entry.beginning(kept_width)
         } else {
             Some(next.entry)
@@ -95,8 +100,9 @@ impl Cutter {
         if let Some(kept) = &kept {
             self.cut.last_kept = kept.id.index;
         }
-        // The new cluster takes the version of the last kept entry. A restore without state keeps no entry, and takes
-        // the version at the end of the backup, because the new program is a successor of the latest one.
+        // The new cluster takes the version of the last kept entry. A restore without state keeps
+        // no entry, and takes the version at the end of the backup, because the new program is a
+        // successor of the latest one.
         if kept.is_some() || self.extent == Extent::NoState {
             self.cut.version = next.version;
         }
@@ -115,12 +121,12 @@ impl Cutter {
         }
     }
 
-    /// Drops all but the first `kept_width` commands of an entry, and raises the request floor to cover the dropped
-    /// commands.
+    /// Drops all but the first `kept_width` commands of an entry, and raises the request floor to
+    /// cover the dropped commands.
     fn drop_rest(&mut self, checked: &CheckedEntry, kept_width: usize) {
         self.is_dropping = true;
-        // Include the commands that the old cluster refused. A client that received `NotUpgraded` was promised that its
-        // command will never be applied.
+        // Include the commands that the old cluster refused. A client that received `NotUpgraded`
+        // was promised that its command will never be applied.
         for item in checked.items().skip(kept_width) {
             self.refuse(item.request_id());
         }
@@ -131,8 +137,9 @@ impl Cutter {
 
     /// Raises the request floor to `id`, so that the new cluster refuses that id.
     ///
-    /// If the id's timestamp is in the future, the floor is raised only to the current time. Otherwise a single client
-    /// with a wrong clock could make the new cluster refuse all ids for years.
+    /// If the id's timestamp is in the future, the floor is raised only to the current time.
+    /// Otherwise a single client with a wrong clock could make the new cluster refuse all ids for
+    /// years.
     fn refuse(&mut self, id: Option<RequestId>) {
         let Some(id) = id else { return };
         let present = RequestId::first_at(self.now.since_epoch());

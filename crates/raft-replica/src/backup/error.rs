@@ -41,8 +41,8 @@ pub enum BackupError {
         .0.as_secs()
     )]
     InTheFuture(Duration),
-    /// The entry that was passed to [`before`](super::RestoreOptions::before) cannot be dropped, because the backup's
-    /// snapshot already includes its effects.
+    /// The entry that was passed to [`before`](super::RestoreOptions::before) cannot be dropped,
+    /// because the backup's snapshot already includes its effects.
     #[error(
         "the snapshot in the backup already includes entry {index}; use an earlier backup, or an index of at least {first}"
     )]
@@ -53,8 +53,9 @@ pub enum BackupError {
         /// The first index after the snapshot.
         first: u64,
     },
-    /// The backup does not contain the entry that was passed to [`before`](super::RestoreOptions::before). The backup
-    /// may therefore also lack some of the commands that precede that entry.
+    /// The backup does not contain the entry that was passed to
+    /// [`before`](super::RestoreOptions::before). The backup may therefore also lack some of the
+    /// commands that precede that entry.
     #[error(
         "the backup has no entry {index}, and ends at {last}; check the index, or back up a server that has this entry"
     )]
@@ -68,25 +69,26 @@ pub enum BackupError {
     /// The *base*, an earlier backup that the new one should continue, is unreadable or invalid.
     #[error("cannot use the base: {0}")]
     Base(Box<BackupError>),
-    /// The earlier backup that the new one should continue comes from another cluster. Each restore starts a new
-    /// cluster, so a backup from before a restore causes this error too.
+    /// The earlier backup that the new one should continue comes from another cluster. Each restore
+    /// starts a new cluster, so a backup from before a restore causes this error too.
     #[error(
         "the base backup comes from another cluster, or from before a restore; use a backup of this cluster"
     )]
     OtherCluster,
-    /// The earlier backup that the new one should continue is too old: the server no longer stores the entries that
-    /// follow it.
+    /// The earlier backup that the new one should continue is too old: the server no longer stores
+    /// the entries that follow it.
     #[error(
         "the history of this server goes back only to index {oldest}, but the base backup ends before that; use a \
          later base, or try another server"
     )]
     #[non_exhaustive]
     Gap {
-        /// The base is usable only if its committed entries reach at least this [`index`](super::BackupInfo::index).
+        /// The base is usable only if its committed entries reach at least this
+        /// [`index`](super::BackupInfo::index).
         oldest: LogPosition,
     },
-    /// The earlier backup that the new one should continue contains entries that the server has not received, and that
-    /// may be committed.
+    /// The earlier backup that the new one should continue contains entries that the server has not
+    /// received, and that may be committed.
     #[error(
         "this server lacks entries that the base backup contains; back up a server that is up to date"
     )]
@@ -105,8 +107,8 @@ pub enum BackupError {
     /// The data directory contains no readable snapshot or entry, for this reason.
     #[error("there is nothing to back up: {0}; try another server")]
     NoData(String),
-    /// The data directory no longer belongs to a member of its cluster, for the given reason, so its data may be far
-    /// out of date. `raftctl backup --allow-stale` backs it up anyway.
+    /// The data directory no longer belongs to a member of its cluster, for the given reason, so
+    /// its data may be far out of date. `raftctl backup --allow-stale` backs it up anyway.
     #[error(
         "the data may be stale: {0}; back up another server, or use `raftctl backup --allow-stale` if none is left"
     )]
@@ -143,14 +145,14 @@ impl From<OpenError> for BackupError {
 }
 
 impl BackupError {
-    /// Wraps this error to show that it concerns the base (the earlier backup that is being extended), rather than the
-    /// backup that is being written.
+    /// Wraps this error to show that it concerns the base (the earlier backup that is being
+    /// extended), rather than the backup that is being written.
     pub(super) fn in_base(self) -> Self {
         Self::Base(Box::new(self))
     }
 
-    /// Returns whether this error could mean that the server's snapshot is corrupt. If so, a running server verifies
-    /// the snapshot.
+    /// Returns whether this error could mean that the server's snapshot is corrupt. If so, a
+    /// running server verifies the snapshot.
     pub(crate) fn suggests_corruption(&self) -> bool {
         matches!(self, Self::Directory(_))
     }

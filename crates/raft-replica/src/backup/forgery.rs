@@ -1,4 +1,5 @@
-//! Test helpers that take backups apart, and that forge backups with correct checksums but invalid content.
+//! Test helpers that take backups apart, and that forge backups with correct checksums but invalid
+//! content.
 
 use std::sync::Arc;
 
@@ -23,8 +24,8 @@ pub(crate) fn entries(backup: &[u8]) -> Vec<LogEntry> {
     checked.map(|checked| checked.entry).collect()
 }
 
-/// Returns a copy of a backup with a random change to the library's own data, such as an index, a term or a membership.
-/// The application's state and commands can still be decoded.
+/// Returns a copy of a backup with a random change to the library's own data, such as an index, a
+/// term or a membership. The application's state and commands can still be decoded.
 pub(crate) fn forge(backup: &[u8], random: &mut Rng) -> Vec<u8> {
     let mut forgery = Forgery::read(backup);
     forgery.change(random);
@@ -151,8 +152,8 @@ fn remove_commands(entry: &mut LogEntry) {
     }
 }
 
-/// Replaces a random byte of an encoded snapshot header with the encoding of 0 or `u64::MAX`. Working on the bytes lets
-/// the test change the header's private fields too.
+/// Replaces a random byte of an encoded snapshot header with the encoding of 0 or `u64::MAX`.
+/// Working on the bytes lets the test change the header's private fields too.
 fn change_encoded_header(encoded: &mut Vec<u8>, random: &mut Rng) {
     let mut header = encoded.split_off(size_of::<u64>());
     let position = random.usize(..header.len());

@@ -1,5 +1,5 @@
-//! The format of a backup. It begins with the bytes `RAFT#BAK`, followed by the [records](record) listed below. The
-//! checksum of each record is the seed for the checksum of the next one.
+//! The format of a backup. It begins with the bytes `RAFT#BAK`, followed by the [records](record)
+//! listed below. The checksum of each record is the seed for the checksum of the next one.
 //!
 //! 1. The version of the format.
 //! 2. The [`Manifest`].
@@ -25,15 +25,16 @@ const MAGIC: &[u8] = b"RAFT#BAK";
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The magic bytes of the formats that were used before the first release. Such a backup is rejected as format version
-/// 0.
+/// The magic bytes of the formats that were used before the first release. Such a backup is
+/// rejected as format version 0.
 const UNRELEASED_MAGICS: [&[u8]; 4] = [b"RAFTBKUP", b"RAFTBACK", b"RAFT-BAK", b"RAFT:BAK"];
 
-/// The maximum size of a record, which is larger than the largest command. The limit keeps a corrupt length field from
-/// making the reader allocate more memory than this.
+/// The maximum size of a record, which is larger than the largest command. The limit keeps a
+/// corrupt length field from making the reader allocate more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
 
-/// An iterator over log entries. It may read them from the disk as it goes, so each item can be an I/O error.
+/// An iterator over log entries. It may read them from the disk as it goes, so each item can be an
+/// I/O error.
 pub(super) trait Entries: Iterator<Item = io::Result<LogEntry>> + Debug + Send {}
 
 impl<I: Iterator<Item = io::Result<LogEntry>> + Debug + Send> Entries for I {}
@@ -99,16 +100,16 @@ impl<W: Write> Writer<W> {
     }
 }
 
-/// Reads a backup, and returns only data whose checksum is correct. The caller must read the parts in order: the blocks
-/// of the snapshot, then the entries.
+/// Reads a backup, and returns only data whose checksum is correct. The caller must read the parts
+/// in order: the blocks of the snapshot, then the entries.
 ///
 /// `verify` and `restore` both read through this type, so they apply the same checks.
 pub(crate) struct Reader<R> {
     records: Records<BufReader<R>>,
     manifest: Manifest,
     has_blocks: bool,
-    /// Buffers the first blocks of the snapshot until they contain the complete header. This is `None` once the header
-    /// has been decoded.
+    /// Buffers the first blocks of the snapshot until they contain the complete header. This is
+    /// `None` once the header has been decoded.
     beginning: Option<Vec<u8>>,
     validator: Validator,
 }
@@ -165,8 +166,8 @@ impl<R: Read> Reader<R> {
         Ok(())
     }
 
-    /// Returns the library's state before the next entry. The result is valid only after the caller has read the blocks
-    /// of the snapshot.
+    /// Returns the library's state before the next entry. The result is valid only after the caller
+    /// has read the blocks of the snapshot.
     pub(super) fn state(&self) -> &SnapshotHeader {
         self.validator.state()
     }
@@ -194,7 +195,8 @@ impl<R: Read> Reader<R> {
 /// Reads or writes a sequence of records, in which each checksum is seeded with the previous one.
 struct Records<S> {
     stream: S,
-    /// The offset in the stream at which the last record ends. `checksum` is the checksum of that record.
+    /// The offset in the stream at which the last record ends. `checksum` is the checksum of that
+    /// record.
     offset: u64,
     checksum: u64,
     buffer: Vec<u8>,

@@ -23,8 +23,8 @@ pub struct BackupInfo {
     pub cluster_id: Option<String>,
     /// The members at the last entry, in the order of their pids.
     pub members: Vec<BackupMember>,
-    /// The snapshot includes all entries up to this position. If there is no snapshot, this is the default position,
-    /// before the first entry.
+    /// The snapshot includes all entries up to this position. If there is no snapshot, this is the
+    /// default position, before the first entry.
     pub snapshot: LogPosition,
     /// The position of the last entry in the log.
     pub index: LogPosition,
@@ -36,8 +36,8 @@ pub struct BackupInfo {
     pub version: u32,
     /// The size of the backup in bytes.
     pub size: u64,
-    /// Describes the first corruption that was found in the data directory, if any. In that case, the server may have
-    /// had entries after `index` that the backup lacks.
+    /// Describes the first corruption that was found in the data directory, if any. In that case,
+    /// the server may have had entries after `index` that the backup lacks.
     pub corruption: Option<String>,
 }
 
@@ -54,8 +54,9 @@ pub struct BackupMember {
 }
 
 impl BackupInfo {
-    /// Returns whether the last entry is more than a minute ahead of the wall clock. To restore such a backup on this
-    /// machine, you must choose the [time](super::RestoreTime) at which the new cluster continues.
+    /// Returns whether the last entry is more than a minute ahead of the wall clock. To restore
+    /// such a backup on this machine, you must choose the [time](super::RestoreTime) at which the
+    /// new cluster continues.
     pub fn is_in_the_future(&self) -> bool {
         self.time > Timestamp::wall_clock().to_system_time() + MAX_TIME_AHEAD
     }

@@ -9,7 +9,8 @@ use crate::id::{LogId, MemberId};
 use crate::membership::Membership;
 use crate::timestamp::Timestamp;
 
-/// Describes a backup: the server that it comes from, its snapshot, and the state of the cluster after its last entry.
+/// Describes a backup: the server that it comes from, its snapshot, and the state of the cluster
+/// after its last entry.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
     pub pid: Option<Pid>,

@@ -1,9 +1,10 @@
-//! Restores a backup: writes its snapshot and entries unchanged, and then appends one entry that begins a new cluster.
+//! Restores a backup: writes its snapshot and entries unchanged, and then appends one entry that
+//! begins a new cluster.
 //!
-//! A restore may [drop](super::cut) the last entries of the backup. The new cluster then takes its version from the
-//! last kept entry, so that the program that ran at that point can run again. The revoked keys, the fencing tokens, the
-//! time and the term must never go back, so they continue from the end of the whole backup, including the dropped
-//! entries.
+//! A restore may [drop](super::cut) the last entries of the backup. The new cluster then takes its
+//! version from the last kept entry, so that the program that ran at that point can run again. The
+//! revoked keys, the fencing tokens, the time and the term must never go back, so they continue
+//! from the end of the whole backup, including the dropped entries.
 
 use std::io::{Read, Write};
 
@@ -23,19 +24,22 @@ use crate::timestamp::{MAX_TIME_AHEAD, Timestamp};
 /// How many bytes of entries are written at once.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// The value at which [`Entry::time`](crate::Entry::time) continues after a [restore](super::RestoreOptions::time).
+/// The value at which [`Entry::time`](crate::Entry::time) continues after a
+/// [restore](super::RestoreOptions::time).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RestoreTime {
-    /// Refuses a backup that is more than a minute in the future. Otherwise acts as [`Keep`](Self::Keep) does.
+    /// Refuses a backup that is more than a minute in the future. Otherwise acts as
+    /// [`Keep`](Self::Keep) does.
     #[default]
     Check,
     /// Continues at the wall clock. Choose this if the clocks of the old cluster were ahead.
     ///
-    /// The time of the log jumps backwards once. The times that are stored in your state do not change, so existing
-    /// leases last longer by the size of the jump. The cluster also forgets the [request
-    /// ids](crate::Replica::propose_once) whose timestamps are then in the future. If a client retries with such an id
-    /// after the time has caught up with it, the command is applied a second time.
+    /// The time of the log jumps backwards once. The times that are stored in your state do not
+    /// change, so existing leases last longer by the size of the jump. The cluster also forgets the
+    /// [request ids](crate::Replica::propose_once) whose timestamps are then in the future. If a
+    /// client retries with such an id after the time has caught up with it, the command is applied
+    /// a second time.
     Reset,
     /// Continues at the time of the backup, or at the wall clock if that is later, so that the time
     /// never goes back.
@@ -46,8 +50,9 @@ pub enum RestoreTime {
 #[derive(Debug)]
 pub(crate) struct NewCluster {
     pub id: ClusterId,
-    /// The new cluster's secret, from which it derives `Entry::seed`. The restored entries still use the old secret,
-    /// which is stored in the old cluster's membership, so replaying them gives the same seeds as before.
+    /// The new cluster's secret, from which it derives `Entry::seed`. The restored entries still
+    /// use the old secret, which is stored in the old cluster's membership, so replaying them gives
+    /// the same seeds as before.
     pub secret: Secret,
     /// The restored server, which is initially the only member of the cluster.
     pub first: Owner,
@@ -58,7 +63,8 @@ pub(crate) struct NewCluster {
     pub request_limits: RequestLimits,
 }
 
-/// A restore whose files are completely written. The directory still counts as empty until `commit` is called.
+/// A restore whose files are completely written. The directory still counts as empty until `commit`
+/// is called.
 #[derive(Debug)]
 pub(crate) struct Prepared<F: Files> {
     import: Import<F>,
@@ -106,8 +112,9 @@ impl NewCluster {
         Ok(())
     }
 
-    /// Writes the kept entries of the backup to the log, followed by the first entry of the new cluster. For
-    /// `Extent::Before`, returns how many applied commands were dropped. For the other extents, returns 0.
+    /// Writes the kept entries of the backup to the log, followed by the first entry of the new
+    /// cluster. For `Extent::Before`, returns how many applied commands were dropped. For the other
+    /// extents, returns 0.
     fn write_log(
         &self,
         backup: &mut Reader<impl Read>,
@@ -157,8 +164,8 @@ impl NewCluster {
         Ok(dropped_commands)
     }
 
-    /// Builds the first membership of the new cluster. `end` must be the state after the last entry of the backup, even
-    /// if the restore drops that entry.
+    /// Builds the first membership of the new cluster. `end` must be the state after the last entry
+    /// of the backup, even if the restore drops that entry.
     fn first_membership(&self, end: &SnapshotHeader, cut: Cut) -> Membership {
         let first = Member { pid: self.first.pid, suffrage: Suffrage::Voter };
         let mut membership = Membership {
@@ -175,12 +182,13 @@ impl NewCluster {
         membership
     }
 
-    /// Chooses the `Entry::index` at which the new cluster starts: the current time in nanoseconds since 1970, or the
-    /// index after the end of the backup if that is greater.
+    /// Chooses the `Entry::index` at which the new cluster starts: the current time in nanoseconds
+    /// since 1970, or the index after the end of the backup if that is greater.
     ///
-    /// No cluster appends an entry every nanosecond, so the result is above every index that an earlier cluster has
-    /// reached. This uses the wall clock rather than the time of the log. The log's time may be ahead of the clock, and
-    /// every restore of the same backup would then start at the same index.
+    /// No cluster appends an entry every nanosecond, so the result is above every index that an
+    /// earlier cluster has reached. This uses the wall clock rather than the time of the log. The
+    /// log's time may be ahead of the clock, and every restore of the same backup would then start
+    /// at the same index.
     fn origin(&self, end: &SnapshotHeader, cut: Cut) -> Origin {
         let nanoseconds = self.wall_clock.0.saturating_mul(1_000).min(Origin::MAX_OFFSET);
         let first_entry_index = nanoseconds.max(end.entry_index(end.last.index.next()));

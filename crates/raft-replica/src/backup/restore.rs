@@ -48,23 +48,28 @@ impl RestoreOptions {
         Self::default()
     }
 
-    /// Chooses the time at which the log of the new cluster continues: that of the backup, or that of the wall clock.
+    /// Chooses the time at which the log of the new cluster continues: that of the backup, or that
+    /// of the wall clock.
     pub fn time(mut self, time: RestoreTime) -> Self {
         self.time = time;
         self
     }
 
-    /// Drops the entry with this [`Entry::index`](crate::Entry::index), and all later ones. The entry must be in the
-    /// backup, after its snapshot. This replaces an earlier call of [`without_state`](Self::without_state).
+    /// Drops the entry with this [`Entry::index`](crate::Entry::index), and all later ones. The
+    /// entry must be in the backup, after its snapshot. This replaces an earlier call of
+    /// [`without_state`](Self::without_state).
     ///
-    /// **Clients may already have received responses to the dropped commands**, unless no server has ever applied this
-    /// entry. Deadlines that fired from this entry on run again, and their [events](crate::Feed) get new ids.
+    /// **Clients may already have received responses to the dropped commands**, unless no server
+    /// has ever applied this entry. Deadlines that fired from this entry on run again, and their
+    /// [events](crate::Feed) get new ids.
     ///
-    /// The version of the cluster returns to its value before the entry, so an older program may run again. Revoked
-    /// keys, fencing tokens and the time still continue from the end of the backup.
+    /// The version of the cluster returns to its value before the entry, so an older program may
+    /// run again. Revoked keys, fencing tokens and the time still continue from the end of the
+    /// backup.
     ///
-    /// A client that repeats a dropped command with its request id gets [`Expired`](crate::ProposeError::Expired). The same
-    /// holds for each older id that the new cluster does not know. A client can still send the same command with a new id.
+    /// A client that repeats a dropped command with its request id gets
+    /// [`Expired`](crate::ProposeError::Expired). The same holds for each older id that the new
+    /// cluster does not know. A client can still send the same command with a new id.
     pub fn before(mut self, index: u64) -> Self {
         self.extent = Extent::Before(index);
         self
@@ -74,21 +79,24 @@ impl RestoreOptions {
     /// load the old state: restore without the state, and then propose the old data as commands.
     /// This replaces an earlier call of [`before`](Self::before).
     ///
-    /// Unlike a cluster that bootstraps, the new one continues `Entry::index` and `Entry::time` from the end of the backup,
-    /// so it repeats no id or fencing token of the copied state. It keeps the version and the revoked keys, and answers the
-    /// request ids of the old cluster with [`Expired`](crate::ProposeError::Expired) instead of applying their commands again.
+    /// Unlike a cluster that bootstraps, the new one continues `Entry::index` and `Entry::time`
+    /// from the end of the backup, so it repeats no id or fencing token of the copied state. It
+    /// keeps the version and the revoked keys, and answers the request ids of the old cluster with
+    /// [`Expired`](crate::ProposeError::Expired) instead of applying their commands again.
     pub fn without_state(mut self) -> Self {
         self.extent = Extent::NoState;
         self
     }
 
-    /// Verifies a backup, and writes its content into an empty or missing directory for server `pid`. The directory still
-    /// counts as empty until you [commit](PreparedRestore::commit) the result.
+    /// Verifies a backup, and writes its content into an empty or missing directory for server
+    /// `pid`. The directory still counts as empty until you [commit](PreparedRestore::commit) the
+    /// result.
     ///
     /// # Errors
     ///
-    /// As for [`restore`](super::restore). A backup that lacks the entry of [`before`](Self::before) gives
-    /// [`InSnapshot`](BackupError::InSnapshot) or [`NoSuchEntry`](BackupError::NoSuchEntry).
+    /// As for [`restore`](super::restore). A backup that lacks the entry of
+    /// [`before`](Self::before) gives [`InSnapshot`](BackupError::InSnapshot) or
+    /// [`NoSuchEntry`](BackupError::NoSuchEntry).
     pub fn prepare(
         self,
         from: impl Read,
@@ -119,19 +127,20 @@ impl RestoreOptions {
     }
 }
 
-/// A restore that has written its files, and takes effect when you [commit](Self::commit) it. Dropping it removes
-/// everything that it wrote.
+/// A restore that has written its files, and takes effect when you [commit](Self::commit) it.
+/// Dropping it removes everything that it wrote.
 #[derive(Debug)]
 #[must_use = "the directory counts as empty until `commit`"]
 pub struct PreparedRestore {
-    /// This field must be declared before `created`. Fields are dropped in order, and the files must be removed before
-    /// the directories that contain them.
+    /// This field must be declared before `created`. Fields are dropped in order, and the files
+    /// must be removed before the directories that contain them.
     prepared: Prepared<Directory>,
     created: CreatedDirectories,
 }
 
 impl PreparedRestore {
-    /// Returns how many [applied](super::CommandOutcome::Applied) commands [`before`](RestoreOptions::before) drops.
+    /// Returns how many [applied](super::CommandOutcome::Applied) commands
+    /// [`before`](RestoreOptions::before) drops.
     pub fn dropped_commands(&self) -> u64 {
         self.prepared.dropped_commands
     }
@@ -148,7 +157,8 @@ impl PreparedRestore {
     }
 }
 
-/// The directories that a restore creates, innermost first. Dropping this value removes them, unless `keep` was called.
+/// The directories that a restore creates, innermost first. Dropping this value removes them,
+/// unless `keep` was called.
 #[derive(Debug)]
 struct CreatedDirectories(Vec<PathBuf>);
 

@@ -15,8 +15,8 @@ use crate::id::{Index, MemberId};
 use crate::machine::{SnapshotHeader, StoredSnapshot};
 use crate::storage::{self, Files, History, Inspection, Recovered, SnapshotStore, Standing};
 
-/// Consecutive committed entries that were copied from the log of a running server. The copy is cheap, because the
-/// entries share their command bytes with the log.
+/// Consecutive committed entries that were copied from the log of a running server. The copy is
+/// cheap, because the entries share their command bytes with the log.
 #[derive(Debug)]
 pub(crate) struct LogExcerpt {
     member: MemberId,
@@ -27,7 +27,8 @@ pub(crate) struct LogExcerpt {
 }
 
 impl LogExcerpt {
-    /// Copies up to `limit` committed entries, starting after the greater of the indexes `snapshot` and `after`.
+    /// Copies up to `limit` committed entries, starting after the greater of the indexes `snapshot`
+    /// and `after`.
     pub(crate) fn new(raft: &Raft, snapshot: Index, after: Index, limit: usize) -> Self {
         let entries = raft.log().entries_from(snapshot.max(after) + 1).take(limit);
         let committed = entries.take_while(|entry| entry.id.index <= raft.commit());
@@ -52,11 +53,11 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    /// Collects the committed data of a running server. The closure `excerpt` must fetch the entries after the given
-    /// index from the server, or return `None` if the server has stopped.
+    /// Collects the committed data of a running server. The closure `excerpt` must fetch the
+    /// entries after the given index from the server, or return `None` if the server has stopped.
     ///
-    /// The snapshot is opened after the entries have been fetched. If the server compacts its log between two fetches,
-    /// the snapshot therefore covers the entries that were missed.
+    /// The snapshot is opened after the entries have been fetched. If the server compacts its log
+    /// between two fetches, the snapshot therefore covers the entries that were missed.
     pub(crate) fn running(
         pid: Pid,
         snapshots: &SnapshotStore<impl Files>,
@@ -111,8 +112,8 @@ impl Source {
         Ok(Self { pid, member, snapshot, entries: Box::new(entries), end, corruption, standing })
     }
 
-    /// Fails if the data belongs to a server that is no longer a member. Such data may be stale, because the cluster
-    /// may have continued without that server.
+    /// Fails if the data belongs to a server that is no longer a member. Such data may be stale,
+    /// because the cluster may have continued without that server.
     pub(crate) fn require_member(self) -> Result<Self, BackupError> {
         let is_listed = self.end.membership.members.contains_key(&self.member);
         let reason = match self.standing {
@@ -124,7 +125,8 @@ impl Source {
         Err(BackupError::Stale(reason.to_owned()))
     }
 
-    /// Fails if there is neither a snapshot nor an entry, because restoring such a backup would give an empty state.
+    /// Fails if there is neither a snapshot nor an entry, because restoring such a backup would
+    /// give an empty state.
     pub(crate) fn require_data(self) -> Result<Self, BackupError> {
         if self.snapshot.is_some() || self.end.last.index > Index::ZERO {
             return Ok(self);
@@ -143,8 +145,8 @@ impl Source {
         format::write(manifest, Some(content), self.entries, to)
     }
 
-    /// Writes a backup that [continues](base) the earlier backup `base`. `directory` must be the data directory from
-    /// which this source was collected.
+    /// Writes a backup that [continues](base) the earlier backup `base`. `directory` must be the
+    /// data directory from which this source was collected.
     pub(crate) fn write_with_base(
         self,
         base: impl Read,

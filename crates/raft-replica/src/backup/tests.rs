@@ -1,4 +1,5 @@
-//! Real servers and restores take their secrets from the operating system, which the simulation replaces.
+//! Real servers and restores take their secrets from the operating system, which the simulation
+//! replaces.
 
 use std::path::Path;
 

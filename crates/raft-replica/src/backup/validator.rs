@@ -1,5 +1,5 @@
-//! Checks that a server can start from the content of a backup. Correct checksums are not enough for that, because they
-//! show only that the content has not changed since it was written.
+//! Checks that a server can start from the content of a backup. Correct checksums are not enough
+//! for that, because they show only that the content has not changed since it was written.
 
 use std::ops::RangeInclusive;
 
@@ -12,12 +12,13 @@ use crate::machine::item::Item;
 use crate::membership::Origin;
 use crate::timestamp::Timestamp;
 
-/// The greatest term that a backup may contain. A server that joins the restored cluster starts at term 0, and raises
-/// its term by at most 2³² per message. With this limit, it catches up within about 256 messages.
+/// The greatest term that a backup may contain. A server that joins the restored cluster starts at
+/// term 0, and raises its term by at most 2³² per message. With this limit, it catches up within
+/// about 256 messages.
 const MAX_TERM: Term = Term(1 << 40);
 
-/// The greatest index that a backup may contain. This is half of the greatest index that the consensus module accepts,
-/// so the restored cluster has plenty of indexes left.
+/// The greatest index that a backup may contain. This is half of the greatest index that the
+/// consensus module accepts, so the restored cluster has plenty of indexes left.
 const MAX_INDEX: Index = Index(1 << 61);
 
 /// The end of the year 9999. Later times cannot be written in RFC 3339.
@@ -36,15 +37,16 @@ pub(super) struct CheckedEntry {
     pub entry: LogEntry,
     /// The values of `Entry::index` that the entry covers. A batch has one index for each command.
     pub indexes: RangeInclusive<u64>,
-    /// Whether a server would apply the entry. This is false, for example, for a duplicate batch or one that is out of
-    /// order.
+    /// Whether a server would apply the entry. This is false, for example, for a duplicate batch or
+    /// one that is out of order.
     pub takes_effect: bool,
     /// The version of the cluster after the entry.
     pub version: u32,
 }
 
 impl CheckedEntry {
-    /// Returns the items of a command batch, one for each index. For any other kind of entry, the iterator is empty.
+    /// Returns the items of a command batch, one for each index. For any other kind of entry, the
+    /// iterator is empty.
     pub(super) fn items(&self) -> impl Iterator<Item = Item<'_>> {
         let batch = match &self.entry.payload {
             Payload::Command(command) => Some(command.body.commands()),
@@ -55,8 +57,8 @@ impl CheckedEntry {
 }
 
 impl Validator {
-    /// Decodes and checks a snapshot's header, and returns a validator for the entries after that snapshot. `content`
-    /// is the beginning of the snapshot, and must include the whole header.
+    /// Decodes and checks a snapshot's header, and returns a validator for the entries after that
+    /// snapshot. `content` is the beginning of the snapshot, and must include the whole header.
     pub(super) fn after_snapshot(
         mut content: &[u8],
         manifest: &Manifest,
@@ -72,8 +74,8 @@ impl Validator {
         Ok(validator)
     }
 
-    /// Returns a validator that continues from `state`. The state is not checked, so it must come from another
-    /// validator.
+    /// Returns a validator that continues from `state`. The state is not checked, so it must come
+    /// from another validator.
     pub(super) fn after(state: SnapshotHeader) -> Self {
         Self { state }
     }
@@ -83,8 +85,8 @@ impl Validator {
         &self.state
     }
 
-    /// Checks the next entry, and applies it to the state. An entry may have an earlier time than the entry before it,
-    /// because a restore can reset the time.
+    /// Checks the next entry, and applies it to the state. An entry may have an earlier time than
+    /// the entry before it, because a restore can reset the time.
     pub(super) fn check_entry(&mut self, entry: LogEntry) -> Result<CheckedEntry, BackupError> {
         let previous = self.state.last;
         let index = previous.index + entry.payload.width();
@@ -103,8 +105,8 @@ impl Validator {
         Ok(CheckedEntry { entry, indexes, takes_effect, version })
     }
 
-    /// Checks that the manifest matches the state after the last entry. This matters because a restore relies on the
-    /// manifest when it creates the new cluster.
+    /// Checks that the manifest matches the state after the last entry. This matters because a
+    /// restore relies on the manifest when it creates the new cluster.
     pub(super) fn check_end(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let state = &self.state;
         require(state.last.index > Index::ZERO, "it has no entry")?;

@@ -1,11 +1,12 @@
-//! Tracks the committed entries on their way to the state machine, and the reads that wait for them.
+//! Tracks the committed entries on their way to the state machine, and the reads that wait for
+//! them.
 //!
-//! - `dispatched` is the last entry that was passed to the state machine, and `applied` is the last entry that the
-//!   state machine has finished. `applied <= dispatched <= commit` always holds, and none of the three ever decreases.
-//!   This is because the state machine runs its jobs in order, and because the engine installs a snapshot only if the
-//!   snapshot is ahead of the commit index.
-//! - The log contains all entries after `dispatched`. Compaction drops only entries that a snapshot includes, and this
-//!   server's snapshots include only entries that were dispatched.
+//! - `dispatched` is the last entry that was passed to the state machine, and `applied` is the last
+//!   entry that the state machine has finished. `applied <= dispatched <= commit` always holds, and
+//!   none of the three ever decreases. This is because the state machine runs its jobs in order,
+//!   and because the engine installs a snapshot only if the snapshot is ahead of the commit index.
+//! - The log contains all entries after `dispatched`. Compaction drops only entries that a snapshot
+//!   includes, and this server's snapshots include only entries that were dispatched.
 
 use std::collections::VecDeque;
 
@@ -21,17 +22,18 @@ pub(super) struct ApplyQueue {
     /// The table of sessions, as it stands after all entries up to `dispatched`.
     sessions: Sessions,
     applied: Index,
-    /// The index of the last command that the state machine completed. It advances during a job of many commands,
-    /// whereas `applied` advances only when the whole job is done.
+    /// The index of the last command that the state machine completed. It advances during a job of
+    /// many commands, whereas `applied` advances only when the whole job is done.
     progress: Index,
     /// The last entry of the last snapshot that was passed to the state machine.
     snapshot: Index,
-    /// The linearizable reads that Raft has confirmed, and that wait until the state machine has applied their read
-    /// index.
+    /// The linearizable reads that Raft has confirmed, and that wait until the state machine has
+    /// applied their read index.
     reads: VecDeque<ConfirmedRead>,
-    /// Limits the length of `reads`, which holds at most this many reads plus one. When the queue is full, a new read
-    /// replaces the last one in the queue. The replaced read is not lost, because running a read also releases all
-    /// reads with lower numbers. It merely has to wait until the new read's index is applied.
+    /// Limits the length of `reads`, which holds at most this many reads plus one. When the queue
+    /// is full, a new read replaces the last one in the queue. The replaced read is not lost,
+    /// because running a read also releases all reads with lower numbers. It merely has to wait
+    /// until the new read's index is applied.
     max_reads: usize,
     ready_reads: ReadNumber,
 }
@@ -63,7 +65,8 @@ impl ApplyQueue {
     }
 
     pub(super) fn handle_applied(&mut self, index: Index) {
-        // `applied` decides when a linearizable read may run, so a wrong value could cause a stale read.
+        // `applied` decides when a linearizable read may run, so a wrong value could cause a stale
+        // read.
         assert!(index >= self.applied, "the state machine went back to entry {index}");
         assert!(index <= self.dispatched, "the state machine never received entry {index}");
         self.applied = index;
@@ -74,8 +77,8 @@ impl ApplyQueue {
         self.progress = index;
     }
 
-    /// Advances `dispatched` to the last entry of a snapshot, and adopts the snapshot's sessions. The caller must also
-    /// pass the snapshot to the state machine.
+    /// Advances `dispatched` to the last entry of a snapshot, and adopts the snapshot's sessions.
+    /// The caller must also pass the snapshot to the state machine.
     pub(super) fn handle_snapshot(&mut self, snapshot: &StoredSnapshot) {
         self.snapshot = snapshot.id.last.index;
         assert!(self.snapshot >= self.dispatched, "a snapshot would roll the state back");
@@ -97,8 +100,9 @@ impl ApplyQueue {
         Some(entries)
     }
 
-    /// Queues the latest read that Raft has confirmed, and returns the number of the last read that may run now. A read
-    /// may run once the state machine has applied its read index (Ongaro's thesis, §6.4).
+    /// Queues the latest read that Raft has confirmed, and returns the number of the last read that
+    /// may run now. A read may run once the state machine has applied its read index (Ongaro's
+    /// thesis, §6.4).
     pub(super) fn poll_reads(&mut self, confirmed: ConfirmedRead) -> ReadNumber {
         let known = self.reads.back().map_or(self.ready_reads, |read| read.number);
         if confirmed.number > known {

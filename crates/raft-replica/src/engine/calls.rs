@@ -1,7 +1,8 @@
-//! Tracks an operator's calls until they complete: membership changes, leadership transfers and barriers.
+//! Tracks an operator's calls until they complete: membership changes, leadership transfers and
+//! barriers.
 //!
-//! Each call gets exactly one reply, at the latest when it times out. This holds because only [`Calls::poll`] removes a
-//! call, and it returns a reply for each call that it removes.
+//! Each call gets exactly one reply, at the latest when it times out. This holds because only
+//! [`Calls::poll`] removes a call, and it returns a reply for each call that it removes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,22 +22,22 @@ use crate::membership::{Membership, Servers};
 #[derive(Clone, Debug)]
 pub(crate) enum Call {
     Reconfigure(Servers),
-    /// Sets the target (the list of servers that the cluster should have) to `servers`, like a compare-and-swap. The
-    /// call fails if the current target is neither `base` nor `servers`.
+    /// Sets the target (the list of servers that the cluster should have) to `servers`, like a
+    /// compare-and-swap. The call fails if the current target is neither `base` nor `servers`.
     ReconfigureFrom {
         base: Servers,
         servers: Servers,
         until: ReconfigureUntil,
     },
     TransferLeadership(Pid),
-    /// Waits until this server's commit index includes every command that had completed anywhere in the cluster when
-    /// the call began. Unlike a linearizable read, a barrier does not wait for the state machine to apply those
-    /// commands.
+    /// Waits until this server's commit index includes every command that had completed anywhere in
+    /// the cluster when the call began. Unlike a linearizable read, a barrier does not wait for the
+    /// state machine to apply those commands.
     Barrier,
 }
 
-/// Determines how long a request for a membership change waits before it returns. This affects only the waiting: with
-/// either value, the cluster carries out the whole change.
+/// Determines how long a request for a membership change waits before it returns. This affects only
+/// the waiting: with either value, the cluster carries out the whole change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReconfigureUntil {
     /// Return as soon as the new server list is committed. Servers may still have to join or leave.
@@ -75,20 +76,21 @@ struct OpenCall {
 
 #[derive(Debug)]
 enum Stage {
-    /// The call waits until the linearizable read with this number is confirmed. Each call begins with such a read, so
-    /// that it sees all changes that were committed before it.
+    /// The call waits until the linearizable read with this number is confirmed. Each call begins
+    /// with such a read, so that it sees all changes that were committed before it.
     Reading(ReadNumber),
-    /// The leader has confirmed the call's initial read, and has returned the index stored here. The call waits until
-    /// this server's commit index reaches that index.
+    /// The leader has confirmed the call's initial read, and has returned the index stored here.
+    /// The call waits until this server's commit index reaches that index.
     CatchingUp(Index),
-    /// This server has caught up with all changes that were committed before the call. The call has not sent its
-    /// request yet.
+    /// This server has caught up with all changes that were committed before the call. The call has
+    /// not sent its request yet.
     Ready,
-    /// The call is asking the leader to set a new target (server list). The request is based on the membership stored
-    /// here, and succeeds only if no other membership has replaced that one in the meantime.
+    /// The call is asking the leader to set a new target (server list). The request is based on the
+    /// membership stored here, and succeeds only if no other membership has replaced that one in
+    /// the meantime.
     Requested(Arc<Membership>),
-    /// The new target is committed, or the leadership transfer was requested. The call waits for the change to
-    /// complete.
+    /// The new target is committed, or the leadership transfer was requested. The call waits for
+    /// the change to complete.
     Accepted,
 }
 
@@ -116,8 +118,8 @@ impl Calls {
         }
     }
 
-    /// Advances all open calls, and returns the actions that the engine must take for them: requests to make, and
-    /// replies to deliver for the calls that have completed or timed out.
+    /// Advances all open calls, and returns the actions that the engine must take for them:
+    /// requests to make, and replies to deliver for the calls that have completed or timed out.
     pub(super) fn poll(
         &mut self,
         raft: &Raft,
@@ -159,9 +161,9 @@ impl OpenCall {
         }
     }
 
-    /// Returns the member that should become the leader, if this call is a leadership transfer and has reached the
-    /// stage `Ready`. Each call attempts the transfer only once. The leader accepts no commands during a transfer, so
-    /// repeated attempts would block the cluster's writes.
+    /// Returns the member that should become the leader, if this call is a leadership transfer and
+    /// has reached the stage `Ready`. Each call attempts the transfer only once. The leader accepts
+    /// no commands during a transfer, so repeated attempts would block the cluster's writes.
     fn poll_transfer(&mut self, raft: &Raft) -> Option<MemberId> {
         let Call::TransferLeadership(to) = self.call else { return None };
         let Stage::Ready = self.stage else { return None };
@@ -187,9 +189,9 @@ impl OpenCall {
                 if target == servers && *until == ReconfigureUntil::Listed {
                     return Some(Ok(()));
                 }
-                // Compare the current target (the server list) with `base` only until this call has made its first
-                // request. If another call changes the target after that, `reconfigure` detects the change and fails
-                // this call.
+                // Compare the current target (the server list) with `base` only until this call has
+                // made its first request. If another call changes the target after that,
+                // `reconfigure` detects the change and fails this call.
                 let is_first = matches!(self.stage, Stage::Ready);
                 if is_first && target != base && target != servers {
                     return Some(Err(CallError::ListChanged));
@@ -199,10 +201,10 @@ impl OpenCall {
         }
     }
 
-    /// Advances a call that sets the target, which is the list of servers that the cluster should have. The call's
-    /// request names the current version of the membership, and the leader accepts the request only if that version is
-    /// still current. Returns the call's result once the members match the target or the call has failed, and `None`
-    /// until then.
+    /// Advances a call that sets the target, which is the list of servers that the cluster should
+    /// have. The call's request names the current version of the membership, and the leader accepts
+    /// the request only if that version is still current. Returns the call's result once the
+    /// members match the target or the call has failed, and `None` until then.
     fn reconfigure(
         &mut self,
         servers: &Servers,
@@ -220,9 +222,10 @@ impl OpenCall {
                 Some(Err(CallError::Superseded))
             }
             Stage::Accepted => Some(Err(CallError::Superseded)),
-            // Make the first request, or replace an outdated request. A request names the version of the membership
-            // that it is based on. It becomes outdated if the version increases while the target stays the same, for
-            // example because the leader has just promoted a learner as part of an earlier change.
+            // Make the first request, or replace an outdated request. A request names the version
+            // of the membership that it is based on. It becomes outdated if the version increases
+            // while the target stays the same, for example because the leader has just promoted a
+            // learner as part of an earlier change.
             _ => {
                 if let Err(refusal) = target::check(current, sessions, servers) {
                     return Some(Err(refusal));
@@ -234,8 +237,8 @@ impl OpenCall {
         }
     }
 
-    /// Returns the request for a new target (server list), if it is time to send that request. Requests can be lost, so
-    /// the call repeats its request until a new membership is committed.
+    /// Returns the request for a new target (server list), if it is time to send that request.
+    /// Requests can be lost, so the call repeats its request until a new membership is committed.
     fn poll_request(&mut self, raft: &Raft, retry_interval: Duration) -> Option<Decision> {
         let Stage::Requested(base) = &self.stage else { return None };
         let (Call::Reconfigure(servers) | Call::ReconfigureFrom { servers, .. }) = &self.call
@@ -253,19 +256,21 @@ impl OpenCall {
     }
 }
 
-/// Returns whether a membership change is complete from the point of view of this server, whose member id is `own`.
+/// Returns whether a membership change is complete from the point of view of this server, whose
+/// member id is `own`.
 fn is_complete(current: &Membership, own: MemberId) -> bool {
     let is_tidy = current.leaving.is_empty() && current.former_keys.is_empty();
-    // A change normally ends with a cleanup entry that clears `leaving` and `former_keys`. A leader that has removed
-    // itself from the cluster never receives that entry, so it must not wait for the cleanup.
+    // A change normally ends with a cleanup entry that clears `leaving` and `former_keys`. A leader
+    // that has removed itself from the cluster never receives that entry, so it must not wait for
+    // the cleanup.
     let is_removed = current.removed.contains(&own);
     current.has_reached_target() && (is_tidy || is_removed)
 }
 
 #[cfg(test)]
 impl Calls {
-    /// Checks that no call was lost or has outlived its timeout. `replies` is the number of calls that have received
-    /// their reply.
+    /// Checks that no call was lost or has outlived its timeout. `replies` is the number of calls
+    /// that have received their reply.
     pub(super) fn check_invariants(&self, replies: usize) {
         assert_eq!((replies + self.open.len()) as u64, self.last.0, "a call ended without a reply");
         for open in &self.open {

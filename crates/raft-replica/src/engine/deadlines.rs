@@ -1,5 +1,6 @@
-//! Makes an idle leader append an empty entry when the state machine's deadline is due. The state machine learns the
-//! time only from log entries, so without such an entry, `on_deadline` would not run in an idle cluster.
+//! Makes an idle leader append an empty entry when the state machine's deadline is due. The state
+//! machine learns the time only from log entries, so without such an entry, `on_deadline` would not
+//! run in an idle cluster.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ pub(super) struct Deadlines {
     heartbeat_interval: Duration,
     /// The next time at which this server's state machine wants `on_deadline` to be called, if any.
     own: Option<Deadline>,
-    /// Limits how often a leader appends an entry for a deadline, and how often a follower sends a reminder.
+    /// Limits how often a leader appends an entry for a deadline, and how often a follower sends a
+    /// reminder.
     pause: Timer,
 }
 
@@ -25,10 +27,11 @@ pub(super) struct Deadlines {
 #[must_use]
 pub(super) enum Decision {
     Wait,
-    /// Append an empty entry. Its timestamp is at or after the deadline, so each server calls `on_deadline` when it
-    /// applies the entry.
+    /// Append an empty entry. Its timestamp is at or after the deadline, so each server calls
+    /// `on_deadline` when it applies the entry.
     Append,
-    /// Send the leader a reminder that this deadline is overdue, so that the leader appends an entry for it.
+    /// Send the leader a reminder that this deadline is overdue, so that the leader appends an
+    /// entry for it.
     Remind(MemberId, Deadline),
 }
 
@@ -51,8 +54,8 @@ impl Deadlines {
         self.own.is_some_and(|deadline| deadline.time <= clock.now())
     }
 
-    /// Decides whether this server must append an entry for a deadline. The deadline comes either from a follower's
-    /// reminder, or from this server's own state machine.
+    /// Decides whether this server must append an entry for a deadline. The deadline comes either
+    /// from a follower's reminder, or from this server's own state machine.
     pub(super) fn handle_reminder(
         &mut self,
         deadline: Deadline,
@@ -69,17 +72,17 @@ impl Deadlines {
         Decision::Wait
     }
 
-    /// Decides what to do about the deadline of this server's own state machine. A leader appends an entry when the
-    /// deadline is due, and a follower reminds the leader when it is overdue.
+    /// Decides what to do about the deadline of this server's own state machine. A leader appends
+    /// an entry when the deadline is due, and a follower reminds the leader when it is overdue.
     pub(super) fn poll(&mut self, raft: &Raft, clock: &Clock) -> Decision {
         let Some(deadline) = self.own else { return Decision::Wait };
         let Some(leader) = raft.leader() else { return Decision::Wait };
         if raft.is_leader() {
             return self.handle_reminder(deadline, raft, clock);
         }
-        // Send the leader a reminder if the deadline is overdue. The leader normally learns of a deadline from its own
-        // state machine. If that state machine hangs, only a follower's reminder can make the leader append an entry
-        // for the deadline.
+        // Send the leader a reminder if the deadline is overdue. The leader normally learns of a
+        // deadline from its own state machine. If that state machine hangs, only a follower's
+        // reminder can make the leader append an entry for the deadline.
         let overdue_for = clock.now().ahead_of(deadline.time);
         if overdue_for > self.heartbeat_interval && self.pause.fire(self.heartbeat_interval) {
             return Decision::Remind(leader, deadline);
@@ -87,7 +90,8 @@ impl Deadlines {
         Decision::Wait
     }
 
-    /// Returns the time until this leader must append an entry for its deadline, or `None` if no such entry is needed.
+    /// Returns the time until this leader must append an entry for its deadline, or `None` if no
+    /// such entry is needed.
     pub(super) fn poll_timeout(&self, raft: &Raft, clock: &Clock) -> Option<Duration> {
         let deadline = self.own?;
         if !needs_entry(deadline, raft) {
@@ -99,9 +103,9 @@ impl Deadlines {
     }
 }
 
-/// Returns whether this server has to append an entry once `deadline` is due. That is the case if this server is a
-/// leader that accepts proposals, and its log does not yet contain an entry that will trigger `on_deadline` for this
-/// deadline.
+/// Returns whether this server has to append an entry once `deadline` is due. That is the case if
+/// this server is a leader that accepts proposals, and its log does not yet contain an entry that
+/// will trigger `on_deadline` for this deadline.
 fn needs_entry(deadline: Deadline, raft: &Raft) -> bool {
     let log = raft.log();
     let lacks_entry = log.last_time() < deadline.time || log.last().index == deadline.after;

@@ -1,9 +1,10 @@
 //! Finds state machines that respond differently to the same commands.
 //!
-//! Each process sends the checksums of its responses to all members. Two checksums are compared only if they cover
-//! exactly the same entries, so restarts and snapshots cause no false alarm. If two servers have different checksums,
-//! either server could be the wrong one. The leader therefore marks a process's session as diverged only if a quorum of
-//! the voters agrees on a checksum that differs from the checksum of that process.
+//! Each process sends the checksums of its responses to all members. Two checksums are compared
+//! only if they cover exactly the same entries, so restarts and snapshots cause no false alarm. If
+//! two servers have different checksums, either server could be the wrong one. The leader therefore
+//! marks a process's session as diverged only if a quorum of the voters agrees on a checksum that
+//! differs from the checksum of that process.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,16 +15,16 @@ use crate::machine::{Checksum, Checksums, Sessions};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind};
 
-/// How often a server sends its latest checksums to the other members. One checksum covers the entries of a fixed
-/// period of time, and this interval is shorter than that period.
+/// How often a server sends its latest checksums to the other members. One checksum covers the
+/// entries of a fixed period of time, and this interval is shorter than that period.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(super) struct Divergence {
     session: SessionId,
-    /// The recent checksums of each process, keyed by the process's session id. The history of the local process is
-    /// always present. The history of another process is removed after that process's session has ended, for example
-    /// because its server has restarted.
+    /// The recent checksums of each process, keyed by the process's session id. The history of the
+    /// local process is always present. The history of another process is removed after that
+    /// process's session has ended, for example because its server has restarted.
     histories: BTreeMap<SessionId, ChecksumHistory>,
     /// How many checksums each history keeps.
     kept: usize,
@@ -32,11 +33,12 @@ pub(super) struct Divergence {
 
 #[derive(Debug, Default)]
 struct ChecksumHistory {
-    /// The checksums. Each one covers a range of log entries, and is keyed by the index of the first entry in that
-    /// range.
+    /// The checksums. Each one covers a range of log entries, and is keyed by the index of the
+    /// first entry in that range.
     checksums: BTreeMap<Index, Checksum>,
-    /// The first checksum that the other process sent which differed from this server's own checksum of the same
-    /// entries. It is kept so that the status can name the entries for which the responses differed.
+    /// The first checksum that the other process sent which differed from this server's own
+    /// checksum of the same entries. It is kept so that the status can name the entries for which
+    /// the responses differed.
     difference: Option<Checksum>,
 }
 
@@ -87,11 +89,11 @@ impl Divergence {
         (!latest.is_empty()).then_some(latest)
     }
 
-    /// Returns the sessions that are outvoted: for some range of entries, a quorum of the voters agrees on one
-    /// checksum, and the session has reported a different one.
+    /// Returns the sessions that are outvoted: for some range of entries, a quorum of the voters
+    /// agrees on one checksum, and the session has reported a different one.
     ///
-    /// Only voters that run the same program version as the session are counted, because a new version may add a field
-    /// to a response, which changes the checksum.
+    /// Only voters that run the same program version as the session are counted, because a new
+    /// version may add a field to a response, which changes the checksum.
     pub(super) fn outvoted(&self, sessions: &Sessions, membership: &Membership) -> Vec<SessionId> {
         let is_outvoted = |id: SessionId, checksum: &Checksum| {
             let version = sessions.get(id).map(|session| session.version);
@@ -113,9 +115,9 @@ impl Divergence {
         outvoted
     }
 
-    /// Returns the status conditions that report divergence. If the cluster has marked this server as diverged, the
-    /// result is a single problem. Otherwise the result has one warning for each other member that is marked as
-    /// diverged, or whose checksums differ from this server's.
+    /// Returns the status conditions that report divergence. If the cluster has marked this server
+    /// as diverged, the result is a single problem. Otherwise the result has one warning for each
+    /// other member that is marked as diverged, or whose checksums differ from this server's.
     pub(super) fn conditions(
         &self,
         sessions: &Sessions,
@@ -155,8 +157,8 @@ impl Divergence {
     }
 }
 
-/// Returns a phrase such as " within the entries 10 to 20", which tells the operator where the responses differed.
-/// Returns an empty string if `checksum` is `None`.
+/// Returns a phrase such as " within the entries 10 to 20", which tells the operator where the
+/// responses differed. Returns an empty string if `checksum` is `None`.
 fn location(checksum: Option<Checksum>, membership: &Membership) -> String {
     let Some(checksum) = checksum else { return String::new() };
     let first = membership.origin.entry_index(checksum.first);
@@ -209,7 +211,8 @@ mod tests {
         sessions
     }
 
-    /// Applies the entries from `first` to `last` on member 1, one per second. The response to entry 5 is `fifth`.
+    /// Applies the entries from `first` to `last` on member 1, one per second. The response to
+    /// entry 5 is `fifth`.
     fn applied(first: u64, last: u64, fifth: &str) -> Divergence {
         let mut divergence = Divergence::new(session(1), KEPT);
         let mut checksums = Checksums::after(Index(first - 1));

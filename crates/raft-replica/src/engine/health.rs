@@ -10,13 +10,13 @@
 //! | [`availability`] | Would the cluster still work *without certain servers*? | Server 2 must not stop, because server 3 is down. |
 //! | [`conditions`] | What has *changed* in the status? | A disk works again, so the subscribers get an event. |
 //!
-//! A [`Condition`](crate::Condition) is one line in a server's status, with a severity. Problems and faults are two
-//! sources of conditions, and [`status`](super::status) collects the conditions from all parts of the engine. An
-//! inquiry gathers the statuses of all members. To decide whether a server may stop, the inquiry passes those statuses
-//! to `availability`.
+//! A [`Condition`](crate::Condition) is one line in a server's status, with a severity. Problems
+//! and faults are two sources of conditions, and [`status`](super::status) collects the conditions
+//! from all parts of the engine. An inquiry gathers the statuses of all members. To decide whether
+//! a server may stop, the inquiry passes those statuses to `availability`.
 //!
-//! Nothing here affects safety. A wrong verdict can cause a needless leader change or refuse a safe restart, but it cannot
-//! change what is committed. `docs/internals/health.md` explains the rules.
+//! Nothing here affects safety. A wrong verdict can cause a needless leader change or refuse a safe
+//! restart, but it cannot change what is committed. `docs/internals/health.md` explains the rules.
 
 mod availability;
 mod conditions;

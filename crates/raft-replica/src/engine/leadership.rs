@@ -1,25 +1,29 @@
 //! Decides when a leader hands over, and chooses its successor (Ongaro's thesis, §3.10).
 //!
-//! Each packet carries the [`Fitness`] of its sender, and a leader hands over whenever a voter is fitter than the
-//! leader. To add a new reason for a handover, make `Engine::fitness` return a lower level while that reason applies.
-//! The level must stay low after the server has become a follower. If two servers were each unfit only while leading,
-//! they would hand the leadership back and forth forever.
+//! Each packet carries the [`Fitness`] of its sender, and a leader hands over whenever a voter is
+//! fitter than the leader. To add a new reason for a handover, make `Engine::fitness` return a
+//! lower level while that reason applies. The level must stay low after the server has become a
+//! follower. If two servers were each unfit only while leading, they would hand the leadership back
+//! and forth forever.
 //!
-//! A handover can fail, for example because the successor has lost its connection to the other voters. The leader then
-//! tries all other candidates before it asks the same voter again. The leader pauses between attempts, because it
-//! cannot accept commands during an attempt.
+//! A handover can fail, for example because the successor has lost its connection to the other
+//! voters. The leader then tries all other candidates before it asks the same voter again. The
+//! leader pauses between attempts, because it cannot accept commands during an attempt.
 //!
-//! A *preferred leader* is a fit server with a higher priority than the current leader. If such a server kept crashing
-//! and restarting, it could cause a leader change after every restart. Two rules prevent that: a server announces its
-//! priority only after it has been fit for a while, and a leader doubles its pause after each attempt to hand over.
+//! A *preferred leader* is a fit server with a higher priority than the current leader. If such a
+//! server kept crashing and restarting, it could cause a leader change after every restart. Two
+//! rules prevent that: a server announces its priority only after it has been fit for a while, and
+//! a leader doubles its pause after each attempt to hand over.
 //!
-//! An unhealthy leader also doubles its pause after each attempt. It can afford to wait, because it can usually still
-//! commit the commands of the other servers. Handing over may not even help, because some problems affect whichever
-//! server leads. For example, clients may send slow queries to the leader, which block its state machine. In that case
-//! the pause grows until a query finishes within it, and the handovers stop.
+//! An unhealthy leader also doubles its pause after each attempt. It can afford to wait, because it
+//! can usually still commit the commands of the other servers. Handing over may not even help,
+//! because some problems affect whichever server leads. For example, clients may send slow queries
+//! to the leader, which block its state machine. In that case the pause grows until a query
+//! finishes within it, and the handovers stop.
 //!
-//! A log that is full because snapshots are slow is another problem that affects each new leader in turn. A lack of
-//! space therefore makes a handover urgent only if the disk is almost full or snapshots fail.
+//! A log that is full because snapshots are slow is another problem that affects each new leader in
+//! turn. A lack of space therefore makes a handover urgent only if the disk is almost full or
+//! snapshots fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,20 +34,20 @@ use super::timer::Timer;
 use crate::consensus::{Progress, Raft};
 use crate::id::{Index, MemberId};
 
-/// How many election timeouts a leader waits after a failed handover before it tries again, provided that it can still
-/// serve commands.
+/// How many election timeouts a leader waits after a failed handover before it tries again,
+/// provided that it can still serve commands.
 const RETRY_PAUSE: u32 = 10;
 
-/// For how many election timeouts a follower must be free of faults before it announces its leader priority. This keeps
-/// a server in a crash loop from attracting the leadership after each restart.
+/// For how many election timeouts a follower must be free of faults before it announces its leader
+/// priority. This keeps a server in a crash loop from attracting the leadership after each restart.
 const PROBATION: u32 = 20;
 
-/// A leader pauses before a handover that is not urgent, and doubles that pause after each attempt to hand over. This
-/// constant limits the number of doublings.
+/// A leader pauses before a handover that is not urgent, and doubles that pause after each attempt
+/// to hand over. This constant limits the number of doublings.
 const MAX_DOUBLINGS: u32 = 7;
 
-/// How long the leadership must be stable before the pause between handover attempts returns to its initial length, in
-/// election timeouts.
+/// How long the leadership must be stable before the pause between handover attempts returns to its
+/// initial length, in election timeouts.
 const STABLE: u32 = 1_200;
 
 #[derive(Debug)]
@@ -52,21 +56,21 @@ pub(super) struct Leadership {
     priority: u8,
     /// How well each member could lead, according to its last packet.
     members: BTreeMap<MemberId, Fitness>,
-    /// The voters that this leader has already asked to take over. The leader tries the other candidates first, and
-    /// clears the set once it has asked all of them.
+    /// The voters that this leader has already asked to take over. The leader tries the other
+    /// candidates first, and clears the set once it has asked all of them.
     asked: BTreeSet<MemberId>,
-    /// How long this leader has been waiting to hand over. The time counts from when the reason for a handover arose,
-    /// and starts again from zero after each failed attempt.
+    /// How long this leader has been waiting to hand over. The time counts from when the reason for
+    /// a handover arose, and starts again from zero after each failed attempt.
     waited: Duration,
-    /// For how long all of the following have been true: this server has no fault, it knows a leader (possibly itself),
-    /// and it has no reason to hand over.
+    /// For how long all of the following have been true: this server has no fault, it knows a
+    /// leader (possibly itself), and it has no reason to hand over.
     stable_for: Duration,
-    /// How many non-urgent handovers this server has attempted since the leadership was last stable. Each of them
-    /// doubles the pause before the next.
+    /// How many non-urgent handovers this server has attempted since the leadership was last
+    /// stable. Each of them doubles the pause before the next.
     patient_attempts: u32,
-    /// The two latest samples of the commit index, the older one first. A sample is taken every half election timeout.
-    /// When the leader chooses a successor, it ignores the priority of a voter whose log has not reached the older
-    /// sample.
+    /// The two latest samples of the commit index, the older one first. A sample is taken every
+    /// half election timeout. When the leader chooses a successor, it ignores the priority of a
+    /// voter whose log has not reached the older sample.
     commits: [Index; 2],
     next_sample: Timer,
 }
@@ -86,8 +90,8 @@ impl Leadership {
         }
     }
 
-    /// Returns the priority that this server announces while it is fit. A follower announces 0 until it has been fit
-    /// for `PROBATION` election timeouts.
+    /// Returns the priority that this server announces while it is fit. A follower announces 0
+    /// until it has been fit for `PROBATION` election timeouts.
     pub(super) fn priority(&self, raft: &Raft) -> u8 {
         let has_passed_probation = self.stable_for >= self.settings.election_timeouts(PROBATION);
         if raft.is_leader() || has_passed_probation { self.priority } else { 0 }
@@ -112,8 +116,8 @@ impl Leadership {
         self.members.iter().filter(|(_, fitness)| fitness.is_unhealthy()).map(|(id, _)| *id)
     }
 
-    /// Returns the voter to which this server should transfer the leadership now, or `None` if no transfer is due.
-    /// `own` and `space` are this server's fitness and its level of free space.
+    /// Returns the voter to which this server should transfer the leadership now, or `None` if no
+    /// transfer is due. `own` and `space` are this server's fitness and its level of free space.
     pub(super) fn poll(&mut self, own: Fitness, space: FreeSpace, raft: &Raft) -> Option<MemberId> {
         if self.next_sample.fire(self.settings.election_timeouts(1) / 2) {
             self.commits = [self.commits[1], raft.commit()];
@@ -130,7 +134,8 @@ impl Leadership {
             self.waited = Duration::ZERO;
             return None;
         }
-        // Do not begin a handover while another one is under way, or while this leader is about to step down.
+        // Do not begin a handover while another one is under way, or while this leader is about to
+        // step down.
         if !raft.accepts_proposals() {
             self.waited = Duration::ZERO;
             return None;
@@ -155,13 +160,13 @@ impl Leadership {
         Some(successor)
     }
 
-    /// Returns how long a leader waits before it attempts a handover that is not urgent. The pause doubles with each
-    /// attempt.
+    /// Returns how long a leader waits before it attempts a handover that is not urgent. The pause
+    /// doubles with each attempt.
     fn patient_pause(&self, own: Fitness) -> Duration {
         let first = match own {
             Fitness::Fit { .. } if self.patient_attempts == 0 => return self.urgent_pause(own),
-            // Use a shorter pause when this leader is low on space, because commands are already being delayed, or soon
-            // will be.
+            // Use a shorter pause when this leader is low on space, because commands are already
+            // being delayed, or soon will be.
             Fitness::LogFull | Fitness::LowOnSpace => self.settings.peer_timeout(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
         };
@@ -172,24 +177,27 @@ impl Leadership {
     fn urgent_pause(&self, own: Fitness) -> Duration {
         match own {
             Fitness::Stopping => Duration::ZERO,
-            // Wait long enough that a snapshot has a chance to free space in the log. No longer pause is needed: a
-            // handover attempt blocks commands, but the full log blocks them anyway.
+            // Wait long enough that a snapshot has a chance to free space in the log. No longer
+            // pause is needed: a handover attempt blocks commands, but the full log blocks them
+            // anyway.
             Fitness::LogFull => self.settings.peer_timeout(),
-            // Wait briefly before the first attempt. Whatever made this leader unfit, such as a state that outgrows the
-            // disk, often hits the other voters a moment later, and a handover would then be pointless.
+            // Wait briefly before the first attempt. Whatever made this leader unfit, such as a
+            // state that outgrows the disk, often hits the other voters a moment later, and a
+            // handover would then be pointless.
             _ if self.asked.is_empty() => 2 * self.settings.heartbeat_interval(),
             _ => self.settings.election_timeouts(RETRY_PAUSE),
         }
     }
 
-    /// Returns the best successor among the voters that are fitter than this leader. A voter that has not been asked
-    /// yet is preferred over one that has. Ties are broken by fitness, and then by the length of the voter's log.
+    /// Returns the best successor among the voters that are fitter than this leader. A voter that
+    /// has not been asked yet is preferred over one that has. Ties are broken by fitness, and then
+    /// by the length of the voter's log.
     fn best_candidate(&self, own: Fitness, raft: &Raft) -> Option<MemberId> {
         let candidates = raft.progress().filter_map(|(id, progress)| {
             let mut fitness = *self.members.get(&id)?;
-            // Ignore the priority of a voter that is lagging, meaning that it still lacks entries which were committed
-            // half an election timeout ago or earlier. A handover to that voter would block commands until the voter
-            // has caught up.
+            // Ignore the priority of a voter that is lagging, meaning that it still lacks entries
+            // which were committed half an election timeout ago or earlier. A handover to that
+            // voter would block commands until the voter has caught up.
             if progress.matched() < self.commits[0] {
                 fitness = fitness.min(Fitness::Fit { priority: 0 });
             }
@@ -200,11 +208,13 @@ impl Leadership {
         candidates.max().map(|(.., id)| id)
     }
 
-    /// Returns whether a follower is a voter that responds, and that can catch up from the log in memory.
+    /// Returns whether a follower is a voter that responds, and that can catch up from the log in
+    /// memory.
     fn is_in_reach(&self, id: MemberId, progress: &Progress, raft: &Raft) -> bool {
         let responds = progress.since_last_contact() < self.settings.election_timeouts(1);
-        // The follower can catch up from memory if its log reaches the start of the leader's in-memory log. A `matched`
-        // of 0 never qualifies, because that is also the value for a follower that has not responded in this term.
+        // The follower can catch up from memory if its log reaches the start of the leader's
+        // in-memory log. A `matched` of 0 never qualifies, because that is also the value for a
+        // follower that has not responded in this term.
         let is_close = progress.matched() >= raft.log().start().index.max(Index(1));
         raft.log().membership().is_voter(id) && responds && is_close && !progress.has_lost_entries()
     }
@@ -212,8 +222,8 @@ impl Leadership {
 
 #[cfg(test)]
 impl Leadership {
-    /// Checks that a server which is not the leader has forgotten its handover attempts, so that it starts afresh when
-    /// it leads again.
+    /// Checks that a server which is not the leader has forgotten its handover attempts, so that it
+    /// starts afresh when it leads again.
     pub(super) fn check_invariants_of_follower(&self) {
         assert!(self.asked.is_empty(), "the attempts of an earlier term remain");
         assert_eq!(self.waited, Duration::ZERO, "a follower waits to hand over");
@@ -259,7 +269,8 @@ mod tests {
             Self { raft, leadership, shortage: FreeSpace::Exhausted }
         }
 
-        /// Lets election timeouts pass after a failed attempt. Returns the member that the leader then asks.
+        /// Lets election timeouts pass after a failed attempt. Returns the member that the leader
+        /// then asks.
         fn asks_after(&mut self, timeouts: u32, own: Fitness) -> Option<u64> {
             self.leadership.waited = election_timeouts(timeouts);
             let lacks_space = matches!(own, LogFull | LowOnSpace | Unhealthy { has_space: false });

@@ -1,7 +1,8 @@
 //! Decides when and how a server stops.
 //!
-//! A server moves through the states of [`Lifecycle`] in one direction only. Once it is retiring or stopped, the engine
-//! ignores incoming packets and no longer polls its parts, so it sends no packets and begins no jobs.
+//! A server moves through the states of [`Lifecycle`] in one direction only. Once it is retiring or
+//! stopped, the engine ignores incoming packets and no longer polls its parts, so it sends no
+//! packets and begins no jobs.
 
 use std::time::Duration;
 
@@ -34,18 +35,21 @@ pub(crate) enum Stop {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lifecycle {
     Running,
-    /// The server is shutting down, and first waits until it has transferred the leadership or the timer expires.
+    /// The server is shutting down, and first waits until it has transferred the leadership or the
+    /// timer expires.
     Transferring(Timer),
-    /// The server was evicted from the cluster, and no longer takes part in it. Before stopping, the server waits for
-    /// the log thread to mark the data directory as retired, so that the next process starts as a new member.
+    /// The server was evicted from the cluster, and no longer takes part in it. Before stopping,
+    /// the server waits for the log thread to mark the data directory as retired, so that the next
+    /// process starts as a new member.
     Retiring(Eviction, Timer),
     Stopped(Stop),
 }
 
 impl Lifecycle {
-    /// Returns the state in which a server starts. This is normally `Running`. It is `Stopped` if the program is older
-    /// than the cluster's version, or if the cluster uses keys and this process has none. `sessions` must be the
-    /// session table as it was before the first entry of `log`.
+    /// Returns the state in which a server starts. This is normally `Running`. It is `Stopped` if
+    /// the program is older than the cluster's version, or if the cluster uses keys and this
+    /// process has none. `sessions` must be the session table as it was before the first entry of
+    /// `log`.
     pub(super) fn start(setup: &Setup, log: &Log, sessions: Sessions) -> Self {
         let cluster = committed_version(log, sessions);
         let has_keys = log.membership().addresses().any(|(_, address)| !address.keys.is_empty());
@@ -80,15 +84,16 @@ impl Lifecycle {
     }
 }
 
-/// Returns the highest cluster version that is known to be committed, judging only by the contents of the log. A
-/// starting server uses this to check whether its program is too old, at a time when it does not know the commit index
-/// yet.
+/// Returns the highest cluster version that is known to be committed, judging only by the contents
+/// of the log. A starting server uses this to check whether its program is too old, at a time when
+/// it does not know the commit index yet.
 ///
-/// The version is raised by a command in the log. While that command is uncommitted, a later leader may still replace
-/// it, so it must not keep an old program from starting. The command is certainly committed if a later entry says that
-/// the proposer has received the response, because only committed commands get responses. If the log has no such entry,
-/// the old program is allowed to start. Should the command turn out to be committed, the applier stops the server
-/// before applying it.
+/// The version is raised by a command in the log. While that command is uncommitted, a later leader
+/// may still replace it, so it must not keep an old program from starting. The command is certainly
+/// committed if a later entry says that the proposer has received the response, because only
+/// committed commands get responses. If the log has no such entry, the old program is allowed to
+/// start. Should the command turn out to be committed, the applier stops the server before applying
+/// it.
 fn committed_version(log: &Log, mut sessions: Sessions) -> u32 {
     let mut committed = sessions.version().max(log.membership().first_program_version);
     let mut last_rise: Option<&Command> = None;

@@ -38,12 +38,13 @@ use crate::membership::{Membership, listed_voters};
 use crate::secret::Secret;
 use crate::status::{Condition, ConditionKind, list};
 
-/// How long a challenge stays valid, in election timeouts. A challenge is a random number that a joining server must
-/// echo, to prove that its request is not a delayed packet.
+/// How long a challenge stays valid, in election timeouts. A challenge is a random number that a
+/// joining server must echo, to prove that its request is not a delayed packet.
 const CHALLENGE_LIFETIME: u32 = 8;
 
-/// Coordinates bootstrapping, joining, membership changes and peer addresses. The submodules make the decisions, and
-/// this type turns them into packets, log entries and jobs for the worker threads.
+/// Coordinates bootstrapping, joining, membership changes and peer addresses. The submodules make
+/// the decisions, and this type turns them into packets, log entries and jobs for the worker
+/// threads.
 #[derive(Debug)]
 pub(super) struct Members {
     settings: Settings,
@@ -56,11 +57,12 @@ pub(super) struct Members {
     applicants: Applicants,
     reconfigurer: Reconfigurer,
     roll_call: RollCall,
-    /// The committed membership as of the last call of `handle_committed`, which compares it with the current one to
-    /// detect changes.
+    /// The committed membership as of the last call of `handle_committed`, which compares it with
+    /// the current one to detect changes.
     committed: Arc<Membership>,
-    /// Starts when the removal of a member is committed. The transport stays connected to the removed server until this
-    /// timer expires, which gives that server time to learn of its removal.
+    /// Starts when the removal of a member is committed. The transport stays connected to the
+    /// removed server until this timer expires, which gives that server time to learn of its
+    /// removal.
     departure: Timer,
     /// Limits how often the leader sends `Evict` to members that have lost entries.
     eviction: Timer,
@@ -88,8 +90,8 @@ impl Members {
         &self.addresses
     }
 
-    /// Returns the problem that keeps this server from forming one cluster with the other listed servers, if there is
-    /// one.
+    /// Returns the problem that keeps this server from forming one cluster with the other listed
+    /// servers, if there is one.
     pub(super) fn problem(&self, raft: &Raft) -> Option<Condition> {
         let foreign = self.roll_call.foreign(raft.log().membership());
         if !foreign.is_empty() {
@@ -103,8 +105,9 @@ impl Members {
         self.joining.problem()
     }
 
-    /// Returns notices about an unfinished membership change, about listed voters that cannot vote yet, and about
-    /// differences between this server's configuration file and the cluster's server list.
+    /// Returns notices about an unfinished membership change, about listed voters that cannot vote
+    /// yet, and about differences between this server's configuration file and the cluster's server
+    /// list.
     pub(super) fn notices(
         &self,
         availability: &Availability,
@@ -136,20 +139,23 @@ impl Members {
         notices
     }
 
-    /// Returns whether this leader may soon take a step of a membership change. `can_stop` refuses to let a server stop
-    /// during that time, because the step could make the quorum depend on the stopped server.
+    /// Returns whether this leader may soon take a step of a membership change. `can_stop` refuses
+    /// to let a server stop during that time, because the step could make the quorum depend on the
+    /// stopped server.
     ///
-    /// A change can be stuck, for example because a new server never starts. The result is normally `false` for a stuck
-    /// change, so that the change does not block rolling restarts forever. However, the result stays `true` if the
-    /// cluster has a single voter, or if its new server list has fewer than three voters. Such a change passes through
-    /// a membership that needs every voter for its quorum, so no voter could be restarted safely anyway.
+    /// A change can be stuck, for example because a new server never starts. The result is normally
+    /// `false` for a stuck change, so that the change does not block rolling restarts forever.
+    /// However, the result stays `true` if the cluster has a single voter, or if its new server
+    /// list has fewer than three voters. Such a change passes through a membership that needs every
+    /// voter for its quorum, so no voter could be restarted safely anyway.
     pub(super) fn are_changing(&self, raft: &Raft) -> bool {
         let current = raft.log().membership();
         let needs_all = current.voters().count() == 1 || listed_voters(&current.target).count() < 3;
         !current.has_reached_target() && (needs_all || !self.reconfigurer.is_stuck(raft))
     }
 
-    /// Returns what the membership change is waiting for, or `None` if it is not waiting for anything.
+    /// Returns what the membership change is waiting for, or `None` if it is not waiting for
+    /// anything.
     fn waiting(
         &self,
         availability: &Availability,
@@ -187,8 +193,9 @@ impl Members {
         }
     }
 
-    /// Handles the sender of a packet that the router did not admit. If that sender belongs to another cluster, the roll
-    /// call must know, because any packet proves as well as a response does that the other cluster exists.
+    /// Handles the sender of a packet that the router did not admit. If that sender belongs to
+    /// another cluster, the roll call must know, because any packet proves as well as a response
+    /// does that the other cluster exists.
     pub(super) fn handle_unadmitted(&mut self, from: Pid, cluster: Option<ClusterId>, raft: &Raft) {
         let own = raft.log().membership();
         if cluster.is_some_and(|cluster| cluster != own.cluster) {
@@ -233,9 +240,9 @@ impl Members {
         }
     }
 
-    /// Handles the response to this server's join request. If the response is a challenge (a random number that this
-    /// server must echo), returns a new request that echoes it. `cluster` is the cluster that the responding server
-    /// belongs to, if any.
+    /// Handles the response to this server's join request. If the response is a challenge (a random
+    /// number that this server must echo), returns a new request that echoes it. `cluster` is the
+    /// cluster that the responding server belongs to, if any.
     pub(super) fn handle_join_response(
         &mut self,
         from: PeerIdentity,
@@ -244,16 +251,17 @@ impl Members {
         raft: &Raft,
     ) -> Option<JoinRequest> {
         self.roll_call.handle_answer(from.pid, cluster, raft.log().membership());
-        // Ignore a `ForeignCluster` rejection while this server has a leader, because its own cluster evidently works.
-        // Otherwise one stray server from another cluster could make every member report a problem.
+        // Ignore a `ForeignCluster` rejection while this server has a leader, because its own
+        // cluster evidently works. Otherwise one stray server from another cluster could make every
+        // member report a problem.
         if response == JoinResponse::ForeignCluster && raft.leader().is_some() {
             return None;
         }
         self.joining.handle_response(from.pid, response)
     }
 
-    /// Returns the first membership of a new cluster, if this server must bootstrap one now. `cluster` is the cluster
-    /// that this server already belongs to, if any.
+    /// Returns the first membership of a new cluster, if this server must bootstrap one now.
+    /// `cluster` is the cluster that this server already belongs to, if any.
     pub(super) fn poll_bootstrap(&mut self, cluster: Option<ClusterId>) -> Option<Membership> {
         self.joining.handle_cluster(cluster);
         let members = self.joining.poll_bootstrap(&self.applicants)?;
@@ -289,10 +297,11 @@ impl Members {
         if !self.roll_call.poll_question(membership) {
             return;
         }
-        // A cluster that was restored from a backup must find out whether any listed server still belongs to another
-        // cluster. A join request serves as the question. Its header names this server's cluster, so a receiver that is
-        // asking the same question also gets its answer. Send the request to the servers that are leaving as well,
-        // because one of them may be the leader.
+        // A cluster that was restored from a backup must find out whether any listed server still
+        // belongs to another cluster. A join request serves as the question. Its header names this
+        // server's cluster, so a receiver that is asking the same question also gets its answer.
+        // Send the request to the servers that are leaving as well, because one of them may be the
+        // leader.
         for (pid, _) in membership.addresses() {
             if pid != router.pid() {
                 router.send_to_pid(pid, Content::JoinRequest(self.joining.request(None)));
@@ -318,9 +327,9 @@ impl Members {
         }
     }
 
-    /// Tells each follower that has lost entries which it had acknowledged to stop at once. The leader does not wait
-    /// until the follower's removal is committed, because in the meantime the follower's vote could elect a leader that
-    /// lacks those entries.
+    /// Tells each follower that has lost entries which it had acknowledged to stop at once. The
+    /// leader does not wait until the follower's removal is committed, because in the meantime the
+    /// follower's vote could elect a leader that lacks those entries.
     fn evict_rolled_back(&mut self, raft: &Raft, router: &mut Router) {
         let lost = raft.progress().filter(|(_, peer)| peer.has_lost_entries());
         let lost: Vec<MemberId> = lost.map(|(id, _)| id).collect();
@@ -333,7 +342,8 @@ impl Members {
     }
 
     /// Returns the next entry of a membership change, if one is due. Call this only while Raft is
-    /// [able to change the membership](Raft::can_change_membership). The caller must append the returned entry at once.
+    /// [able to change the membership](Raft::can_change_membership). The caller must append the
+    /// returned entry at once.
     pub(super) fn poll_entry(
         &mut self,
         availability: &Availability,
@@ -341,9 +351,10 @@ impl Members {
         router: &Router,
         sessions: &Sessions,
     ) -> Option<Payload> {
-        // In a cluster that was restored from a backup, do not change the membership until a snapshot has replaced the
-        // log entries that came from the backup. Those entries include the old cluster's memberships. A new member that
-        // received them would adopt the old cluster's addresses and keys.
+        // In a cluster that was restored from a backup, do not change the membership until a
+        // snapshot has replaced the log entries that came from the backup. Those entries include
+        // the old cluster's memberships. A new member that received them would adopt the old
+        // cluster's addresses and keys.
         if raft.log().begins_before_origin() {
             return None;
         }
@@ -369,10 +380,10 @@ impl Members {
         }
     }
 
-    /// Returns the next membership if an update to the addresses or keys is due. There are three such updates: revoking
-    /// the keys that the last change dropped, forgetting the addresses of removed servers, and giving keys to servers
-    /// that have none yet. None of them changes the members, so the leader does not have to test the members' health
-    /// first.
+    /// Returns the next membership if an update to the addresses or keys is due. There are three
+    /// such updates: revoking the keys that the last change dropped, forgetting the addresses of
+    /// removed servers, and giving keys to servers that have none yet. None of them changes the
+    /// members, so the leader does not have to test the members' health first.
     fn next_addresses(&self, current: &Membership, router: &Router) -> Option<Membership> {
         if let Some(next) = target::with_revocations(current) {
             return Some(next);
@@ -386,7 +397,8 @@ impl Members {
         target::with_first_keys(current, self.addresses.file())
     }
 
-    /// Returns the peers that the transport should connect to, if that list has changed since the last call.
+    /// Returns the peers that the transport should connect to, if that list has changed since the
+    /// last call.
     pub(super) fn poll_peers(&mut self, raft: &Raft) -> Option<PeerChange> {
         self.addresses.handle_membership(raft.log().membership());
         if raft.is_caught_up() {
@@ -396,10 +408,10 @@ impl Members {
     }
 }
 
-/// Handles a request to change the target, which is the list of servers that the cluster should have, and returns the
-/// entry to append. Returns `None` if this server cannot change the membership now, if the request is outdated, or if
-/// the new list has no voter. The sender is not told of a refusal, because it repeats its request until it sees the
-/// membership change.
+/// Handles a request to change the target, which is the list of servers that the cluster should
+/// have, and returns the entry to append. Returns `None` if this server cannot change the
+/// membership now, if the request is outdated, or if the new list has no voter. The sender is not
+/// told of a refusal, because it repeats its request until it sees the membership change.
 pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
     let current = raft.log().membership();
     let has_voter = listed_voters(&request.servers).next().is_some();
@@ -409,8 +421,9 @@ pub(super) fn admit_target(request: SetTarget, raft: &Raft) -> Option<Payload> {
     Some(entry_of(target::with_target(current, request.servers)))
 }
 
-/// Wraps a membership in a log entry. A cluster that was restored from a backup accepts no commands while
-/// `awaits_voters` is set, and this function clears that flag once a majority of the listed voters has been promoted.
+/// Wraps a membership in a log entry. A cluster that was restored from a backup accepts no commands
+/// while `awaits_voters` is set, and this function clears that flag once a majority of the listed
+/// voters has been promoted.
 fn entry_of(mut next: Membership) -> Payload {
     if !next.lacks_listed_majority() {
         next.awaits_voters = false;

@@ -1,5 +1,5 @@
-//! Adds the header to outgoing packets, relays packets for other servers, and decides which incoming packets the engine
-//! handles.
+//! Adds the header to outgoing packets, relays packets for other servers, and decides which
+//! incoming packets the engine handles.
 
 mod routes;
 
@@ -15,18 +15,19 @@ use crate::consensus::{Body, Message, Raft};
 use crate::id::{ClusterId, Index, MemberId};
 use crate::membership::{Key, Membership};
 
-/// Handles all incoming and outgoing packets. The router filters the incoming packets, so the rest of the engine never
-/// sees one that is addressed to another member. If a packet comes from a server outside the cluster, the router lets
-/// it through only if it is a join request or a response to one.
+/// Handles all incoming and outgoing packets. The router filters the incoming packets, so the rest
+/// of the engine never sees one that is addressed to another member. If a packet comes from a
+/// server outside the cluster, the router lets it through only if it is a join request or a
+/// response to one.
 #[derive(Debug)]
 pub(super) struct Router {
     me: PeerIdentity,
-    /// The cluster that this server belongs to, according to its log. While the log is empty, this is the cluster of
-    /// the leader or candidate that has contacted the server.
+    /// The cluster that this server belongs to, according to its log. While the log is empty, this
+    /// is the cluster of the leader or candidate that has contacted the server.
     cluster: Option<ClusterId>,
-    /// Whether this server has log entries of the cluster, or has begun to receive a snapshot from the cluster. Once
-    /// this flag is set, `cluster` never changes, which keeps the data of two clusters from being mixed in one data
-    /// directory.
+    /// Whether this server has log entries of the cluster, or has begun to receive a snapshot from
+    /// the cluster. Once this flag is set, `cluster` never changes, which keeps the data of two
+    /// clusters from being mixed in one data directory.
     has_data: bool,
     clock: ClockReading,
     applied: Index,
@@ -37,8 +38,8 @@ pub(super) struct Router {
     routes: Routes,
     /// The members that this server is not directly connected to.
     unlinked: Vec<MemberId>,
-    /// For each other member, the peers to which that member has no direct connection, according to its latest packet.
-    /// A member that is connected to all of its peers has no entry.
+    /// For each other member, the peers to which that member has no direct connection, according to
+    /// its latest packet. A member that is connected to all of its peers has no entry.
     unlinked_of_others: BTreeMap<MemberId, Vec<MemberId>>,
     outgoing: Vec<(Pid, Packet)>,
 }
@@ -59,7 +60,8 @@ impl Router {
             clock: ClockReading::default(),
             applied: Index::ZERO,
             progress: Index::ZERO,
-            // Announce this server as unhealthy until the engine's first turn has determined its real state.
+            // Announce this server as unhealthy until the engine's first turn has determined its
+            // real state.
             fitness: Fitness::Unhealthy { has_space: true },
             pids: BTreeMap::from([(me.member, me.pid)]),
             routes: Routes::new(settings),
@@ -77,8 +79,8 @@ impl Router {
         self.cluster
     }
 
-    /// Forgets which cluster this server belongs to, so that it can join another one. Does nothing once the server
-    /// stores any data of the cluster.
+    /// Forgets which cluster this server belongs to, so that it can join another one. Does nothing
+    /// once the server stores any data of the cluster.
     pub(super) fn leave_if_empty(&mut self) {
         if !self.has_data {
             self.cluster = None;
@@ -109,8 +111,8 @@ impl Router {
         self.pid_of(member).is_some_and(|pid| self.reaches(pid))
     }
 
-    /// Returns the broken links between members. A pair `(a, b)` means that member `a` has no direct connection to
-    /// member `b`.
+    /// Returns the broken links between members. A pair `(a, b)` means that member `a` has no
+    /// direct connection to member `b`.
     pub(super) fn broken_links(&self) -> BTreeSet<(MemberId, MemberId)> {
         let mut links = BTreeSet::new();
         for (&member, unlinked) in
@@ -164,7 +166,8 @@ impl Router {
         self.unlinked_of_others.retain(|id, _| membership.members.contains_key(id));
     }
 
-    /// Records that the member `from` has reported having no direct connection to the members in `unlinked`.
+    /// Records that the member `from` has reported having no direct connection to the members in
+    /// `unlinked`.
     pub(super) fn handle_unlinked(&mut self, from: MemberId, unlinked: &[MemberId]) {
         let mut unlinked = unlinked.to_vec();
         unlinked.retain(|id| self.pids.contains_key(id));
@@ -176,8 +179,9 @@ impl Router {
         }
     }
 
-    /// Decides what happens to an incoming packet. Returns the packet if this member must handle it. Otherwise the
-    /// router relays it to its destination, answers it with a rejection, or drops it.
+    /// Decides what happens to an incoming packet. Returns the packet if this member must handle
+    /// it. Otherwise the router relays it to its destination, answers it with a rejection, or drops
+    /// it.
     pub(super) fn admit(&mut self, via: Neighbor, packet: Packet, raft: &Raft) -> Option<Packet> {
         let revoked = &raft.log().membership().revoked;
         if packet.from.pid == self.me.pid
@@ -209,29 +213,31 @@ impl Router {
         Some(packet)
     }
 
-    /// Returns whether the sender of a packet may talk to this server. Two kinds of rejected senders get a response: a
-    /// removed member is sent `Evict`, and a server of another cluster is sent `ForeignCluster`.
+    /// Returns whether the sender of a packet may talk to this server. Two kinds of rejected
+    /// senders get a response: a removed member is sent `Evict`, and a server of another cluster is
+    /// sent `ForeignCluster`.
     fn admits_sender(&mut self, packet: &Packet, committed: &Membership) -> bool {
         let is_removed = committed.removed.contains(&packet.from.member);
         let is_same_cluster = self.cluster.zip(packet.cluster).map(|(own, other)| own == other);
         let rejection = match (&packet.content, is_same_cluster) {
             (Content::JoinResponse(_), _) => return !is_removed,
-            // Do not answer an eviction with an eviction, or two removed members would exchange them forever.
+            // Do not answer an eviction with an eviction, or two removed members would exchange
+            // them forever.
             (Content::Evict(_), _) if is_removed => return false,
             _ if is_removed => Content::Evict(Eviction::Removed),
             (_, Some(false)) => Content::JoinResponse(JoinResponse::ForeignCluster),
             (_, Some(true)) | (Content::JoinRequest(_), None) => return true,
-            // Either this server or the sender belongs to no cluster. If this server has none, it still relays packets
-            // that are addressed to others, because it may be the only path between two voters. The destination will
-            // check the sender itself.
+            // Either this server or the sender belongs to no cluster. If this server has none, it
+            // still relays packets that are addressed to others, because it may be the only path
+            // between two voters. The destination will check the sender itself.
             (_, None) => return self.cluster.is_none() && packet.to != self.me.pid,
         };
         self.respond(packet.from, rejection);
         false
     }
 
-    /// Forwards a copy of a join request to the leader, because only the leader can add a member, and the sender's
-    /// configuration may not list the leader.
+    /// Forwards a copy of a join request to the leader, because only the leader can add a member,
+    /// and the sender's configuration may not list the leader.
     fn forward_to_leader(&mut self, via: Neighbor, packet: &Packet, raft: &Raft) {
         let Some(leader) = self.leader(raft) else { return };
         let is_direct = via.pid == packet.from.pid;
@@ -301,8 +307,9 @@ impl Router {
     fn route(&self, mut packet: Packet) -> Vec<(Pid, Packet)> {
         let hops = self.routes.next_hops(&packet);
         if hops.len() > 1 {
-            // The packet is sent to several neighbors at once. A packet is never forwarded to a server in its `relays`
-            // list, so adding all of these neighbors now keeps them from sending each other more copies.
+            // The packet is sent to several neighbors at once. A packet is never forwarded to a
+            // server in its `relays` list, so adding all of these neighbors now keeps them from
+            // sending each other more copies.
             packet.relays.extend(&hops);
         }
         let copies = std::iter::repeat_n(packet, hops.len());
@@ -310,12 +317,13 @@ impl Router {
     }
 }
 
-/// Returns whether a packet with this content proves that the sender's log lists the receiver as a member. When a
-/// server that belongs to no cluster receives such a packet, the server adopts the sender's cluster as its own.
+/// Returns whether a packet with this content proves that the sender's log lists the receiver as a
+/// member. When a server that belongs to no cluster receives such a packet, the server adopts the
+/// sender's cluster as its own.
 ///
-/// A vote request counts as proof, so that a server with an empty log can vote. This matters if the first leader of a
-/// new cluster fails before the other servers have all received the first entry. Without the votes of those servers,
-/// the cluster might never elect another leader.
+/// A vote request counts as proof, so that a server with an empty log can vote. This matters if the
+/// first leader of a new cluster fails before the other servers have all received the first entry.
+/// Without the votes of those servers, the cluster might never elect another leader.
 fn proves_membership(content: &Content) -> bool {
     use Body::{AppendEntries, Heartbeat, RequestVote};
     matches!(

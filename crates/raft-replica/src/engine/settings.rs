@@ -19,9 +19,11 @@ pub(crate) struct Setup {
     pub version: u32,
     /// The servers in the configuration file.
     pub listed: Servers,
-    /// Whether the server only joins an existing cluster, and never takes part in bootstrapping a new one.
+    /// Whether the server only joins an existing cluster, and never takes part in bootstrapping a
+    /// new one.
     pub is_join_only: bool,
-    /// This server's priority as a leader. A leader hands over to a healthy voter with a higher priority.
+    /// This server's priority as a leader. A leader hands over to a healthy voter with a higher
+    /// priority.
     pub leader_priority: u8,
     pub settings: Settings,
     /// A random seed, from which the process derives all of its random ids.
@@ -34,47 +36,53 @@ pub(crate) struct Setup {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub raft: consensus::Config,
-    /// How many bytes of entries must be committed before a server takes its next snapshot. If a quarter of the last
-    /// snapshot's size is more than this value, the server uses that quarter instead.
+    /// How many bytes of entries must be committed before a server takes its next snapshot. If a
+    /// quarter of the last snapshot's size is more than this value, the server uses that quarter
+    /// instead.
     pub snapshot_after_bytes: usize,
-    /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly behind.
+    /// How many bytes of entries stay in memory after a snapshot, for followers that are slightly
+    /// behind.
     pub trailing_bytes: usize,
-    /// How many bytes of compacted log segments stay on disk, for followers that need entries that are no longer in
-    /// memory. If the last snapshot is larger than this value, the snapshot's size is the limit instead.
+    /// How many bytes of compacted log segments stay on disk, for followers that need entries that
+    /// are no longer in memory. If the last snapshot is larger than this value, the snapshot's size
+    /// is the limit instead.
     pub history_bytes: u64,
     /// How many bytes of a snapshot travel in one packet.
     pub chunk_bytes: u64,
-    /// How many chunks of a snapshot the leader may send to a follower before it must wait for an acknowledgement.
+    /// How many chunks of a snapshot the leader may send to a follower before it must wait for an
+    /// acknowledgement.
     pub chunks_in_flight: u64,
-    /// How many received chunks a follower may queue for writing to disk. The follower drops any further chunks.
+    /// How many received chunks a follower may queue for writing to disk. The follower drops any
+    /// further chunks.
     ///
-    /// This must be at least `chunks_in_flight`. When a chunk is lost, the chunks behind it still arrive and are
-    /// queued, although they cannot be used. They could fill a smaller queue, so the follower would drop the
-    /// retransmitted chunk too. That could repeat forever.
+    /// This must be at least `chunks_in_flight`. When a chunk is lost, the chunks behind it still
+    /// arrive and are queued, although they cannot be used. They could fill a smaller queue, so the
+    /// follower would drop the retransmitted chunk too. That could repeat forever.
     pub queued_chunks: usize,
-    /// The limits for the number and the total size of the commands that are waiting for a response in one process.
-    /// When either limit is reached, new commands are refused with `Busy`.
+    /// The limits for the number and the total size of the commands that are waiting for a response
+    /// in one process. When either limit is reached, new commands are refused with `Busy`.
     pub waiting_commands: u32,
     pub waiting_bytes: usize,
-    /// How many linearizable reads can each wait for the state machine to reach their own read index. Reads beyond this
-    /// limit are merged into one group, which waits for the highest read index in the group.
+    /// How many linearizable reads can each wait for the state machine to reach their own read
+    /// index. Reads beyond this limit are merged into one group, which waits for the highest read
+    /// index in the group.
     pub confirmed_reads: usize,
-    /// How many checksums of responses a server keeps for each process. Servers compare these checksums to detect a
-    /// nondeterministic `apply`. Older ones are kept because a lagging server reports its checksum for the same entries
-    /// later.
+    /// How many checksums of responses a server keeps for each process. Servers compare these
+    /// checksums to detect a nondeterministic `apply`. Older ones are kept because a lagging server
+    /// reports its checksum for the same entries later.
     pub kept_checksums: usize,
-    /// How many entries the engine copies for a backup in one turn. Copying the whole log at once could delay the
-    /// engine's heartbeats.
+    /// How many entries the engine copies for a backup in one turn. Copying the whole log at once
+    /// could delay the engine's heartbeats.
     pub excerpt_entries: usize,
     /// How many bytes of responses a server keeps for each session.
     pub response_bytes: usize,
     pub requests: RequestLimits,
-    /// How much space a server reserves for each member of the cluster. The server keeps this space free on its disk,
-    /// and also lets its log exceed the size limit by this amount.
+    /// How much space a server reserves for each member of the cluster. The server keeps this space
+    /// free on its disk, and also lets its log exceed the size limit by this amount.
     ///
-    /// A member keeps sending commands until it learns that space is short, and the reserve must be able to store those
-    /// commands. It must therefore cover the bytes that a proposer may have in flight, and also be enough for one
-    /// command of the maximum size.
+    /// A member keeps sending commands until it learns that space is short, and the reserve must be
+    /// able to store those commands. It must therefore cover the bytes that a proposer may have in
+    /// flight, and also be enough for one command of the maximum size.
     pub reserve_bytes_per_member: usize,
 }
 
@@ -83,21 +91,22 @@ impl Settings {
         self.raft.heartbeat_interval()
     }
 
-    /// Returns a multiple of the election timeout. The engine's intervals are defined this way, so that they scale with
-    /// that setting.
+    /// Returns a multiple of the election timeout. The engine's intervals are defined this way, so
+    /// that they scale with that setting.
     pub(crate) fn election_timeouts(&self, count: u32) -> Duration {
         self.raft.election_timeout * count
     }
 
-    /// Returns the time after which a silent peer counts as down, and work that makes no progress counts as stalled.
+    /// Returns the time after which a silent peer counts as down, and work that makes no progress
+    /// counts as stalled.
     pub(crate) fn peer_timeout(&self) -> Duration {
         self.election_timeouts(2)
     }
 
-    /// Returns how many bytes a server reserves in total: `reserve_bytes_per_member` for each member, plus one extra
-    /// share of the same size. A cluster of fewer than three members counts as three. The extra share is for commands
-    /// that free space, and for the entries that the library itself appends for sessions, elections, health checks and
-    /// membership changes.
+    /// Returns how many bytes a server reserves in total: `reserve_bytes_per_member` for each
+    /// member, plus one extra share of the same size. A cluster of fewer than three members counts
+    /// as three. The extra share is for commands that free space, and for the entries that the
+    /// library itself appends for sessions, elections, health checks and membership changes.
     pub(crate) fn reserve_bytes(&self, membership: &Membership) -> usize {
         self.reserve_bytes_per_member * (membership.members.len().max(3) + 1)
     }

@@ -1,13 +1,14 @@
-//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Where possible, the leader sends a lagging follower old
-//! entries instead of a snapshot. It reads those entries from the *history*, the compacted log segments that are still
-//! on disk.
+//! Takes, sends and installs snapshots (Ongaro's thesis, §5.1). Where possible, the leader sends a
+//! lagging follower old entries instead of a snapshot. It reads those entries from the *history*,
+//! the compacted log segments that are still on disk.
 //!
-//! - Entries are dropped from memory and from disk only after a worker has reported a durable snapshot that includes
-//!   them.
-//! - This server takes at most one snapshot at a time. A snapshot takes two jobs (capture and write), each
-//!   on a different worker. The engine issues the second job when the first one has reported its result.
-//! - Each submodule counts the jobs that it has in flight. The counts stay correct because a worker reports the end of
-//!   every job, even a failed one.
+//! - Entries are dropped from memory and from disk only after a worker has reported a durable
+//!   snapshot that includes them.
+//! - This server takes at most one snapshot at a time. A snapshot takes two jobs (capture and
+//!   write), each on a different worker. The engine issues the second job when the first one has
+//!   reported its result.
+//! - Each submodule counts the jobs that it has in flight. The counts stay correct because a worker
+//!   reports the end of every job, even a failed one.
 
 mod compaction;
 mod history;
@@ -38,16 +39,16 @@ use crate::machine::CapturedSnapshot;
 use crate::status::{Condition, ConditionKind};
 use crate::storage::{Retention, Verified};
 
-/// Coordinates the submodules (compaction, sending, receiving and verification), and turns their decisions
-/// into jobs for the workers and packets for other servers.
+/// Coordinates the submodules (compaction, sending, receiving and verification), and turns their
+/// decisions into jobs for the workers and packets for other servers.
 #[derive(Debug)]
 pub(super) struct SnapshotCoordinator {
     settings: Settings,
     compaction: Compaction,
     sender: SnapshotSender,
     receiver: SnapshotReceiver,
-    /// How much disk space the committed entries after the latest snapshot take. The next snapshot will free this
-    /// space.
+    /// How much disk space the committed entries after the latest snapshot take. The next snapshot
+    /// will free this space.
     replaceable_bytes: usize,
     scrub: Scrub,
     history: HistoryReader,
@@ -81,13 +82,14 @@ impl SnapshotCoordinator {
         self.failure.is_some()
     }
 
-    /// Returns whether this server recently failed to write either its own snapshot or one received from the leader.
+    /// Returns whether this server recently failed to write either its own snapshot or one received
+    /// from the leader.
     pub(super) fn have_write_error(&self) -> bool {
         self.are_failing() || self.receiver.is_paused()
     }
 
-    /// Returns a description of the corruption if the latest snapshot was found to be corrupt. If this server restarted
-    /// now, it could not load that snapshot.
+    /// Returns a description of the corruption if the latest snapshot was found to be corrupt. If
+    /// this server restarted now, it could not load that snapshot.
     pub(super) fn corruption(&self) -> Option<&str> {
         self.scrub.corruption()
     }
@@ -113,16 +115,17 @@ impl SnapshotCoordinator {
         conditions
     }
 
-    /// Returns a progress counter for the disk reads that serve lagging followers, or `None` if no such read is in
-    /// progress. The counter is the number of reads completed so far. The health check watches it, and concludes that
-    /// the disk hangs if the counter stops growing.
+    /// Returns a progress counter for the disk reads that serve lagging followers, or `None` if no
+    /// such read is in progress. The counter is the number of reads completed so far. The health
+    /// check watches it, and concludes that the disk hangs if the counter stops growing.
     pub(super) fn awaited_read(&self) -> Option<u64> {
         let is_reading = self.sender.is_reading() || self.history.is_reading();
         is_reading.then(|| self.sender.chunks_read() + self.history.completed())
     }
 
-    /// Returns how many bytes of compacted log segments to keep on disk for lagging followers. The limit is at least
-    /// the size of the latest snapshot, because up to that size, the old entries are cheaper to send than the snapshot.
+    /// Returns how many bytes of compacted log segments to keep on disk for lagging followers. The
+    /// limit is at least the size of the latest snapshot, because up to that size, the old entries
+    /// are cheaper to send than the snapshot.
     pub(super) fn retention(&self, reserved_bytes: u64) -> Retention {
         let state_bytes = self.compaction.latest().map_or(0, |latest| latest.size);
         Retention { max_bytes: self.settings.history_bytes.max(state_bytes), reserved_bytes }
@@ -146,8 +149,9 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Requests an early snapshot to free disk space. Does nothing while a follower is receiving a snapshot from this
-    /// server. The transfer keeps the old snapshot file open, so deleting that file would not free its space.
+    /// Requests an early snapshot to free disk space. Does nothing while a follower is receiving a
+    /// snapshot from this server. The transfer keeps the old snapshot file open, so deleting that
+    /// file would not free its space.
     pub(super) fn hurry(&mut self) {
         if !self.sender.is_advancing() {
             self.compaction.hurry();
@@ -164,8 +168,8 @@ impl SnapshotCoordinator {
         self.replaceable_bytes
     }
 
-    /// Queues a chunk of the leader's snapshot for writing. Drops the chunk if too many are queued already, or if a
-    /// write has failed recently.
+    /// Queues a chunk of the leader's snapshot for writing. Drops the chunk if too many are queued
+    /// already, or if a write has failed recently.
     pub(super) fn handle_chunk(
         &mut self,
         from: MemberId,
@@ -195,8 +199,9 @@ impl SnapshotCoordinator {
                 let mut message = format!("cannot store the leader's snapshot: {error}");
                 if error.kind() == io::ErrorKind::StorageFull && self.compaction.latest().is_some()
                 {
-                    // The message deliberately does not suggest deleting data. A deletion is a command, and this server
-                    // cannot apply any command until it has stored the snapshot.
+                    // The message deliberately does not suggest deleting data. A deletion is a
+                    // command, and this server cannot apply any command until it has stored the
+                    // snapshot.
                     message.push_str(
                         "; enlarge the disk, or stop this server and start it with an empty data directory, so that \
                          it needs space for only one copy",
@@ -223,9 +228,9 @@ impl SnapshotCoordinator {
         if self.sender.handle_response(from, chunk, result) == Some(Transferred::Intact) {
             raft.handle_snapshot_sent(from, chunk.snapshot.last.index);
         }
-        // If the follower reports that the snapshot is corrupt, verify this server's copy of the file. Do so even if
-        // this server has already given up the transfer, because the follower may take so long to check the file that
-        // its report arrives late.
+        // If the follower reports that the snapshot is corrupt, verify this server's copy of the
+        // file. Do so even if this server has already given up the transfer, because the follower
+        // may take so long to check the file that its report arrives late.
         if result == ChunkResult::Corrupt && self.compaction.latest() == Some(chunk.snapshot) {
             self.scrub.suspect();
         }
@@ -245,8 +250,9 @@ impl SnapshotCoordinator {
             Err(error) => error,
         };
         let ended = self.sender.handle_response(to, chunk, ChunkResult::Corrupt);
-        // Ignore the error if the snapshot is outdated. A newer snapshot may have replaced the file before the worker
-        // could open it. That is harmless, because the next transfer will send the newer snapshot.
+        // Ignore the error if the snapshot is outdated. A newer snapshot may have replaced the file
+        // before the worker could open it. That is harmless, because the next transfer will send
+        // the newer snapshot.
         if self.compaction.latest() != Some(chunk.snapshot) {
             return;
         }
@@ -288,8 +294,8 @@ impl SnapshotCoordinator {
         }
     }
 
-    /// Handles the result of writing this server's snapshot. On success, compacts the log up to the snapshot's last
-    /// entry. `dispatched` is the last entry that was sent to the state machine.
+    /// Handles the result of writing this server's snapshot. On success, compacts the log up to the
+    /// snapshot's last entry. `dispatched` is the last entry that was sent to the state machine.
     pub(super) fn handle_written(
         &mut self,
         result: io::Result<WrittenSnapshot>,
@@ -306,7 +312,8 @@ impl SnapshotCoordinator {
         self.failure = None;
 
         let last = written.id.last;
-        // The log thread will delete the segments up to `last`, so a wrong index would lose entries.
+        // The log thread will delete the segments up to `last`, so a wrong index would lose
+        // entries.
         assert!(last.index <= dispatched, "a snapshot claims entries that were never applied");
         let later = raft.log().entries_from(last.index.next());
         let committed: Vec<_> = later.take_while(|entry| entry.id.index <= dispatched).collect();
@@ -337,28 +344,31 @@ impl SnapshotCoordinator {
             return;
         }
         if let Some(cause) = self.corruption() {
-            // Record the corruption as an incident, which stays in the status for a few minutes. A new snapshot
-            // will soon replace the corrupt one, but the operator should still learn that the disk needs checking.
+            // Record the corruption as an incident, which stays in the status for a few minutes. A
+            // new snapshot will soon replace the corrupt one, but the operator should still learn
+            // that the disk needs checking.
             let message = format!("a snapshot was corrupt; check the disk: {cause}");
             output.incidents.push(Condition::warning(ConditionKind::Corruption, message));
         }
     }
 
-    /// Records that the latest snapshot could not be read while a backup was being made. This triggers a verification
-    /// of the snapshot file.
+    /// Records that the latest snapshot could not be read while a backup was being made. This
+    /// triggers a verification of the snapshot file.
     pub(super) fn handle_unreadable(&mut self) {
         self.scrub.suspect();
     }
 
-    /// Tells the scrub (the background verification) that the snapshot `stored` is intact, and that its next pass
-    /// begins at the start of that file. Does nothing if a later snapshot has already replaced `stored`.
+    /// Tells the scrub (the background verification) that the snapshot `stored` is intact, and that
+    /// its next pass begins at the start of that file. Does nothing if a later snapshot has already
+    /// replaced `stored`.
     fn restart_scrub(&mut self, stored: SnapshotId) {
         if self.compaction.latest() == Some(stored) {
             self.scrub.handle_replaced();
         }
     }
 
-    /// Begins the jobs that are due. `dispatched` is the last entry that was sent to the state machine.
+    /// Begins the jobs that are due. `dispatched` is the last entry that was sent to the state
+    /// machine.
     pub(super) fn poll(
         &mut self,
         dispatched: Index,
@@ -369,9 +379,10 @@ impl SnapshotCoordinator {
         if let Some(job) = self.scrub.poll(self.compaction.latest()) {
             output.snapshots.push(job);
         }
-        // If the latest snapshot is corrupt, take a new one to replace it. First wait until the state machine has been
-        // given all entries that the corrupt snapshot covers. Otherwise the new snapshot would have a lower index, and
-        // the storage would keep the corrupt one as the latest.
+        // If the latest snapshot is corrupt, take a new one to replace it. First wait until the
+        // state machine has been given all entries that the corrupt snapshot covers. Otherwise the
+        // new snapshot would have a lower index, and the storage would keep the corrupt one as the
+        // latest.
         let can_replace = dispatched >= self.compaction.latest_index();
         if self.corruption().is_some() && can_replace {
             self.request_unless_writing();
@@ -386,9 +397,10 @@ impl SnapshotCoordinator {
         self.send(raft, router, output);
     }
 
-    /// Removes the old cluster's entries from the log after a restore from a backup, and first requests a snapshot that
-    /// covers them if there is none yet. New members then receive the snapshot instead of those entries, so they never
-    /// replay the old cluster's membership changes.
+    /// Removes the old cluster's entries from the log after a restore from a backup, and first
+    /// requests a snapshot that covers them if there is none yet. New members then receive the
+    /// snapshot instead of those entries, so they never replay the old cluster's membership
+    /// changes.
     fn compact_backup(&mut self, dispatched: Index, raft: &mut Raft) {
         let origin = raft.log().membership().origin.index;
         if self.compaction.latest_index() >= origin {
@@ -403,8 +415,9 @@ impl SnapshotCoordinator {
         let behind = raft.progress().filter(|(_, progress)| progress.needs_snapshot());
         let behind: Vec<MemberId> = behind.map(|(id, _)| id).collect();
         self.sender.retain(&behind, self.compaction.latest());
-        // Send the latest complete snapshot, even if a newer one is being written. Under load, the next snapshot begins
-        // as soon as the previous one ends, so a transfer that waited for the writing to stop might never begin.
+        // Send the latest complete snapshot, even if a newer one is being written. Under load, the
+        // next snapshot begins as soon as the previous one ends, so a transfer that waited for the
+        // writing to stop might never begin.
         if let Some(snapshot) = self.compaction.latest().filter(|_| self.scrub.is_intact()) {
             self.sender.begin(&behind, snapshot);
         }

@@ -1,11 +1,12 @@
 //! Tracks free space, and reserves some of it for commands that delete data.
 //!
-//! All servers store the same data, so their disks tend to fill up together, and even a deletion must first be written
-//! to the log. Each server therefore stops proposing ordinary commands while some space is still left.
+//! All servers store the same data, so their disks tend to fill up together, and even a deletion
+//! must first be written to the log. Each server therefore stops proposing ordinary commands while
+//! some space is still left.
 //!
-//! The server that proposes a command must refuse it before sending it to the leader. The leader cannot refuse the
-//! command by dropping it: a session's commands are applied in order, so all later commands of that session would wait
-//! for the dropped one.
+//! The server that proposes a command must refuse it before sending it to the leader. The leader
+//! cannot refuse the command by dropping it: a session's commands are applied in order, so all
+//! later commands of that session would wait for the dropped one.
 
 mod disk;
 mod pressure;
@@ -28,28 +29,30 @@ use crate::id::MemberId;
 use crate::status::{Condition, ConditionKind, list};
 use crate::storage::DiskUsage;
 
-/// How many election timeouts commands may wait for a snapshot to free space in a full log. If the log is still full
-/// after this time, the server reports itself as `Overloaded`.
+/// How many election timeouts commands may wait for a snapshot to free space in a full log. If the
+/// log is still full after this time, the server reports itself as `Overloaded`.
 const MAX_LOG_WAIT: u32 = 10;
 
 #[derive(Debug)]
 pub(super) struct Space {
     settings: Settings,
     disk: Disk,
-    /// Counts down `MAX_LOG_WAIT` while the log is full and a snapshot is due. The field is `None` at all other times.
+    /// Counts down `MAX_LOG_WAIT` while the log is full and a snapshot is due. The field is `None`
+    /// at all other times.
     log_wait: Option<Timer>,
     log_free_space: FreeSpace,
-    /// Runs while a snapshot is being written, and for a short time afterwards. During this time, the measured free
-    /// space is misleadingly low. The extra time is needed because measurements do not show at once that the old files
-    /// were deleted.
+    /// Runs while a snapshot is being written, and for a short time afterwards. During this time,
+    /// the measured free space is misleadingly low. The extra time is needed because measurements
+    /// do not show at once that the old files were deleted.
     compacting: Timer,
     /// The level of free space that each other member has recently reported.
     reports: BTreeMap<MemberId, FreeSpaceReport>,
     /// The level of free space that this server last reported to the others.
     reported: FreeSpace,
     next_report: Timer,
-    /// Starts to run when this server learns that some member is low on space. Until the timer expires, the other
-    /// voters are given time to report their free space, and a voter without a report does not count as unreachable.
+    /// Starts to run when this server learns that some member is low on space. Until the timer
+    /// expires, the other voters are given time to report their free space, and a voter without a
+    /// report does not count as unreachable.
     first_reports: Timer,
 }
 
@@ -79,8 +82,8 @@ impl Space {
         Pressure::of(raft.log(), compaction, self.own_free_space(), &self.settings)
     }
 
-    /// Returns whether this server has only its reserved space left, either on its disk or within the size limit of its
-    /// log.
+    /// Returns whether this server has only its reserved space left, either on its disk or within
+    /// the size limit of its log.
     pub(super) fn is_low_on_space(&self) -> bool {
         self.own_free_space() != FreeSpace::Enough
     }
@@ -94,12 +97,12 @@ impl Space {
         self.log_wait.is_some()
     }
 
-    /// Returns the error with which this server currently refuses ordinary commands, or `None` if it accepts them. The
-    /// result does not apply to commands that free space.
+    /// Returns the error with which this server currently refuses ordinary commands, or `None` if
+    /// it accepts them. The result does not apply to commands that free space.
     ///
-    /// A server that cannot reach a quorum refuses nothing, even if its own disk is full. Its commands wait, as they do
-    /// during any partition. This is because a client treats `NoSpace` as final, and would not try the other servers,
-    /// which may have enough space.
+    /// A server that cannot reach a quorum refuses nothing, even if its own disk is full. Its
+    /// commands wait, as they do during any partition. This is because a client treats `NoSpace` as
+    /// final, and would not try the other servers, which may have enough space.
     pub(super) fn refusal(&self, raft: &Raft, router: &Router) -> Option<Refusal> {
         match self.free_space_of_quorum(raft, router)? {
             FreeSpace::Enough => None,
@@ -108,9 +111,9 @@ impl Space {
         }
     }
 
-    /// Returns the members whose level of free space is worse than the level that a quorum of the voters has. For
-    /// example, if two of three voters have `Enough` and the third is `Exhausted`, the result is the third voter. If
-    /// all three are `Exhausted`, the result is empty.
+    /// Returns the members whose level of free space is worse than the level that a quorum of the
+    /// voters has. For example, if two of three voters have `Enough` and the third is `Exhausted`,
+    /// the result is the third voter. If all three are `Exhausted`, the result is empty.
     pub(super) fn below_quorum(&self, raft: &Raft, router: &Router) -> BTreeSet<MemberId> {
         let Some(needed) = self.free_space_of_quorum(raft, router) else { return BTreeSet::new() };
         let members = raft.log().membership().members.keys().copied();
@@ -121,20 +124,21 @@ impl Space {
             .collect()
     }
 
-    /// Returns the best level of free space that a quorum of the voters has. For example, if two of three voters have
-    /// `Enough`, the result is `Enough`. Returns `None` if no member is low on space or no quorum is reachable.
+    /// Returns the best level of free space that a quorum of the voters has. For example, if two of
+    /// three voters have `Enough`, the result is `Enough`. Returns `None` if no member is low on
+    /// space or no quorum is reachable.
     fn free_space_of_quorum(&self, raft: &Raft, router: &Router) -> Option<FreeSpace> {
         if !self.knows_of_shortage() {
             return None;
         }
         raft.log().membership().quorum_value(|id| match self.free_space_of(id, raft) {
             Some(free_space) => Some(free_space),
-            // Assume that a reachable voter has enough space if it has sent no report. A voter with enough space stays
-            // silent until it learns that another member is low on space.
+            // Assume that a reachable voter has enough space if it has sent no report. A voter with
+            // enough space stays silent until it learns that another member is low on space.
             None if router.reaches_member(id) => Some(FreeSpace::Enough),
-            // This voter seems unreachable, but the shortage has only just begun, and its report may still arrive
-            // through a relay. Count the voter as `Overloaded` for now. Clients then get `Busy` and retry, whereas they
-            // would give up after `NoSpace`.
+            // This voter seems unreachable, but the shortage has only just begun, and its report
+            // may still arrive through a relay. Count the voter as `Overloaded` for now. Clients
+            // then get `Busy` and retry, whereas they would give up after `NoSpace`.
             None if !self.first_reports.has_expired() => Some(FreeSpace::Overloaded),
             None => None,
         })
@@ -216,8 +220,9 @@ impl Space {
         }
     }
 
-    /// Makes the next report of free space due at once, because a process has just connected. If space is short, that
-    /// process should learn so before it opens its session and starts to send commands.
+    /// Makes the next report of free space due at once, because a process has just connected. If
+    /// space is short, that process should learn so before it opens its session and starts to send
+    /// commands.
     pub(super) fn handle_link_up(&mut self) {
         self.next_report = Timer::default();
     }
@@ -237,8 +242,8 @@ impl Space {
             self.log_free_space = FreeSpace::Enough;
             return;
         }
-        // A burst of commands can fill the log faster than a healthy server writes its snapshot. At first, only delay
-        // the commands (backpressure) instead of failing them.
+        // A burst of commands can fill the log faster than a healthy server writes its snapshot. At
+        // first, only delay the commands (backpressure) instead of failing them.
         let patience = Timer::after(self.settings.election_timeouts(MAX_LOG_WAIT));
         let wait = self.log_wait.get_or_insert(patience);
         if snapshots.are_failing() {
@@ -261,13 +266,13 @@ impl Space {
         });
     }
 
-    /// Returns whether to take a snapshot early because space is getting scarce. A snapshot lets the server delete log
-    /// segments, and taking it early ensures that it still fits on the disk. Its size also tells the server how large
-    /// the state has become.
+    /// Returns whether to take a snapshot early because space is getting scarce. A snapshot lets
+    /// the server delete log segments, and taking it early ensures that it still fits on the disk.
+    /// Its size also tells the server how large the state has become.
     pub(super) fn wants_snapshot(&self, snapshots: &SnapshotCoordinator) -> bool {
         if self.is_low_on_space() {
-            // Pause between two snapshots. A failed snapshot releases the disk space that it had taken, and the pause
-            // gives the log a chance to use that space.
+            // Pause between two snapshots. A failed snapshot releases the disk space that it had
+            // taken, and the pause gives the log a chance to use that space.
             return self.compacting.has_expired();
         }
         let compaction = snapshots.compaction();
@@ -275,10 +280,12 @@ impl Space {
         self.disk.level() == Level::Low && is_worthwhile && !snapshots.are_failing()
     }
 
-    /// Returns this server's level of free space if it is time to report that level to all members. A report is due
-    /// when the level changes, and once per heartbeat interval while any member is low on space.
+    /// Returns this server's level of free space if it is time to report that level to all members.
+    /// A report is due when the level changes, and once per heartbeat interval while any member is
+    /// low on space.
     ///
-    /// Learners report too, so that the leader does not replace a voter by a learner that is low on space.
+    /// Learners report too, so that the leader does not replace a voter by a learner that is low on
+    /// space.
     pub(super) fn poll_report(&mut self) -> Option<FreeSpace> {
         let free_space = self.own_free_space();
         let is_due = self.knows_of_shortage() && self.next_report.has_expired();

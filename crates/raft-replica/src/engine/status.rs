@@ -10,8 +10,8 @@ use crate::status::{
     Condition, MemberStatus, PeerStatus, Role, ServerReport, Status, first_problem,
 };
 
-/// These methods assemble the status from all components of the engine. They only read, so asking for the status never
-/// changes the engine's behaviour.
+/// These methods assemble the status from all components of the engine. They only read, so asking
+/// for the status never changes the engine's behaviour.
 impl Engine {
     pub(crate) fn status(&self) -> Status {
         Status {
@@ -31,8 +31,9 @@ impl Engine {
         }
     }
 
-    /// Returns this server's response to a status request, with `baseline` left empty. The baseline names the log entry
-    /// that a member must have reached to count as healthy. On the leader, the caller may fill it in.
+    /// Returns this server's response to a status request, with `baseline` left empty. The baseline
+    /// names the log entry that a member must have reached to count as healthy. On the leader, the
+    /// caller may fill it in.
     pub(super) fn response(&self, request: StatusRequest) -> StatusResponse {
         let status = self.status();
         StatusResponse {
@@ -102,8 +103,9 @@ impl Engine {
         let mut all = self.divergence.conditions(sessions, membership);
         all.extend(self.conditions.remembered().cloned());
         all.extend(self.problems.own_problem(raft, applying, snapshots, space));
-        // Report a problem with the cluster only if this server has no problem of its own. A local problem often causes
-        // a cluster problem too, which would only distract the operator from the cause.
+        // Report a problem with the cluster only if this server has no problem of its own. A local
+        // problem often causes a cluster problem too, which would only distract the operator from
+        // the cause.
         if first_problem(&all).is_none() {
             let outside = self.members.problem(raft);
             all.extend(

@@ -25,7 +25,8 @@ impl Engine {
         self.space.awaits_snapshot()
     }
 
-    /// Returns whether the server could lead well. Its packets do not show that while it drains its clients.
+    /// Returns whether the server could lead well. Its packets do not show that while it drains its
+    /// clients.
     pub(crate) fn is_fit(&self) -> bool {
         self.fitness().is_fit()
     }

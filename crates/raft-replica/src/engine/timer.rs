@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// A countdown timer, which stores the time until it expires. `Timer::default()` has already expired.
+/// A countdown timer, which stores the time until it expires. `Timer::default()` has already
+/// expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timer(Duration);
 

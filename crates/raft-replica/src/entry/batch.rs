@@ -11,9 +11,10 @@ use crate::encoding;
 /// bound the number of commands.
 pub(crate) const INDEX_OVERHEAD: usize = 64;
 
-/// The further bytes that each entry of commands counts for, so that limits in bytes bound the memory even if commands
-/// come one at a time. They cover its slot in the log, which may have twice the capacity that it needs, its allocations,
-/// and on a follower the rest of the packet that it is a slice of.
+/// The further bytes that each entry of commands counts for, so that limits in bytes bound the
+/// memory even if commands come one at a time. They cover its slot in the log, which may have twice
+/// the capacity that it needs, its allocations, and on a follower the rest of the packet that it is
+/// a slice of.
 pub(crate) const ENTRY_OVERHEAD: usize = 320;
 
 /// The size of the length before each command, in bytes.
@@ -56,7 +57,8 @@ impl CommandBatch {
         self.commands().map(<[u8]>::len).sum()
     }
 
-    /// Returns a batch of only the commands at these sorted positions, or `None` if it would be empty.
+    /// Returns a batch of only the commands at these sorted positions, or `None` if it would be
+    /// empty.
     pub(crate) fn select(&self, positions: &[usize]) -> Option<Self> {
         let mut bytes = Vec::new();
         let mut count = 0;
@@ -107,7 +109,8 @@ impl OpenBatch {
         self.bytes.len() - PREFIX * usize::from(self.count.get())
     }
 
-    /// Appends other commands if they fit, and require the same version. Returns the position of the first one.
+    /// Appends other commands if they fit, and require the same version. Returns the position of
+    /// the first one.
     pub(crate) fn append(&mut self, other: &Self, max_size: usize) -> Option<usize> {
         if self.version != other.version || self.size() + other.size() > max_size {
             return None;

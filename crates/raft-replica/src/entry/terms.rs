@@ -22,7 +22,8 @@ pub(crate) struct Terms {
 }
 
 impl Terms {
-    /// Returns a range with only the last index of an entry. The end of an empty log gives an empty range.
+    /// Returns a range with only the last index of an entry. The end of an empty log gives an empty
+    /// range.
     pub(crate) fn only(id: LogId) -> Self {
         let mut terms = Self { starts: VecDeque::new(), last: id.index };
         if id.index > Index::ZERO {
@@ -68,8 +69,8 @@ impl Terms {
 
     /// Returns where to look for agreement with another log that contains the entry `other`.
     ///
-    /// That is `other` itself, or else the end of the last term that is not later. Both are ends of entries. Other
-    /// indexes could lie within an entry.
+    /// That is `other` itself, or else the end of the last term that is not later. Both are ends of
+    /// entries. Other indexes could lie within an entry.
     pub(crate) fn find_conflict(&self, other: LogId) -> Option<LogId> {
         if self.contains(other) {
             return Some(other);

@@ -24,7 +24,8 @@ use crate::id::{Index, SessionId};
 use crate::secret::{Callback, RandomFields};
 use crate::timestamp::Timestamp;
 
-/// Applies committed entries to the state machine in log order, and ensures that no command is applied twice.
+/// Applies committed entries to the state machine in log order, and ensures that no command is
+/// applied twice.
 pub(crate) struct Applier {
     machine: Arc<SharedMachine<dyn DynMachine>>,
     /// The `VERSION` of the state machine.
@@ -33,16 +34,17 @@ pub(crate) struct Applier {
     checksums: Checksums,
     /// What the state machine's `deadline` method last returned.
     deadline: Option<Timestamp>,
-    /// The [`Entry::index`] at which the state last changed, through `apply`, `on_deadline` or the loading of a
-    /// snapshot. If the application's `deadline` method fails, the error message names this index.
+    /// The [`Entry::index`] at which the state last changed, through `apply`, `on_deadline` or the
+    /// loading of a snapshot. If the application's `deadline` method fails, the error message names
+    /// this index.
     last_change: u64,
     /// The session of this process.
     own: SessionId,
     /// How many bytes of responses are kept for each session.
     max_response_bytes: usize,
     request_limits: RequestLimits,
-    /// Records the responses and deadlines during a rehearsal, in which a temporary server replays a backup. It is
-    /// `None` on ordinary servers.
+    /// Records the responses and deadlines during a rehearsal, in which a temporary server replays
+    /// a backup. It is `None` on ordinary servers.
     rehearsal: Option<Rehearsal>,
     /// During a rehearsal, the entries before this index come from the backup.
     backup_end: Index,
@@ -50,10 +52,11 @@ pub(crate) struct Applier {
     progress: ApplyProgress,
 }
 
-/// The index of the last completed command, which other threads can read while entries are being applied.
+/// The index of the last completed command, which other threads can read while entries are being
+/// applied.
 ///
-/// Readers use the index only to see that the state machine advances, never to access other data, so relaxed ordering
-/// is enough.
+/// Readers use the index only to see that the state machine advances, never to access other data,
+/// so relaxed ordering is enough.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApplyProgress(Arc<AtomicU64>);
 
@@ -89,8 +92,8 @@ pub(crate) struct Deadline {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Applied {
     pub index: Index,
-    /// The sequence number of the last batch from this process that has been applied. The outcomes of this batch and
-    /// all earlier ones have been reported.
+    /// The sequence number of the last batch from this process that has been applied. The outcomes
+    /// of this batch and all earlier ones have been reported.
     pub answered: u64,
     /// Whether the state machine has applied the entry that opened this process's session.
     pub has_session: bool,
@@ -101,7 +104,8 @@ pub(crate) struct Applied {
 }
 
 impl Applier {
-    /// Creates an applier. The caller must pass `machine` in its initial state, with no entry applied yet.
+    /// Creates an applier. The caller must pass `machine` in its initial state, with no entry
+    /// applied yet.
     pub(crate) fn new(
         machine: Arc<SharedMachine<dyn DynMachine>>,
         version: u32,
@@ -126,9 +130,10 @@ impl Applier {
         }
     }
 
-    /// Starts a rehearsal, which replays a backup to compare two releases of a program. The entries before `backup_end`
-    /// come from the backup, and their responses and deadlines are recorded in `rehearsal`. For all later entries,
-    /// `on_deadline` is not called, so that the passing of time does not change the replayed state.
+    /// Starts a rehearsal, which replays a backup to compare two releases of a program. The entries
+    /// before `backup_end` come from the backup, and their responses and deadlines are recorded in
+    /// `rehearsal`. For all later entries, `on_deadline` is not called, so that the passing of time
+    /// does not change the replayed state.
     pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal, backup_end: Index) {
         self.rehearsal = Some(rehearsal);
         self.backup_end = backup_end;
@@ -188,8 +193,9 @@ impl Applier {
         if let Some(origin) = entry.origin() {
             self.header.requests.raise_floor(origin.request_floor);
         }
-        // The time of the log goes backwards only if an operator has restored a backup with `--reset-time`. Some of the
-        // remembered request ids may then lie in the future. Drop them, or they would displace the ids of new requests.
+        // The time of the log goes backwards only if an operator has restored a backup with
+        // `--reset-time`. Some of the remembered request ids may then lie in the future. Drop them,
+        // or they would displace the ids of new requests.
         if entry.time < self.header.time {
             self.header.requests.reset_time(entry.time);
         }
@@ -245,9 +251,11 @@ impl Applier {
                 }
                 Item::Once(request, command) => {
                     match self.header.requests.answer(request, now, limits) {
-                        // The command is a retry or its request id was refused, so the outcome comes from the request
-                        // table. Do not add this outcome to the checksum that the servers compare. It can legitimately
-                        // differ, because some servers may still store the original response while others have dropped it.
+                        // The command is a retry or its request id was refused, so the outcome
+                        // comes from the request table. Do not add this outcome to the checksum
+                        // that the servers compare. It can legitimately differ, because some
+                        // servers may still store the original response while others have dropped
+                        // it.
                         Some(answer) => {
                             outcomes.push(answer.as_deref().map_err(Clone::clone), max_bytes);
                         }
@@ -265,9 +273,9 @@ impl Applier {
         Ok(())
     }
 
-    /// Applies a command, and adds its response to the checksum. If some servers run a program that is too old for the
-    /// command, the caller lists those servers in `older`. The command is then not applied, and its outcome is
-    /// `NotUpgraded`.
+    /// Applies a command, and adds its response to the checksum. If some servers run a program that
+    /// is too old for the command, the caller lists those servers in `older`. The command is then
+    /// not applied, and its outcome is `NotUpgraded`.
     fn apply_command<'a>(
         &mut self,
         machine: &mut dyn DynMachine,
@@ -319,14 +327,15 @@ impl Applier {
         MachineError::catch(|| machine.handle_deadline(&entry), on_panic)
     }
 
-    /// Returns the recorder of the rehearsal, if this server is replaying a backup in a rehearsal, and the entry at
-    /// `index` comes from that backup.
+    /// Returns the recorder of the rehearsal, if this server is replaying a backup in a rehearsal,
+    /// and the entry at `index` comes from that backup.
     fn rehearsal_at(&self, index: Index) -> Option<&Rehearsal> {
         self.rehearsal.as_ref().filter(|_| index < self.backup_end)
     }
 
-    /// Returns the `Entry` that is passed to the application's callback at `index`. A log entry with a batch has one
-    /// index for each command, and `index` must belong to the log entry that is being applied.
+    /// Returns the `Entry` that is passed to the application's callback at `index`. A log entry
+    /// with a batch has one index for each command, and `index` must belong to the log entry that
+    /// is being applied.
     fn entry_for(&self, callback: Callback, index: Index) -> Entry {
         let SnapshotHeader { time, membership, sessions, .. } = &self.header;
         let RandomFields { seed, tag } = membership.secret.derive(callback, index, *time);
@@ -351,8 +360,9 @@ impl Applier {
         let on_panic = || MachineError::DeadlinePanicked { index: self.last_change };
         let deadline = MachineError::catch(|| machine.next_deadline(), on_panic)?;
         self.deadline = deadline.map(|time| {
-            // Treat a deadline before 1970 as due at once. A `Timestamp` counts whole microseconds, so round the
-            // deadline up. Rounding down could make `on_deadline` run just before the deadline.
+            // Treat a deadline before 1970 as due at once. A `Timestamp` counts whole microseconds,
+            // so round the deadline up. Rounding down could make `on_deadline` run just before the
+            // deadline.
             let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
             Timestamp::after_epoch(since_epoch.saturating_add(Duration::from_nanos(999)))
         });
@@ -367,23 +377,23 @@ impl Applier {
         Ok(CapturedSnapshot { header: self.header.clone(), state })
     }
 
-    /// Replaces the state with the state in a snapshot. The snapshot may cover batches that this process proposed but
-    /// has not applied itself. Callers are still waiting for those batches, so this method returns their outcomes,
-    /// which it takes from the snapshot.
+    /// Replaces the state with the state in a snapshot. The snapshot may cover batches that this
+    /// process proposed but has not applied itself. Callers are still waiting for those batches, so
+    /// this method returns their outcomes, which it takes from the snapshot.
     pub(crate) fn load_snapshot(
         &mut self,
         snapshot: StoredSnapshot,
     ) -> Result<Vec<Arc<Outcomes>>, MachineError> {
         let StoredSnapshot { header, mut state, .. } = snapshot;
-        // Loading an older snapshot would undo changes that callers have already seen. It would also apply their
-        // batches again, and deliver the outcomes a second time.
+        // Loading an older snapshot would undo changes that callers have already seen. It would
+        // also apply their batches again, and deliver the outcomes a second time.
         assert!(header.last.index >= self.header.last.index, "a snapshot rolls the state back");
         header.sessions.check_version(self.version)?;
         self.machine
             .write(|machine| {
                 catch_panic(|| machine.restore(&mut state))??;
-                // Read the rest of the file. If `restore` ignored a read error, the reader returns that
-                // error again here, so a partly loaded state is never accepted.
+                // Read the rest of the file. If `restore` ignored a read error, the reader returns
+                // that error again here, so a partly loaded state is never accepted.
                 io::copy(&mut state, &mut io::sink()).map(drop)
             })
             .map_err(MachineError::LoadSnapshot)?;
@@ -392,8 +402,9 @@ impl Applier {
         self.header = header;
         self.last_change = self.header.entry_index(self.header.last.index);
         Arc::clone(&self.machine).write(|machine| self.update_deadline(machine))?;
-        // The snapshot may lack the outcomes of a batch, because stored responses have a size limit. Return an empty
-        // `Outcomes` for such a batch, which reports each of its responses as lost.
+        // The snapshot may lack the outcomes of a batch, because stored responses have a size
+        // limit. Return an empty `Outcomes` for such a batch, which reports each of its responses
+        // as lost.
         let outcome = |sequence| self.header.responses.get(self.own, sequence).unwrap_or_default();
         Ok((answered + 1..=self.applied().answered).map(outcome).collect())
     }
@@ -401,8 +412,9 @@ impl Applier {
 
 #[cfg(test)]
 impl Applier {
-    /// Checks that the applier's own state is consistent between two jobs. Tests that feed the applier forged entries
-    /// or snapshots must not call this, because such input can make the checks fail.
+    /// Checks that the applier's own state is consistent between two jobs. Tests that feed the
+    /// applier forged entries or snapshots must not call this, because such input can make the
+    /// checks fail.
     pub(crate) fn check_invariants(&self) {
         let SnapshotHeader { last, sessions, responses, requests, terms, .. } = &self.header;
         assert!(self.header.is_consistent(), "a restore would refuse this state");

@@ -1,9 +1,9 @@
-//! Encodes the application's commands, responses and state as MessagePack with field names, so that later versions can
-//! add fields.
+//! Encodes the application's commands, responses and state as MessagePack with field names, so that
+//! later versions can add fields.
 //!
-//! The encoder uses serde's *human-readable* form, in which a UUID or an IP address is the same text as in JSON. Tools
-//! can therefore display a command without knowing its type. It is also the only form that works with serde's `tag`,
-//! `untagged` and `flatten` attributes.
+//! The encoder uses serde's *human-readable* form, in which a UUID or an IP address is the same
+//! text as in JSON. Tools can therefore display a command without knowing its type. It is also the
+//! only form that works with serde's `tag`, `untagged` and `flatten` attributes.
 
 pub(crate) mod fields;
 mod guard;
@@ -24,7 +24,8 @@ use self::strict::{PRIVATE_KEY_PREFIX, UnknownFields};
 const NIL: u8 = 0xc0;
 pub(crate) const UNIT: &[u8] = &[NIL];
 
-/// How deeply commands and responses may nest. Without a limit, one command could overflow the stack of all servers.
+/// How deeply commands and responses may nest. Without a limit, one command could overflow the
+/// stack of all servers.
 const MAX_DEPTH: usize = 128;
 
 type Config = HumanReadableConfig<StructMapConfig<DefaultConfig>>;
@@ -46,17 +47,19 @@ pub(crate) enum CodecError {
     PrivateKey,
 }
 
-/// Appends the encoding of a command to a buffer. Then decodes those bytes again, and returns the decoded command,
-/// which is the value that `apply` will get.
+/// Appends the encoding of a command to a buffer. Then decodes those bytes again, and returns the
+/// decoded command, which is the value that `apply` will get.
 ///
-/// This round trip catches bad commands before they enter the log. A command that cannot be decoded is refused, because
-/// it would stop all servers. A command that decodes as a different value is refused too. The two values are compared
-/// by what `Serialize` writes for them, so the loss of a field with `skip_serializing` goes unnoticed.
+/// This round trip catches bad commands before they enter the log. A command that cannot be decoded
+/// is refused, because it would stop all servers. A command that decodes as a different value is
+/// refused too. The two values are compared by what `Serialize` writes for them, so the loss of a
+/// field with `skip_serializing` goes unnoticed.
 ///
-/// A command is also refused if it contains a map key that [serde_json reserves for itself](PRIVATE_KEY_PREFIX), even
-/// if the command decodes correctly. This is because `apply` could move the key into a `serde_json::Value` in the
-/// state, and that value might then be decoded wrongly from a snapshot. [`decode_command`] must still accept such keys.
-/// Otherwise a command that is already in a log would stop all servers.
+/// A command is also refused if it contains a map key that [serde_json reserves for
+/// itself](PRIVATE_KEY_PREFIX), even if the command decodes correctly. This is because `apply`
+/// could move the key into a `serde_json::Value` in the state, and that value might then be decoded
+/// wrongly from a snapshot. [`decode_command`] must still accept such keys. Otherwise a command
+/// that is already in a log would stop all servers.
 pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(
     command: &T,
     to: &mut Vec<u8>,
@@ -67,9 +70,9 @@ pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(
         return Err(CodecError::PrivateKey);
     }
     let bytes = &to[start..];
-    // Check the nesting depth by decoding into `IgnoredAny`, because `rmp-serde` does not count nested enums towards
-    // its depth limit when it decodes the real type. Each level takes at least one byte, so a short command cannot be
-    // too deep.
+    // Check the nesting depth by decoding into `IgnoredAny`, because `rmp-serde` does not count
+    // nested enums towards its depth limit when it decodes the real type. Each level takes at least
+    // one byte, so a short command cannot be too deep.
     if bytes.len() >= MAX_DEPTH {
         decode_response::<IgnoredAny>(bytes)?;
     }
@@ -80,10 +83,10 @@ pub(crate) fn encode_command<T: Serialize + DeserializeOwned>(
 
 /// Decodes a command.
 ///
-/// An unknown field is ignored if its value is nil, the encoding of `None`. This lets a newer program add an `Option`
-/// field to a command. An unknown field with any other value is an error, because newer servers would act on the field
-/// while this server would not, and their states would diverge. Even `0` and `false` are errors, because `Some(0)` is
-/// encoded like `0`.
+/// An unknown field is ignored if its value is nil, the encoding of `None`. This lets a newer
+/// program add an `Option` field to a command. An unknown field with any other value is an error,
+/// because newer servers would act on the field while this server would not, and their states would
+/// diverge. Even `0` and `false` are errors, because `Some(0)` is encoded like `0`.
 pub(crate) fn decode_command<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     let mut from = rmp_serde::Deserializer::from_read_ref(bytes).with_human_readable();
     from.set_max_depth(MAX_DEPTH);
@@ -96,12 +99,12 @@ pub(crate) fn encode_response<T: Serialize + DeserializeOwned>(
     to: &mut Vec<u8>,
 ) -> Result<(), CodecError> {
     let bytes = append(response, to)?;
-    // Check that the response decodes as the same value. Decoding is expensive, so do it only if the bytes may contain
-    // a nil: a nil is the only encoding that can silently change its meaning, as when `Some(None)` comes back as
-    // `None`.
+    // Check that the response decodes as the same value. Decoding is expensive, so do it only if
+    // the bytes may contain a nil: a nil is the only encoding that can silently change its meaning,
+    // as when `Some(None)` comes back as `None`.
     //
-    // Other mistakes are caught elsewhere. `Simulation` finds changes that serde attributes cause, and the proposer
-    // reports a response that cannot be decoded at all.
+    // Other mistakes are caught elsewhere. `Simulation` finds changes that serde attributes cause,
+    // and the proposer reports a response that cannot be decoded at all.
     if size_of::<T>() > 0 && bytes.contains(&NIL) {
         compare(response, &decode_response(bytes)?)?;
     }
@@ -114,8 +117,9 @@ pub(crate) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Co
     Ok(T::deserialize(&mut from)?)
 }
 
-/// Encodes a state into a file. If the state contains a value that would decode as a different value, such as
-/// `Some(None)`, the file is still written, and the result names the field that contains the value.
+/// Encodes a state into a file. If the state contains a value that would decode as a different
+/// value, such as `Some(None)`, the file is still written, and the result names the field that
+/// contains the value.
 pub(super) fn write_state(
     state: &impl Serialize,
     file: &mut dyn Write,
@@ -131,12 +135,13 @@ pub(super) fn write_state(
     Ok(findings.changed.get())
 }
 
-/// Decodes a state from a file. The depth limit is high enough for everything that [`write_state`] can write.
+/// Decodes a state from a file. The depth limit is high enough for everything that [`write_state`]
+/// can write.
 pub(super) fn read_state<T: DeserializeOwned>(file: &mut dyn Read) -> io::Result<T> {
     let mut from = rmp_serde::Deserializer::new(file).with_human_readable();
-    // The decoder needs twice the encoder's depth limit, because the encoder counts an enum variant with fields as one
-    // level, while MessagePack stores it as two. Add a small margin, because the decoder fails when it reaches its
-    // limit, not only when it exceeds it.
+    // The decoder needs twice the encoder's depth limit, because the encoder counts an enum variant
+    // with fields as one level, while MessagePack stores it as two. Add a small margin, because the
+    // decoder fails when it reaches its limit, not only when it exceeds it.
     from.set_max_depth(2 * MAX_STATE_DEPTH + 2);
     T::deserialize(&mut from).map_err(io::Error::other)
 }
@@ -147,9 +152,9 @@ pub(crate) fn append<'a>(
     to: &'a mut Vec<u8>,
 ) -> Result<&'a [u8], CodecError> {
     let start = to.len();
-    // `guard::serialize` reports values such as `Some(None)`, which usually decode as something else. Ignore that
-    // report here, because a serde attribute can make such a value decode correctly. Callers that need to know must
-    // decode the bytes, and pass the result to `compare`.
+    // `guard::serialize` reports values such as `Some(None)`, which usually decode as something
+    // else. Ignore that report here, because a serde attribute can make such a value decode
+    // correctly. Callers that need to know must decode the bytes, and pass the result to `compare`.
     let _suspect = guard::serialize(value, &mut serializer(&mut *to))?;
     Ok(&to[start..])
 }
@@ -158,7 +163,8 @@ fn serializer<W: Write>(to: W) -> rmp_serde::Serializer<W, Config> {
     rmp_serde::Serializer::new(to).with_struct_map().with_human_readable()
 }
 
-/// Fails unless both values serialize to the same data, ignoring the order within sequences and maps.
+/// Fails unless both values serialize to the same data, ignoring the order within sequences and
+/// maps.
 pub(crate) fn compare<T: Serialize>(original: &T, decoded: &T) -> Result<(), CodecError> {
     if Fingerprint::of(original)? != Fingerprint::of(decoded)? {
         return Err(CodecError::Changed);

@@ -1,5 +1,6 @@
-//! Computes the digest (a hash) of a command. When a request id arrives a second time, the servers compare the digests
-//! to find out whether this is a retry or a different command that reuses the id.
+//! Computes the digest (a hash) of a command. When a request id arrives a second time, the servers
+//! compare the digests to find out whether this is a retry or a different command that reuses the
+//! id.
 
 use std::fmt;
 
@@ -10,16 +11,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::codec::{self, CodecError};
 
-/// A hash of a command. The hash ignores fields that are nil, and the order of the elements in maps and sequences.
+/// A hash of a command. The hash ignores fields that are nil, and the order of the elements in maps
+/// and sequences.
 ///
-/// A genuine retry must produce the same digest, or its client would get `Reused` and send the command again under a
-/// new id. Hashing the bytes would not achieve that: a `HashMap` or a `HashSet` may iterate in a different order in
-/// each attempt, and an upgraded server encodes its new fields as nil.
+/// A genuine retry must produce the same digest, or its client would get `Reused` and send the
+/// command again under a new id. Hashing the bytes would not achieve that: a `HashMap` or a
+/// `HashSet` may iterate in a different order in each attempt, and an upgraded server encodes its
+/// new fields as nil.
 ///
-/// MessagePack cannot distinguish a set from a list, or a struct from a map or an enum variant. Some different commands
-/// therefore share a digest, such as `Move(1, 2)` and `Move(2, 1)`, or `Open(None)` and `Close(None)`. That is
-/// acceptable, because the hash of the command only serves to catch a client that reuses its own id by mistake. To keep
-/// one client from using the id of another, the digest also includes the [owner](Self::owned_by) of the id.
+/// MessagePack cannot distinguish a set from a list, or a struct from a map or an enum variant.
+/// Some different commands therefore share a digest, such as `Move(1, 2)` and `Move(2, 1)`, or
+/// `Open(None)` and `Close(None)`. That is acceptable, because the hash of the command only serves
+/// to catch a client that reuses its own id by mistake. To keep one client from using the id of
+/// another, the digest also includes the [owner](Self::owned_by) of the id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest(pub [u8; 16]);
 
@@ -30,16 +34,17 @@ impl Digest {
         Ok(Self(u128::from(hash).to_le_bytes()))
     }
 
-    /// Mixes the name of the client that owns the request id into the digest. Another client that sends the same id
-    /// then has a different digest, and cannot obtain the owner's response.
+    /// Mixes the name of the client that owns the request id into the digest. Another client that
+    /// sends the same id then has a different digest, and cannot obtain the owner's response.
     ///
-    /// An attacker who wants to match another owner's digest has to find a second preimage for 128 bits of SHA-256,
-    /// even if the attacker can choose both a name and a command. The hash cannot be keyed with the cluster's secret,
-    /// because a restore from a backup replaces the secret, while the stored digests must stay valid.
+    /// An attacker who wants to match another owner's digest has to find a second preimage for 128
+    /// bits of SHA-256, even if the attacker can choose both a name and a command. The hash cannot
+    /// be keyed with the cluster's secret, because a restore from a backup replaces the secret,
+    /// while the stored digests must stay valid.
     pub(super) fn owned_by(self, owner: &str) -> Self {
-        // Skip the cost of SHA-256 for anonymous clients. They all have the empty owner name, so no hash could tell
-        // them apart. Their digests only need to differ from those of requests that have no owner at all, and setting
-        // the top bit achieves that.
+        // Skip the cost of SHA-256 for anonymous clients. They all have the empty owner name, so no
+        // hash could tell them apart. Their digests only need to differ from those of requests that
+        // have no owner at all, and setting the top bit achieves that.
         if owner.is_empty() {
             return Self((u128::from_le_bytes(self.0) | 1 << 127).to_le_bytes());
         }
@@ -54,8 +59,8 @@ impl Digest {
 #[derive(PartialEq, Eq)]
 struct Hash(u64);
 
-/// The kind of a MessagePack value. It seeds the value's hash, so that values of different kinds get different hashes
-/// even if their bytes are equal.
+/// The kind of a MessagePack value. It seeds the value's hash, so that values of different kinds
+/// get different hashes even if their bytes are equal.
 #[derive(Clone, Copy)]
 enum Kind {
     Nil = 0,
@@ -116,7 +121,8 @@ impl<'de> Visitor<'de> for Hasher {
         Ok(Hash::new(Kind::Bytes, value))
     }
 
-    /// `rmp-serde` presents MessagePack's extension types as newtype structs, so this hashes their content.
+    /// `rmp-serde` presents MessagePack's extension types as newtype structs, so this hashes their
+    /// content.
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Hash, D::Error> {
         Hash::deserialize(from)
     }

@@ -8,7 +8,8 @@ use super::sessions::TooOld;
 
 /// A failure in the application's code. It stops the server.
 ///
-/// Each `index` is an [`Entry::index`](super::Entry::index), which is also the number that `raftctl` uses.
+/// Each `index` is an [`Entry::index`](super::Entry::index), which is also the number that
+/// `raftctl` uses.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MachineError {
     #[error(

@@ -9,8 +9,9 @@ use super::codec;
 
 const MAX_CHARS: usize = 400;
 
-/// The limits for a single string, sequence and map in an excerpt. Each part of a command is shortened separately, so
-/// that one long value does not use up `MAX_CHARS` and hide the fields after it.
+/// The limits for a single string, sequence and map in an excerpt. Each part of a command is
+/// shortened separately, so that one long value does not use up `MAX_CHARS` and hide the fields
+/// after it.
 const MAX_STRING_CHARS: usize = 40;
 const MAX_ELEMENTS: usize = 8;
 const MAX_FIELDS: usize = 32;
@@ -98,7 +99,8 @@ impl<'de> Visitor<'de> for Printer {
         }
     }
 
-    /// `rmp-serde` presents MessagePack's extension types as newtype structs, so this prints their content.
+    /// `rmp-serde` presents MessagePack's extension types as newtype structs, so this prints their
+    /// content.
     fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<String, D::Error> {
         from.deserialize_any(self)
     }

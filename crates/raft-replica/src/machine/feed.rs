@@ -1,4 +1,5 @@
-//! A sequence of events that is part of the replicated state, and that readers follow with a cursor.
+//! A sequence of events that is part of the replicated state, and that readers follow with a
+//! cursor.
 
 mod id;
 #[cfg(feature = "schemars")]
@@ -12,11 +13,11 @@ use serde::{Deserialize, Serialize};
 pub use self::id::{EventId, InvalidEventId};
 use super::Entry;
 
-/// A sequence of events that you keep in a field of your state. It can serve as a feed of changes, an audit trail, or
-/// an outbox.
+/// A sequence of events that you keep in a field of your state. It can serve as a feed of changes,
+/// an audit trail, or an outbox.
 ///
-/// Because it is ordinary state, all servers see the same events, and snapshots and backups include them. A clone takes
-/// constant time.
+/// Because it is ordinary state, all servers see the same events, and snapshots and backups include
+/// them. A clone takes constant time.
 ///
 /// ```
 /// use raft_replica::{Entry, CursorGone, EventId, Feed};
@@ -36,38 +37,41 @@ use super::Entry;
 /// assert_eq!(changes.after(EventId::START, 500), Err(CursorGone)); // this reader would miss "booked"
 /// ```
 ///
-/// A feed never drops events automatically. For a feed of changes, call [`keep_last`](Self::keep_last) to keep a fixed
-/// number of events. For an outbox, drop the events once they are acknowledged: a worker delivers the [oldest
-/// events](Self::iter), and then proposes a command that calls [`drop_through`](Self::drop_through). The worker may
-/// deliver an event twice, so give the receiver an idempotency key that consists of the feed's name and the event's id.
-/// The name is needed because an id is unique only within its feed.
+/// A feed never drops events automatically. For a feed of changes, call
+/// [`keep_last`](Self::keep_last) to keep a fixed number of events. For an outbox, drop the events
+/// once they are acknowledged: a worker delivers the [oldest events](Self::iter), and then proposes
+/// a command that calls [`drop_through`](Self::drop_through). The worker may deliver an event
+/// twice, so give the receiver an idempotency key that consists of the feed's name and the event's
+/// id. The name is needed because an id is unique only within its feed.
 ///
 /// # Cursors
 ///
-/// **A cursor must be the id of an event in the feed, or of the most recently dropped event.** Any other cursor gets
-/// [`CursorGone`]. A reader therefore either gets each event once and in order, or gets this error. The error has two
-/// causes:
+/// **A cursor must be the id of an event in the feed, or of the most recently dropped event.** Any
+/// other cursor gets [`CursorGone`]. A reader therefore either gets each event once and in order,
+/// or gets this error. The error has two causes:
 ///
 /// - The reader was too slow, and the feed dropped an unread event.
-/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the reader had seen. If
-///   ids were plain sequence numbers, the reader would not notice, because the new cluster would give the same numbers
-///   to other events.
+/// - The cluster was [restored](crate::backup::restore) from a backup that lacks an event that the
+///   reader had seen. If ids were plain sequence numbers, the reader would not notice, because the
+///   new cluster would give the same numbers to other events.
 ///
-/// A new reader begins at [`EventId::START`], or fetches a starting cursor once and continues from there. Do not let a
-/// reader start from the current [`floor`](Self::floor) again in each read. The floor moves whenever events are
-/// dropped, so the reader would skip the dropped events without noticing.
+/// A new reader begins at [`EventId::START`], or fetches a starting cursor once and continues from
+/// there. Do not let a reader start from the current [`floor`](Self::floor) again in each read. The
+/// floor moves whenever events are dropped, so the reader would skip the dropped events without
+/// noticing.
 ///
-/// After `CursorGone`, fetch the whole state together with [`last`](Self::last) in one read, and continue from there.
-/// Do not follow a feed with [`read_local`](crate::Replica::read_local): a server that lags behind may not have the
-/// cursor's event yet, and would wrongly report `CursorGone`.
+/// After `CursorGone`, fetch the whole state together with [`last`](Self::last) in one read, and
+/// continue from there. Do not follow a feed with [`read_local`](crate::Replica::read_local): a
+/// server that lags behind may not have the cursor's event yet, and would wrongly report
+/// `CursorGone`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Feed<T: Clone> {
     floor: EventId,
     events: OrdMap<EventId, T>,
 }
 
-/// The error returned when a [`Feed`] cannot continue at a cursor. Either the feed has dropped events that come after
-/// the cursor, or a restore has undone the event that the cursor names.
+/// The error returned when a [`Feed`] cannot continue at a cursor. Either the feed has dropped
+/// events that come after the cursor, or a restore has undone the event that the cursor names.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the feed cannot continue at this cursor; read the whole state again")]
 pub struct CursorGone;
@@ -87,18 +91,21 @@ impl<T: Clone> Feed<T> {
         }
     }
 
-    /// Drops an event and all earlier ones. An unknown id changes nothing, so a late acknowledgement is harmless.
+    /// Drops an event and all earlier ones. An unknown id changes nothing, so a late
+    /// acknowledgement is harmless.
     pub fn drop_through(&mut self, id: EventId) {
         while self.events.contains_key(&id) {
             self.drop_oldest();
         }
     }
 
-    /// Returns up to `limit` events that follow a cursor, oldest first. The id of the last one is the next cursor.
+    /// Returns up to `limit` events that follow a cursor, oldest first. The id of the last one is
+    /// the next cursor.
     ///
     /// # Errors
     ///
-    /// Returns [`CursorGone`] unless the [cursor](Self#cursors) is the [`floor`](Self::floor) or an event of the feed.
+    /// Returns [`CursorGone`] unless the [cursor](Self#cursors) is the [`floor`](Self::floor) or an
+    /// event of the feed.
     pub fn after(&self, cursor: EventId, limit: usize) -> Result<Vec<(EventId, T)>, CursorGone> {
         if cursor != self.floor && !self.events.contains_key(&cursor) {
             return Err(CursorGone);
@@ -107,8 +114,9 @@ impl<T: Clone> Feed<T> {
         Ok(later.take(limit).map(|(id, event)| (*id, event.clone())).collect())
     }
 
-    /// Returns the cursor from which a reader gets all events that are still in the feed. This is the id of the most
-    /// recently dropped event, or [`EventId::START`] if no event was dropped yet.
+    /// Returns the cursor from which a reader gets all events that are still in the feed. This is
+    /// the id of the most recently dropped event, or [`EventId::START`] if no event was dropped
+    /// yet.
     pub fn floor(&self) -> EventId {
         self.floor
     }

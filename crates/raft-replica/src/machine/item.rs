@@ -25,8 +25,8 @@ pub(crate) enum Item<'a> {
 }
 
 impl<'a> Item<'a> {
-    /// Parses an item. This never fails: malformed bytes are returned as a plain command, and cause an error later,
-    /// when that command is decoded.
+    /// Parses an item. This never fails: malformed bytes are returned as a plain command, and cause
+    /// an error later, when that command is decoded.
     #[inline]
     pub(crate) fn parse(bytes: &'a [u8]) -> Self {
         match bytes {
@@ -58,7 +58,8 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Encodes an [`Item::Once`] at the end of the buffer `to`. The closure `encode` must write the command itself.
+/// Encodes an [`Item::Once`] at the end of the buffer `to`. The closure `encode` must write the
+/// command itself.
 pub(super) fn encode_once(
     owner: Option<&str>,
     id: RequestId,

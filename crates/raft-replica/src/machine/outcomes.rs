@@ -21,17 +21,18 @@ pub(crate) enum NoResponse {
     NotUpgraded(Vec<Pid>),
     /// The request id was already used for a different command.
     Reused,
-    /// The request id is so old that the request table may have evicted it, so the servers cannot tell whether its
-    /// command was already applied.
+    /// The request id is so old that the request table may have evicted it, so the servers cannot
+    /// tell whether its command was already applied.
     Expired,
     /// The timestamp in the request id is too far ahead of the time of its entry.
     WrongClock,
-    /// An earlier attempt with this request id was applied, but the request table has dropped its response since.
+    /// An earlier attempt with this request id was applied, but the request table has dropped its
+    /// response since.
     AlreadyApplied,
 }
 
-/// The outcomes of the commands of a batch, in order. Asking for a position that has no outcome returns
-/// `NoResponse::Lost`.
+/// The outcomes of the commands of a batch, in order. Asking for a position that has no outcome
+/// returns `NoResponse::Lost`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcomes {
     ranges: Vec<Result<Range<usize>, NoResponse>>,
@@ -47,8 +48,8 @@ impl Outcomes {
         Self { ranges: Vec::with_capacity(count.into()), ..Self::default() }
     }
 
-    /// Adds the next outcome. If the response would make the batch's outcomes exceed `max_bytes`, it is recorded as
-    /// lost instead.
+    /// Adds the next outcome. If the response would make the batch's outcomes exceed `max_bytes`,
+    /// it is recorded as lost instead.
     #[inline]
     pub(super) fn push(&mut self, outcome: Result<&[u8], NoResponse>, max_bytes: usize) {
         let available_bytes = max_bytes.saturating_sub(OVERHEAD * self.ranges.capacity());
@@ -70,8 +71,8 @@ impl Outcomes {
         self.responses.get(range.clone()).ok_or(&NoResponse::Lost)
     }
 
-    /// Returns the `Entry::index` of the command at `position` in the batch. Returns `None` if the outcomes were loaded
-    /// from a snapshot, which does not store the index.
+    /// Returns the `Entry::index` of the command at `position` in the batch. Returns `None` if the
+    /// outcomes were loaded from a snapshot, which does not store the index.
     pub(crate) fn index(&self, position: usize) -> Option<u64> {
         self.first_index?.checked_add(position as u64)
     }

@@ -8,12 +8,13 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Records the responses and the deadlines of a server that replays a restored backup.
 ///
-/// To find out whether a new release behaves like the old one, let each replay the same backup, and compare the records
-/// and the [checksums of the states](crate::Replica::state_checksums). `raftctl rehearse` does that for programs on
-/// `raft-service`.
+/// To find out whether a new release behaves like the old one, let each replay the same backup, and
+/// compare the records and the [checksums of the states](crate::Replica::state_checksums).
+/// `raftctl rehearse` does that for programs on `raft-service`.
 ///
-/// All clones of a `Rehearsal` share the same record. The record is complete once a [read](crate::Replica::read) on the
-/// replaying server succeeds, because a read waits until the whole backup has been applied.
+/// All clones of a `Rehearsal` share the same record. The record is complete once a
+/// [read](crate::Replica::read) on the replaying server succeeds, because a read waits until the
+/// whole backup has been applied.
 ///
 /// ```no_run
 /// use raft_replica::backup::{self, Rehearsal};
@@ -43,23 +44,25 @@ struct Record {
 }
 
 impl Rehearsal {
-    /// Returns a rehearsal with an empty record. Pass it to [`Builder::rehearsal`](crate::Builder::rehearsal).
+    /// Returns a rehearsal with an empty record. Pass it to
+    /// [`Builder::rehearsal`](crate::Builder::rehearsal).
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Returns the [`Entry::index`](crate::Entry::index) of each applied command, with a checksum of its response.
-    /// Retries and refused commands are left out, because they never reach `apply`.
+    /// Returns the [`Entry::index`](crate::Entry::index) of each applied command, with a checksum
+    /// of its response. Retries and refused commands are left out, because they never reach
+    /// `apply`.
     pub fn responses(&self) -> Vec<(u64, u64)> {
         self.0.lock().responses.clone()
     }
 
-    /// Returns each change in the result of [`deadline`](crate::StateMachine::deadline), with the `Entry::index` of the
-    /// first entry for which the new deadline was in effect.
+    /// Returns each change in the result of [`deadline`](crate::StateMachine::deadline), with the
+    /// `Entry::index` of the first entry for which the new deadline was in effect.
     ///
-    /// Comparing these changes reveals a wrongly computed deadline even if the final state shows no trace of it. For
-    /// example, a release may give a job too short a lease, but the lease disappears from the state when the job
-    /// finishes.
+    /// Comparing these changes reveals a wrongly computed deadline even if the final state shows no
+    /// trace of it. For example, a release may give a job too short a lease, but the lease
+    /// disappears from the state when the job finishes.
     pub fn deadlines(&self) -> Vec<(u64, Option<SystemTime>)> {
         self.0.lock().deadlines.clone()
     }

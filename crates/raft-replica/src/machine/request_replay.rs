@@ -1,5 +1,5 @@
-//! Reproduces the decisions of the request table without a state machine, so that tools that read a log can tell which
-//! commands were applied.
+//! Reproduces the decisions of the request table without a state machine, so that tools that read a
+//! log can tell which commands were applied.
 
 use super::item::Item;
 use super::outcomes::NoResponse;
@@ -13,17 +13,18 @@ use crate::timestamp::Timestamp;
 pub enum CommandOutcome {
     /// The servers pass the command to `apply`.
     Applied,
-    /// The servers skip the command, because they have applied an earlier attempt with the same request id.
+    /// The servers skip the command, because they have applied an earlier attempt with the same
+    /// request id.
     Retry,
     /// The servers skip the command, and its client gets [`Reused`](crate::ProposeError::Reused),
-    /// [`Expired`](crate::ProposeError::Expired), [`WrongClock`](crate::ProposeError::WrongClock) or
-    /// [`NotUpgraded`](crate::ProposeError::NotUpgraded).
+    /// [`Expired`](crate::ProposeError::Expired), [`WrongClock`](crate::ProposeError::WrongClock)
+    /// or [`NotUpgraded`](crate::ProposeError::NotUpgraded).
     Refused,
 }
 
-/// Replays log entries against the table of request ids, with the same operations as the applier. No state machine runs
-/// here, so each command is recorded with an empty response. That is safe because stored responses never affect whether
-/// a command is applied.
+/// Replays log entries against the table of request ids, with the same operations as the applier.
+/// No state machine runs here, so each command is recorded with an empty response. That is safe
+/// because stored responses never affect whether a command is applied.
 #[derive(Debug)]
 pub(crate) struct RequestReplay {
     requests: Requests,
@@ -49,9 +50,10 @@ impl RequestReplay {
         self.now = entry.time;
     }
 
-    /// Returns what the servers do with the next command of the current entry. If the request table finds that the
-    /// command is a retry, or refuses its id, the result is `Retry` or `Refused`. Otherwise the result is `if_new`, the
-    /// outcome that the caller has determined for a first attempt.
+    /// Returns what the servers do with the next command of the current entry. If the request table
+    /// finds that the command is a retry, or refuses its id, the result is `Retry` or `Refused`.
+    /// Otherwise the result is `if_new`, the outcome that the caller has determined for a first
+    /// attempt.
     pub(crate) fn decide(&mut self, item: Item<'_>, if_new: CommandOutcome) -> CommandOutcome {
         let Item::Once(request, _) = item else { return if_new };
         match self.requests.answer(request, self.now, self.limits) {

@@ -1,23 +1,27 @@
-//! The table of request ids. It ensures that a command is applied only once, even if a client retries it on another
-//! server.
+//! The table of request ids. It ensures that a command is applied only once, even if a client
+//! retries it on another server.
 //!
-//! The table is bounded, so it must forget ids. Its *floor* is the greatest id that it has forgotten.
+//! The table is bounded, so it must forget ids. Its *floor* is the greatest id that it has
+//! forgotten.
 //!
-//! **Each id that was ever recorded is either in the table, or at or below the floor.** An id counts as new only if it
-//! is above the floor and not in the table, so no command is applied twice. The only exception is
-//! [`Requests::reset_time`], which gives up this guarantee for the ids that it drops.
+//! **Each id that was ever recorded is either in the table, or at or below the floor.** An id
+//! counts as new only if it is above the floor and not in the table, so no command is applied
+//! twice. The only exception is [`Requests::reset_time`], which gives up this guarantee for the ids
+//! that it drops.
 //!
-//! Forgetting ids after a fixed time, without a floor, would not be safe. A partitioned server proposes its copy of a
-//! command when it reconnects, however late that is, and the command would then be applied again.
+//! Forgetting ids after a fixed time, without a floor, would not be safe. A partitioned server
+//! proposes its copy of a command when it reconnects, however late that is, and the command would
+//! then be applied again.
 //!
-//! The table evicts ids only when it contains too many, never because of their age. This matters if the log time is far
-//! ahead of the true time. Each id contains a timestamp, so new ids from clients with correct clocks then look old, and
-//! an age limit would refuse them. As it is, such ids are accepted until other clients, which take their timestamps
-//! from the log, have filled the table with later ids.
+//! The table evicts ids only when it contains too many, never because of their age. This matters if
+//! the log time is far ahead of the true time. Each id contains a timestamp, so new ids from
+//! clients with correct clocks then look old, and an age limit would refuse them. As it is, such
+//! ids are accepted until other clients, which take their timestamps from the log, have filled the
+//! table with later ids.
 //!
-//! The ids and the floor depend only on the log, so all servers make the same decisions. The stored responses can
-//! differ between servers, because their sizes depend on the version of the program. Responses therefore have a
-//! separate limit, and never affect which commands are applied.
+//! The ids and the floor depend only on the log, so all servers make the same decisions. The stored
+//! responses can differ between servers, because their sizes depend on the version of the program.
+//! Responses therefore have a separate limit, and never affect which commands are applied.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,21 +36,23 @@ use super::outcomes::NoResponse;
 use crate::RequestId;
 use crate::timestamp::Timestamp;
 
-/// How long a response is kept, in log time. Expired responses are dropped only when a later command with a request id
-/// is applied, so an idle cluster keeps them for longer.
+/// How long a response is kept, in log time. Expired responses are dropped only when a later
+/// command with a request id is applied, so an idle cluster keeps them for longer.
 const RESPONSE_RETENTION: Duration = Duration::from_secs(24 * 3_600);
 
-/// How far the timestamp in an id may be ahead of the time of its entry. Without this limit, one busy client with a
-/// fast clock could fill the table with ids from the future. Evicting those ids would raise the floor into the future,
-/// and the ids of all other clients would then be rejected as too old.
+/// How far the timestamp in an id may be ahead of the time of its entry. Without this limit, one
+/// busy client with a fast clock could fill the table with ids from the future. Evicting those ids
+/// would raise the floor into the future, and the ids of all other clients would then be rejected
+/// as too old.
 const MAX_AHEAD: Duration = Duration::from_secs(2);
 
-/// The maximum number of expired responses that are dropped while one command is applied. Without this limit, the first
-/// command after an idle day would have to drop all responses at once.
+/// The maximum number of expired responses that are dropped while one command is applied. Without
+/// this limit, the first command after an idle day would have to drop all responses at once.
 const MAX_EXPIRED: usize = 8;
 
-/// The size limits of the request table. The default values must not change between releases, because all servers must
-/// forget the same ids. Only simulations use other limits, and a simulation uses the same limits on all its servers.
+/// The size limits of the request table. The default values must not change between releases,
+/// because all servers must forget the same ids. Only simulations use other limits, and a
+/// simulation uses the same limits on all its servers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestLimits {
     pub max_ids: usize,
@@ -60,16 +66,16 @@ impl Default for RequestLimits {
     }
 }
 
-/// Identifies a command that must be applied at most once. A retry has the same request id and the same digest (a hash
-/// of the command).
+/// Identifies a command that must be applied at most once. A retry has the same request id and the
+/// same digest (a hash of the command).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     pub id: RequestId,
     pub digest: Digest,
 }
 
-/// The recent request ids, and the outcomes of their commands. Clones share the maps, so capturing the table for a
-/// snapshot takes constant time.
+/// The recent request ids, and the outcomes of their commands. Clones share the maps, so capturing
+/// the table for a snapshot takes constant time.
 ///
 /// The table may come from a forged backup, so the code that uses it must not panic on any value.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -79,8 +85,9 @@ pub(super) struct Requests {
     /// The responses to the latest commands, oldest first.
     #[serde(deserialize_with = "decode_map")]
     responses: OrdMap<ResponseKey, Response>,
-    /// The greatest id that was forgotten, either because the table evicted it or because a restore from a backup left
-    /// its command out. An id that is not in the table is rejected as too old if it is at or below the floor.
+    /// The greatest id that was forgotten, either because the table evicted it or because a restore
+    /// from a backup left its command out. An id that is not in the table is rejected as too old if
+    /// it is at or below the floor.
     floor: Option<RequestId>,
     /// How many ids the table recorded in total.
     recorded: u64,
@@ -97,8 +104,9 @@ struct RequestRecord {
     response: ResponseKey,
 }
 
-/// The key of a stored response. The keys sort in log order, so the oldest response comes first. The request id cannot
-/// serve as the key, because ids sort by a timestamp that comes from the client's clock.
+/// The key of a stored response. The keys sort in log order, so the oldest response comes first.
+/// The request id cannot serve as the key, because ids sort by a timestamp that comes from the
+/// client's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct ResponseKey {
     /// How many ids the table had recorded before the id of this response.
@@ -114,18 +122,19 @@ enum Response {
     Invalid(Arc<str>),
 }
 
-/// The outcome of a request that is answered without applying its command, because it is a retry or its id is refused.
+/// The outcome of a request that is answered without applying its command, because it is a retry or
+/// its id is refused.
 pub(super) type KnownOutcome = Result<Arc<[u8]>, NoResponse>;
 
-/// Returns whether an id is so far ahead of the entry time `now` that the client's clock must be wrong. The table
-/// refuses such ids.
+/// Returns whether an id is so far ahead of the entry time `now` that the client's clock must be
+/// wrong. The table refuses such ids.
 pub(crate) fn is_from_the_future(id: RequestId, now: Timestamp) -> bool {
     Timestamp::of_id(id).ahead_of(now) > MAX_AHEAD
 }
 
 impl Requests {
-    /// Raises the floor, so that unknown ids up to `floor` are refused. Ids that are still in the table keep their
-    /// outcomes.
+    /// Raises the floor, so that unknown ids up to `floor` are refused. Ids that are still in the
+    /// table keep their outcomes.
     pub(super) fn raise_floor(&mut self, floor: Option<RequestId>) {
         self.floor = self.floor.max(floor);
     }
@@ -135,8 +144,9 @@ impl Requests {
         self.floor.max(self.records.get_max().map(|&(id, _)| id))
     }
 
-    /// Looks up a request. For a retry, this returns the outcome of the first attempt. For an id that must be refused,
-    /// it returns the reason. For a new request, it returns `None`, and the caller must apply the command.
+    /// Looks up a request. For a retry, this returns the outcome of the first attempt. For an id
+    /// that must be refused, it returns the reason. For a new request, it returns `None`, and the
+    /// caller must apply the command.
     pub(super) fn answer(
         &mut self,
         request: Request,
@@ -154,8 +164,8 @@ impl Requests {
         Some(answer)
     }
 
-    /// Evicts the smallest ids until the table is within its limit, and raises the floor to the last evicted id. Also
-    /// drops a few expired responses.
+    /// Evicts the smallest ids until the table is within its limit, and raises the floor to the
+    /// last evicted id. Also drops a few expired responses.
     fn forget_old(&mut self, now: Timestamp, limits: RequestLimits) {
         while self.records.len() > limits.max_ids {
             let Some(&(smallest, _)) = self.records.get_min() else { break };
@@ -164,8 +174,8 @@ impl Requests {
         }
         for _ in 0..MAX_EXPIRED {
             let Some(&(oldest, _)) = self.responses.get_min() else { break };
-            // Use the absolute difference, because after a reset of the time, the oldest response may be stamped with a
-            // time in the far future.
+            // Use the absolute difference, because after a reset of the time, the oldest response
+            // may be stamped with a time in the far future.
             let age = now.since_epoch().abs_diff(oldest.time.since_epoch());
             if age <= RESPONSE_RETENTION {
                 break;
@@ -187,8 +197,9 @@ impl Requests {
 
     /// Records the outcome of a new request.
     ///
-    /// A request that failed with `NotUpgraded` is recorded too. That error promises the client that the command was
-    /// not applied, and the record keeps a delayed copy of the request from being applied after the upgrade.
+    /// A request that failed with `NotUpgraded` is recorded too. That error promises the client
+    /// that the command was not applied, and the record keeps a delayed copy of the request from
+    /// being applied after the upgrade.
     pub(super) fn record(
         &mut self,
         request: Request,
@@ -226,12 +237,14 @@ impl Requests {
         }
     }
 
-    /// Adjusts the table after an operator has reset the log's time to the earlier time `now`. Lowers the floor (the
-    /// greatest id that is refused as too old) to `now`, and drops all ids with a later timestamp. As a consequence, a
-    /// retry with one of the dropped ids could be applied a second time.
+    /// Adjusts the table after an operator has reset the log's time to the earlier time `now`.
+    /// Lowers the floor (the greatest id that is refused as too old) to `now`, and drops all ids
+    /// with a later timestamp. As a consequence, a retry with one of the dropped ids could be
+    /// applied a second time.
     ///
-    /// Without this adjustment, a floor in the future would cause all new ids to be refused. The ids with future
-    /// timestamps would also take up the table's capacity until the log's time had caught up with them.
+    /// Without this adjustment, a floor in the future would cause all new ids to be refused. The
+    /// ids with future timestamps would also take up the table's capacity until the log's time had
+    /// caught up with them.
     pub(super) fn reset_time(&mut self, now: Timestamp) {
         let present = RequestId::first_at(now.since_epoch());
         self.floor = self.floor.min(Some(present));
@@ -263,9 +276,9 @@ impl Response {
     }
 }
 
-/// Decodes a `BTreeMap`, and converts it to an `OrdMap`. The `Deserialize` implementation of `OrdMap` is avoided
-/// because it allocates memory for whatever length the input claims. A forged backup could claim a huge length, and
-/// abort the process.
+/// Decodes a `BTreeMap`, and converts it to an `OrdMap`. The `Deserialize` implementation of
+/// `OrdMap` is avoided because it allocates memory for whatever length the input claims. A forged
+/// backup could claim a huge length, and abort the process.
 fn decode_map<'de, D, K, V>(from: D) -> Result<OrdMap<K, V>, D::Error>
 where
     D: Deserializer<'de>,
@@ -281,7 +294,8 @@ impl Requests {
     pub(super) fn check_invariants(&self, limits: RequestLimits) {
         let Self { records, responses, response_bytes, .. } = self;
         assert!(*response_bytes <= limits.max_response_bytes, "the responses are unbounded");
-        // The table can exceed its limit by one, because it evicts old ids before it records a new one.
+        // The table can exceed its limit by one, because it evicts old ids before it records a new
+        // one.
         assert!(records.len() <= limits.max_ids + 1, "the ids are unbounded");
         assert!(responses.len() <= records.len(), "a response outlives its id");
         let bytes: usize = responses.values().map(Response::size).sum();
@@ -309,7 +323,8 @@ mod tests {
         }
     }
 
-    /// Does what the applier does for a command with the id of this time, which responds with this text.
+    /// Does what the applier does for a command with the id of this time, which responds with this
+    /// text.
     fn propose(
         requests: &mut Requests,
         id: u64,

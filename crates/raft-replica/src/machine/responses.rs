@@ -1,12 +1,12 @@
 //! Keeps each response until the process that proposed its command has acknowledged it.
 //!
-//! A proposer normally gets a response when its own copy of the state machine applies the command. But a proposer that
-//! catches up from a snapshot never applies the commands that the snapshot covers. Snapshots therefore include the
-//! unacknowledged responses.
+//! A proposer normally gets a response when its own copy of the state machine applies the command.
+//! But a proposer that catches up from a snapshot never applies the commands that the snapshot
+//! covers. Snapshots therefore include the unacknowledged responses.
 //!
-//! Each session has a queue with one element per batch. The elements do not store their sequence numbers. A batch's
-//! number follows from its position in the queue, because every batch adds exactly one element, and elements are
-//! dropped only from the front.
+//! Each session has a queue with one element per batch. The elements do not store their sequence
+//! numbers. A batch's number follows from its position in the queue, because every batch adds
+//! exactly one element, and elements are dropped only from the front.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,14 +23,16 @@ pub(super) struct Responses(BTreeMap<SessionId, Kept>);
 /// The latest responses of one session.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Kept {
-    /// The sequence number of the last batch whose responses were dropped. `responses` begins with the next batch.
+    /// The sequence number of the last batch whose responses were dropped. `responses` begins with
+    /// the next batch.
     dropped: u64,
     responses: VecDeque<Arc<Outcomes>>,
     bytes: usize,
 }
 
 impl Responses {
-    /// Adds the outcomes of the next batch of a session. Drops the oldest ones to stay within `max_bytes`.
+    /// Adds the outcomes of the next batch of a session. Drops the oldest ones to stay within
+    /// `max_bytes`.
     pub(super) fn push(&mut self, session: SessionId, outcomes: Arc<Outcomes>, max_bytes: usize) {
         let kept = self.0.entry(session).or_default();
         kept.bytes += outcomes.size();
@@ -38,7 +40,8 @@ impl Responses {
         kept.drop_while(|kept| kept.bytes > max_bytes);
     }
 
-    /// Drops the responses that their proposer has acknowledged, and all responses of sessions that have ended.
+    /// Drops the responses that their proposer has acknowledged, and all responses of sessions that
+    /// have ended.
     pub(super) fn release(&mut self, sessions: &Sessions) {
         self.0.retain(|id, _| sessions.get(*id).is_some());
         for (id, kept) in &mut self.0 {
@@ -47,8 +50,8 @@ impl Responses {
         }
     }
 
-    /// Returns whether the byte counts match the stored responses, and no count of dropped batches exceeds
-    /// `max_sequence`.
+    /// Returns whether the byte counts match the stored responses, and no count of dropped batches
+    /// exceeds `max_sequence`.
     pub(super) fn is_consistent(&self, max_sequence: u64) -> bool {
         self.0.values().all(|kept| {
             let bytes: usize = kept.responses.iter().map(|outcomes| outcomes.size()).sum();

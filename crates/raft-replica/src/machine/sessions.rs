@@ -9,13 +9,15 @@ use crate::entry::{Command, OpenSession, Payload};
 use crate::id::{MemberId, SessionId};
 use crate::membership::{Key, Member, Membership, Suffrage};
 
-/// The latest session of each member, and the application version that the cluster has reached. Both are computed only
-/// from the log, so all servers agree on which commands to skip as duplicates or to reject as too new.
+/// The latest session of each member, and the application version that the cluster has reached.
+/// Both are computed only from the log, so all servers agree on which commands to skip as
+/// duplicates or to reject as too new.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sessions {
     by_member: BTreeMap<MemberId, Seat>,
-    /// The servers that the cluster lists, but that are not members yet because they are joining or rejoining. Their
-    /// program versions are unknown, so no command can raise `version` while this list is not empty.
+    /// The servers that the cluster lists, but that are not members yet because they are joining or
+    /// rejoining. Their program versions are unknown, so no command can raise `version` while this
+    /// list is not empty.
     joining: Vec<Pid>,
     version: u32,
 }
@@ -48,17 +50,17 @@ pub(crate) struct Session {
     pub protocol: u8,
     /// The sequence number of the session's last batch of commands in the log.
     pub last: u64,
-    /// The process has received the responses to all batches up to this sequence number. The number never exceeds
-    /// `last`, because an acknowledgement of a later batch is ignored.
+    /// The process has received the responses to all batches up to this sequence number. The number
+    /// never exceeds `last`, because an acknowledgement of a later batch is ignored.
     pub acknowledged: u64,
-    /// Whether the responses of this process differ from those that a quorum of the voters computed. If so, the state
-    /// of this process is probably wrong.
+    /// Whether the responses of this process differ from those that a quorum of the voters
+    /// computed. If so, the state of this process is probably wrong.
     pub has_diverged: bool,
 }
 
 impl Sessions {
-    /// Applies the next entry of the log. Returns `false` if the entry has no effect, for example because it is a
-    /// duplicate, is out of order, or belongs to no current session.
+    /// Applies the next entry of the log. Returns `false` if the entry has no effect, for example
+    /// because it is a duplicate, is out of order, or belongs to no current session.
     pub(crate) fn apply(&mut self, payload: &Payload) -> bool {
         match payload {
             Payload::Noop => true,
@@ -76,8 +78,9 @@ impl Sessions {
         }
     }
 
-    /// Returns the application version that the cluster has reached. When a command requires a later version, the
-    /// cluster moves to that version if all servers support it. Otherwise the command is rejected.
+    /// Returns the application version that the cluster has reached. When a command requires a
+    /// later version, the cluster moves to that version if all servers support it. Otherwise the
+    /// command is rejected.
     pub(crate) fn version(&self) -> u32 {
         self.version
     }
@@ -87,8 +90,9 @@ impl Sessions {
         if program < self.version { Err(TooOld { cluster: self.version, program }) } else { Ok(()) }
     }
 
-    /// Returns the sorted pids of the servers that may not support `version`. These are the members that run an older
-    /// version, and the servers whose version is unknown because they are joining or have no session yet.
+    /// Returns the sorted pids of the servers that may not support `version`. These are the members
+    /// that run an older version, and the servers whose version is unknown because they are joining
+    /// or have no session yet.
     pub(super) fn older_than(&self, version: u32) -> Vec<Pid> {
         let mut older = self.joining.clone();
         for Seat { member, session } in self.by_member.values() {
@@ -140,9 +144,10 @@ impl Sessions {
         self.version = self.version.max(membership.first_program_version);
     }
 
-    /// Marks a session as diverged, unless that would leave fewer than a quorum of the voters unmarked. Without this
-    /// limit, a nondeterministic response, such as a `HashMap` that each server encodes in a different order, could get
-    /// all servers marked and stopped one after the other.
+    /// Marks a session as diverged, unless that would leave fewer than a quorum of the voters
+    /// unmarked. Without this limit, a nondeterministic response, such as a `HashMap` that each
+    /// server encodes in a different order, could get all servers marked and stopped one after the
+    /// other.
     fn mark_diverged(&mut self, id: SessionId) -> bool {
         let mut voters = 0;
         let mut unmarked = 0;

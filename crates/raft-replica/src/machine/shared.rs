@@ -41,8 +41,8 @@ impl<M: ?Sized> SharedMachine<M> {
         if guard.is_poisoned { Err(Unreadable::Poisoned) } else { Ok(read(&guard.machine)) }
     }
 
-    /// Runs `write` with exclusive access to the state machine. If `write` fails or panics, the state machine is
-    /// poisoned, and later reads fail.
+    /// Runs `write` with exclusive access to the state machine. If `write` fails or panics, the
+    /// state machine is poisoned, and later reads fail.
     pub(super) fn write<E>(&self, write: impl FnOnce(&mut M) -> Result<(), E>) -> Result<(), E> {
         let _inside = Inside::enter();
         let mut guard = self.0.write();
@@ -53,8 +53,9 @@ impl<M: ?Sized> SharedMachine<M> {
     }
 }
 
-/// Panics if it is called from inside the state machine, or from a closure that reads the state machine. Such code
-/// holds the state machine's lock. If the code called the replica, the call could wait for the same lock and deadlock.
+/// Panics if it is called from inside the state machine, or from a closure that reads the state
+/// machine. Such code holds the state machine's lock. If the code called the replica, the call
+/// could wait for the same lock and deadlock.
 pub(crate) fn assert_outside() {
     assert!(
         !IS_INSIDE.get(),

@@ -1,5 +1,5 @@
-//! Defines the content of a snapshot, which has three parts: the length of the header in 8 bytes, the header itself,
-//! and the application's state.
+//! Defines the content of a snapshot, which has three parts: the length of the header in 8 bytes,
+//! the header itself, and the application's state.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -32,21 +32,22 @@ type WriteState = dyn FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>>
 type CheckState = dyn FnOnce(&mut dyn Read) -> io::Result<()> + Send;
 
 impl Snapshot {
-    /// Creates a snapshot from a closure that writes the state. The closure runs later, on another thread, and gets a
-    /// buffered writer.
+    /// Creates a snapshot from a closure that writes the state. The closure runs later, on another
+    /// thread, and gets a buffered writer.
     ///
     /// If any write fails, the server discards the snapshot, even if the closure returns `Ok`.
     pub fn new(write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static) -> Self {
         Self::encoded(move |file| write(file).map(|()| None))
     }
 
-    /// Adds a check that the server runs on the written snapshot file, before it deletes the log entries that the
-    /// snapshot covers. The closure gets a buffered reader.
+    /// Adds a check that the server runs on the written snapshot file, before it deletes the log
+    /// entries that the snapshot covers. The closure gets a buffered reader.
     ///
-    /// The check should reject each file that [`restore`](crate::State::restore) would reject. It runs after the
-    /// closure that writes the state has been dropped. A check typically builds a second copy of the state, so the
-    /// server watches the free memory while the check runs. If memory runs low, the server aborts the check by making
-    /// its reads fail, and keeps the snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
+    /// The check should reject each file that [`restore`](crate::State::restore) would reject. It
+    /// runs after the closure that writes the state has been dropped. A check typically builds a
+    /// second copy of the state, so the server watches the free memory while the check runs. If
+    /// memory runs low, the server aborts the check by making its reads fail, and keeps the
+    /// snapshot [unchecked](crate::ConditionKind::SnapshotUnchecked).
     ///
     /// ```
     /// use raft_replica::Snapshot;
@@ -64,8 +65,8 @@ impl Snapshot {
         self
     }
 
-    /// Works like `new`, except that the closure can also report a value that does not survive encoding and decoding.
-    /// For example, `Some(None)` may be decoded as `None`.
+    /// Works like `new`, except that the closure can also report a value that does not survive
+    /// encoding and decoding. For example, `Some(None)` may be decoded as `None`.
     pub(super) fn encoded(
         write: impl FnOnce(&mut dyn Write) -> io::Result<Option<ChangedValue>> + Send + 'static,
     ) -> Self {
@@ -99,8 +100,9 @@ impl Write for HashingWriter {
     }
 }
 
-/// The result of writing a [`Snapshot`]. `changed` describes a value that would be decoded as a different value, if the
-/// state contains one. `check` is the application's check of the file, which the caller must still run.
+/// The result of writing a [`Snapshot`]. `changed` describes a value that would be decoded as a
+/// different value, if the state contains one. `check` is the application's check of the file,
+/// which the caller must still run.
 pub(crate) struct WrittenState {
     pub changed: Option<ChangedValue>,
     pub check: Option<SnapshotCheck>,
@@ -110,16 +112,18 @@ pub(crate) struct WrittenState {
 pub(crate) struct SnapshotCheck(Box<CheckState>);
 
 impl SnapshotCheck {
-    /// Runs the check on the content of a snapshot. `content` must begin with the header, which this function skips.
+    /// Runs the check on the content of a snapshot. `content` must begin with the header, which
+    /// this function skips.
     pub(crate) fn run(self, content: &mut dyn Read) -> io::Result<()> {
         SnapshotHeader::read(content)?;
         catch_panic(|| (self.0)(content))?
     }
 }
 
-/// Runs the application's snapshot code, and turns a panic into an error. The server can safely continue after such a
-/// panic, because taking a snapshot does not modify the state. Stopping would be worse: all servers run the same code,
-/// so one bug would stop all of them at about the same entry.
+/// Runs the application's snapshot code, and turns a panic into an error. The server can safely
+/// continue after such a panic, because taking a snapshot does not modify the state. Stopping would
+/// be worse: all servers run the same code, so one bug would stop all of them at about the same
+/// entry.
 pub(super) fn catch_panic<R>(run: impl FnOnce() -> R) -> io::Result<R> {
     catch_unwind(AssertUnwindSafe(run)).map_err(|payload| {
         let formatted = payload.downcast_ref::<String>().map(String::as_str);
@@ -135,8 +139,8 @@ impl fmt::Debug for Snapshot {
     }
 }
 
-/// The replicated data that the library keeps beside the application's state, such as the membership and the sessions.
-/// Each snapshot begins with it.
+/// The replicated data that the library keeps beside the application's state, such as the
+/// membership and the sessions. Each snapshot begins with it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeader {
     /// The last applied entry.
@@ -145,14 +149,14 @@ pub(crate) struct SnapshotHeader {
     pub time: Timestamp,
     pub membership: Arc<Membership>,
     pub sessions: Sessions,
-    /// The term of each committed entry. Old log segments may still contain entries that were never committed, because
-    /// a later leader replaced them. When the server reads an entry from such a segment, it uses these terms to check
-    /// that the entry is the committed one.
+    /// The term of each committed entry. Old log segments may still contain entries that were never
+    /// committed, because a later leader replaced them. When the server reads an entry from such a
+    /// segment, it uses these terms to check that the entry is the committed one.
     pub terms: Terms,
     pub(super) responses: Responses,
-    /// The request table, which remembers request ids in order to detect retried commands. Only the applier, which runs
-    /// the state machine, updates this field and `responses`. Tools that apply entries to a header without running a
-    /// state machine leave both fields unchanged.
+    /// The request table, which remembers request ids in order to detect retried commands. Only the
+    /// applier, which runs the state machine, updates this field and `responses`. Tools that apply
+    /// entries to a header without running a state machine leave both fields unchanged.
     pub(super) requests: Requests,
 }
 
@@ -168,14 +172,15 @@ impl SnapshotHeader {
         self.sessions.apply(&entry.payload)
     }
 
-    /// Converts an index in the Raft log to the `Entry::index` that the application sees. The two numbers differ if the
-    /// cluster was restored from a backup.
+    /// Converts an index in the Raft log to the `Entry::index` that the application sees. The two
+    /// numbers differ if the cluster was restored from a backup.
     pub(crate) fn entry_index(&self, index: Index) -> u64 {
         self.membership.origin.entry_index(index)
     }
 
-    /// Returns the greatest request id that the request table knows of. This takes into account both the ids that the
-    /// table has recorded, and the limit up to which it refuses ids as too old.
+    /// Returns the greatest request id that the request table knows of. This takes into account
+    /// both the ids that the table has recorded, and the limit up to which it refuses ids as too
+    /// old.
     pub(crate) fn greatest_request_id(&self) -> Option<RequestId> {
         self.requests.greatest()
     }
@@ -193,14 +198,16 @@ impl SnapshotHeader {
         decode(&header.into()).map_err(io::Error::other)
     }
 
-    /// Returns whether `beginning`, a prefix of a snapshot's content, is long enough to contain the whole header.
+    /// Returns whether `beginning`, a prefix of a snapshot's content, is long enough to contain the
+    /// whole header.
     pub(crate) fn fits_in(beginning: &[u8]) -> bool {
         let Some((length, rest)) = beginning.split_first_chunk() else { return false };
         rest.len() as u64 >= u64::from_le_bytes(*length)
     }
 
-    /// Returns whether the header's sequence numbers are plausible. A header that was decoded from a file may contain
-    /// arbitrary numbers, and a huge one could overflow when further entries are applied.
+    /// Returns whether the header's sequence numbers are plausible. A header that was decoded from
+    /// a file may contain arbitrary numbers, and a huge one could overflow when further entries are
+    /// applied.
     pub(crate) fn is_consistent(&self) -> bool {
         // Each batch takes at least one index, so no sequence number can exceed the last index.
         let max_sequence = self.last.index.0;
@@ -232,7 +239,8 @@ impl CapturedSnapshot {
     }
 }
 
-/// A snapshot that is open for reading. It stays readable even after a newer snapshot has replaced it on the disk.
+/// A snapshot that is open for reading. It stays readable even after a newer snapshot has replaced
+/// it on the disk.
 pub(crate) struct StoredSnapshot {
     pub id: SnapshotId,
     pub header: SnapshotHeader,
@@ -244,8 +252,9 @@ impl StoredSnapshot {
     pub(crate) fn open(snapshots: &SnapshotStore<impl Files>, id: SnapshotId) -> io::Result<Self> {
         let mut state = snapshots.open(id)?;
         let header = SnapshotHeader::read(&mut state)?;
-        // The engine decides whether to install a snapshot by looking at `id.last`, but after the installation it
-        // continues from `header.last`. A faulty sender could supply two different values, so check that they agree.
+        // The engine decides whether to install a snapshot by looking at `id.last`, but after the
+        // installation it continues from `header.last`. A faulty sender could supply two different
+        // values, so check that they agree.
         if header.last != id.last {
             let message = "the header of the snapshot and its file disagree about the last entry";
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));

@@ -2,8 +2,8 @@
 //!
 //! This module exists for `raftctl`. It is not part of the API, and may change in any version.
 //!
-//! Each server listens on the Unix socket `admin.sock` in its data directory. Only the server's user and root can
-//! connect to it.
+//! Each server listens on the Unix socket `admin.sock` in its data directory. Only the server's
+//! user and root can connect to it.
 //!
 //! ```no_run
 //! use raft_replica::admin::Client;

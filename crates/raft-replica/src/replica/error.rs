@@ -29,8 +29,8 @@ pub enum StartError {
         /// The cause.
         source: raft_cluster::StartError,
     },
-    /// The cluster requires a later [`VERSION`](crate::StateMachine::VERSION) of the program, or it uses keys and this
-    /// server has none.
+    /// The cluster requires a later [`VERSION`](crate::StateMachine::VERSION) of the program, or it
+    /// uses keys and this server has none.
     #[error("{reason}")]
     #[non_exhaustive]
     Incompatible {
@@ -56,10 +56,12 @@ pub enum ReadError {
     /// No leader confirmed the read in time, or the state machine is blocked. The state is unknown.
     #[error("the read has timed out; check that enough servers run, or see `Replica::status`")]
     TimedOut,
-    /// [`wait_for`](crate::Replica::wait_for) timed out, and a final linearizable read did not find the awaited state.
+    /// [`wait_for`](crate::Replica::wait_for) timed out, and a final linearizable read did not find
+    /// the awaited state.
     #[error("the awaited state has not appeared in time")]
     NotFound,
-    /// This server has [diverged](crate::ConditionKind::Diverged), so its state is probably wrong. Use another server.
+    /// This server has [diverged](crate::ConditionKind::Diverged), so its state is probably wrong.
+    /// Use another server.
     #[error("this server has diverged from the others; use another server")]
     Diverged,
     /// The server has stopped. [`Replica::status`](crate::Replica::status) says why.

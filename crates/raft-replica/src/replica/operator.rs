@@ -51,7 +51,8 @@ impl Operator<'_> {
         self.shared.control.call(call, self.timeout).ok_or(ReconfigureError::Stopped)?
     }
 
-    /// Returns the cluster's server list, including every change that was committed before this call.
+    /// Returns the cluster's server list, including every change that was committed before this
+    /// call.
     pub(super) fn servers(self) -> Result<Servers, ReadError> {
         let barrier =
             self.shared.control.call(Call::Barrier, self.timeout).ok_or(ReadError::Stopped)?;

@@ -14,10 +14,11 @@ use crate::machine::{CodecError, NoResponse, Outcome, assert_outside, decode_res
 use crate::runtime::Claim;
 use crate::status::list;
 
-/// The response to a [submitted](crate::Replica::submit) command. Dropping it does not cancel the command.
+/// The response to a [submitted](crate::Replica::submit) command. Dropping it does not cancel the
+/// command.
 ///
-/// In a thread, call [`wait`](Self::wait). In an async task, await it, which works on any runtime. The future has no
-/// timeout of its own.
+/// In a thread, call [`wait`](Self::wait). In an async task, await it, which works on any runtime.
+/// The future has no timeout of its own.
 #[must_use = "the response is lost if this is dropped"]
 pub struct Pending<R> {
     claim: Claim,
@@ -33,8 +34,9 @@ impl<R: DeserializeOwned> Pending<R> {
     ///
     /// # Errors
     ///
-    /// [`TimedOut`](ProposeError::TimedOut) contains this handle, so that you can continue to wait. Each
-    /// [`ProposeError`] says whether the command [may have been applied](ProposeError::may_have_been_applied).
+    /// [`TimedOut`](ProposeError::TimedOut) contains this handle, so that you can continue to wait.
+    /// Each [`ProposeError`] says whether the command [may have been
+    /// applied](ProposeError::may_have_been_applied).
     ///
     /// # Panics
     ///
@@ -44,8 +46,9 @@ impl<R: DeserializeOwned> Pending<R> {
         self.result().unwrap_or_else(|| Err(ProposeError::TimedOut(self)))
     }
 
-    /// Blocks like [`wait`](Self::wait), but keeps the handle, so that you can ask for the [`index`](Self::index) before you
-    /// take the response. Returns whether the response or an error has arrived.
+    /// Blocks like [`wait`](Self::wait), but keeps the handle, so that you can ask for the
+    /// [`index`](Self::index) before you take the response. Returns whether the response or an
+    /// error has arrived.
     ///
     /// ```no_run
     /// # use raft_replica::{ProposeError, Replica, StateMachine};
@@ -69,12 +72,15 @@ impl<R: DeserializeOwned> Pending<R> {
     }
 
     /// Returns the [`Entry::index`](crate::Entry::index) of the command, for example to log it.
-    /// Call this after [`wait_until_ready`](Self::wait_until_ready), or after `(&mut pending).await`.
+    /// Call this after [`wait_until_ready`](Self::wait_until_ready), or after
+    /// `(&mut pending).await`.
     ///
-    /// Each retry of a request gets an index of its own. The result is `None` while the command is in flight, if it was
-    /// never proposed, or if this server caught up from a snapshot instead of applying the command itself.
+    /// Each retry of a request gets an index of its own. The result is `None` while the command is
+    /// in flight, if it was never proposed, or if this server caught up from a snapshot instead of
+    /// applying the command itself.
     ///
-    /// After [`Stopped`](ProposeError::Stopped), only the command at which `apply` panicked or failed has an index.
+    /// After [`Stopped`](ProposeError::Stopped), only the command at which `apply` panicked or
+    /// failed has an index.
     pub fn index(&self) -> Option<u64> {
         self.claim.index()
     }
@@ -115,20 +121,21 @@ impl<R> fmt::Debug for Pending<R> {
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum ProposeError<R> {
-    /// Too many commands are waiting for their responses, or the servers' logs are full and must wait for a slow
-    /// snapshot to compact them. Nothing was proposed. Try again later.
+    /// Too many commands are waiting for their responses, or the servers' logs are full and must
+    /// wait for a slow snapshot to compact them. Nothing was proposed. Try again later.
     #[error("the server or the cluster is overloaded; nothing was proposed, so try again later")]
     Busy,
-    /// A quorum of the voters responds, but too few of them have free disk space and working snapshots. Nothing was
-    /// proposed, and another server would refuse the command too.
+    /// A quorum of the voters responds, but too few of them have free disk space and working
+    /// snapshots. Nothing was proposed, and another server would refuse the command too.
     ///
-    /// Commands that [free space](crate::StateMachine::frees_space), reads, backups and membership changes still work.
-    /// [`Replica::status`](crate::Replica::status) names the servers.
+    /// Commands that [free space](crate::StateMachine::frees_space), reads, backups and membership
+    /// changes still work. [`Replica::status`](crate::Replica::status) names the servers.
     #[error(
         "the cluster is low on space, and accepts only commands that free some; nothing was proposed"
     )]
     NoSpace,
-    /// This server has [diverged](crate::ConditionKind::Diverged). Nothing was proposed. Use another server.
+    /// This server has [diverged](crate::ConditionKind::Diverged). Nothing was proposed. Use
+    /// another server.
     #[error(
         "this server has diverged from the others; nothing was proposed, so use another server"
     )]
@@ -142,54 +149,57 @@ pub enum ProposeError<R> {
         /// The size limit of a command in bytes.
         limit: usize,
     },
-    /// The command does not survive [encoding and decoding](crate::StateMachine#encoding). Nothing was proposed.
+    /// The command does not survive [encoding and decoding](crate::StateMachine#encoding). Nothing
+    /// was proposed.
     #[error("the command does not survive encoding: {0}; nothing was proposed")]
     InvalidCommand(String),
     /// These servers are not known to run the version that the command
     /// [requires](crate::StateMachine::required_version). The command was not applied.
     ///
-    /// If the command has a request id, the cluster remembers this outcome, so a delayed attempt with that id is not
-    /// applied either. Use a new id to send the command after the upgrade.
+    /// If the command has a request id, the cluster remembers this outcome, so a delayed attempt
+    /// with that id is not applied either. Use a new id to send the command after the upgrade.
     #[error("the command needs a later version of the program on {}; it was not applied", list(.0))]
     NotUpgraded(Vec<Pid>),
     /// The command was applied, but its response does not survive
     /// [encoding and decoding](crate::StateMachine#encoding).
     #[error("the command was applied, but its response does not survive encoding: {0}")]
     InvalidResponse(String),
-    /// The request id belongs to another command, or to another [owner](crate::Replica::submit_as). This attempt was
-    /// not applied, and no attempt with the same command and owner ever will be.
+    /// The request id belongs to another command, or to another [owner](crate::Replica::submit_as).
+    /// This attempt was not applied, and no attempt with the same command and owner ever will be.
     #[error(
         "the request id belongs to another command or another caller, so this attempt was not applied; each command needs its own id"
     )]
     Reused,
-    /// An earlier attempt with this request id was applied, but its response is gone. The cluster keeps a response for a
-    /// day, or until the responses to later commands take 32 MiB.
+    /// An earlier attempt with this request id was applied, but its response is gone. The cluster
+    /// keeps a response for a day, or until the responses to later commands take 32 MiB.
     #[error("an earlier attempt with this request id was applied, but its response is gone")]
     AlreadyApplied,
-    /// The request id is older than any id that the cluster remembers. This attempt was not applied, and no later
-    /// attempt with this id will be. An earlier attempt may have been applied, so look at the state before you use a
-    /// new id.
+    /// The request id is older than any id that the cluster remembers. This attempt was not
+    /// applied, and no later attempt with this id will be. An earlier attempt may have been
+    /// applied, so look at the state before you use a new id.
     #[error(
         "the request id has expired, but an earlier attempt may have been applied; look at the state before you use a new id"
     )]
     Expired,
-    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time). This attempt did
-    /// nothing. However, another attempt with this id may be applied once the cluster's time catches up, so the outcome
-    /// is unknown.
+    /// The request id is more than 2 s ahead of the [cluster's time](crate::Replica::cluster_time).
+    /// This attempt did nothing. However, another attempt with this id may be applied once the
+    /// cluster's time catches up, so the outcome is unknown.
     #[error(
         "the request id is ahead of the cluster's time, and another attempt may still be applied; correct the clock of \
          the client that created the id"
     )]
     WrongClock,
-    /// The response did not arrive in time. The command is still in flight, and may yet be applied, but never twice.
-    /// Call [`wait`](Pending::wait) on the contained handle to keep waiting, or drop it.
+    /// The response did not arrive in time. The command is still in flight, and may yet be applied,
+    /// but never twice. Call [`wait`](Pending::wait) on the contained handle to keep waiting, or
+    /// drop it.
     #[error(
         "there is no response yet, but the command may still be applied; check that enough servers run, or see `Replica::status`"
     )]
     TimedOut(Pending<R>),
-    /// The command was committed, but its response is gone. This server fell behind and caught up from a snapshot
-    /// instead of applying the command, and a snapshot keeps only 16 MiB of responses for each server. The lost outcome
-    /// may also have been an error such as `NotUpgraded`.
+    /// The command was committed, but its response is gone. This server fell behind and caught up
+    /// from a snapshot instead of applying the command, and a snapshot keeps only 16 MiB of
+    /// responses for each server. The lost outcome may also have been an error such as
+    /// `NotUpgraded`.
     #[error(
         "the command was committed, but its response is gone, since this server was far behind"
     )]
@@ -201,10 +211,11 @@ pub enum ProposeError<R> {
 }
 
 impl<R> ProposeError<R> {
-    /// Returns whether the command was applied, may have been, or may still be. If not, it is safe to propose it again.
+    /// Returns whether the command was applied, may have been, or may still be. If not, it is safe
+    /// to propose it again.
     ///
-    /// With a [request id](crate::Replica::propose_once), `false` describes only this attempt. An earlier attempt may have
-    /// been applied, so a retry must keep the id.
+    /// With a [request id](crate::Replica::propose_once), `false` describes only this attempt. An
+    /// earlier attempt may have been applied, so a retry must keep the id.
     ///
     /// ```
     /// use raft_replica::ProposeError;
@@ -226,8 +237,8 @@ impl<R> ProposeError<R> {
             | Self::TimedOut(_)
             | Self::ResponseLost
             | Self::Stopped => true,
-            // This attempt did nothing, but another one with the same id may take effect. The caller must not conclude that
-            // it can repeat the command under a new id.
+            // This attempt did nothing, but another one with the same id may take effect. The
+            // caller must not conclude that it can repeat the command under a new id.
             Self::Expired | Self::WrongClock => true,
         }
     }

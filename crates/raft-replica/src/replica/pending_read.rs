@@ -10,10 +10,11 @@ use crate::engine::Refusal;
 use crate::machine::assert_outside;
 use crate::runtime::Claim;
 
-/// Waits for the end of a [barrier](crate::Replica::barrier), or for the next [change](crate::Replica::changed_since).
+/// Waits for the end of a [barrier](crate::Replica::barrier), or for the next
+/// [change](crate::Replica::changed_since).
 ///
-/// In a thread, call [`wait`](Self::wait). In an async task, await it, which works on any runtime. The future has no
-/// timeout of its own.
+/// In a thread, call [`wait`](Self::wait). In an async task, await it, which works on any runtime.
+/// The future has no timeout of its own.
 #[must_use = "this waits only if you call `wait` or await it"]
 pub struct PendingRead(Claim);
 
@@ -26,8 +27,8 @@ impl PendingRead {
     ///
     /// # Errors
     ///
-    /// [`TimedOut`](ReadError::TimedOut) after the timeout, in which case you can wait again. The call also fails if the
-    /// server stops or has [diverged](crate::ConditionKind::Diverged).
+    /// [`TimedOut`](ReadError::TimedOut) after the timeout, in which case you can wait again. The
+    /// call also fails if the server stops or has [diverged](crate::ConditionKind::Diverged).
     ///
     /// # Panics
     ///

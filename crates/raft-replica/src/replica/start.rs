@@ -58,14 +58,14 @@ pub(crate) struct Running {
     pub monitor: raft_cluster::Monitor,
     #[cfg(feature = "prometheus")]
     pub directory: PathBuf,
-    /// This must be the last field, so that it holds the last reference to the state and drops it on a large stack.
-    /// Dropping a deeply nested state could overflow the stack of the caller.
+    /// This must be the last field, so that it holds the last reference to the state and drops it
+    /// on a large stack. Dropping a deeply nested state could overflow the stack of the caller.
     _machine: DropOnLargeStack<Arc<SharedMachine<dyn DynMachine>>>,
 }
 
-/// Hides [`Running`] behind a trait object, so that its destructor is compiled only once, in this library. Rust
-/// generates the destructor of a concrete type again in each crate that drops it, and this one would make up a quarter
-/// of the code of a small service.
+/// Hides [`Running`] behind a trait object, so that its destructor is compiled only once, in this
+/// library. Rust generates the destructor of a concrete type again in each crate that drops it, and
+/// this one would make up a quarter of the code of a small service.
 pub(super) type BoxedRunning = Box<dyn Borrow<Running> + Send + Sync>;
 
 impl StartOptions {
@@ -137,8 +137,9 @@ impl StartOptions {
         let mut threads = Threads::start(pid, parts, network, shutdown_timeout)
             .map_err(|source| StartError::Threads { source })?;
 
-        // Start even if the admin socket cannot be created, for example on a full disk or on a file system without
-        // sockets. The server can work without the socket, and the cluster may need its vote.
+        // Start even if the admin socket cannot be created, for example on a full disk or on a file
+        // system without sockets. The server can work without the socket, and the cluster may need
+        // its vote.
         if let Err(error) = admin::serve(directory, self.config.clone(), &mut threads) {
             let kind = ConditionKind::AdminSocketFailed;
             let message = format!("cannot open the socket for `raftctl`: {error}");

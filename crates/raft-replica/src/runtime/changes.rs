@@ -9,16 +9,18 @@ use parking_lot::Mutex;
 use super::slot::{Claim, Completion, Slot};
 use crate::id::Index;
 
-/// Limits how often waiting callers are woken. After waking `n` waiters, the apply thread lets `n - 1` times this
-/// duration pass before it wakes any again, which allows about 10,000 wake-ups per second in total. Waking every waiter
-/// after every change would leave little CPU time for commands.
+/// Limits how often waiting callers are woken. After waking `n` waiters, the apply thread lets
+/// `n - 1` times this duration pass before it wakes any again, which allows about 10,000 wake-ups
+/// per second in total. Waking every waiter after every change would leave little CPU time for
+/// commands.
 const PAUSE_PER_WAITER: Duration = Duration::from_micros(100);
 
-/// Tracks how far the state machine has applied the log, and which callers are waiting for it to apply more.
+/// Tracks how far the state machine has applied the log, and which callers are waiting for it to
+/// apply more.
 ///
-/// The apply thread wakes all waiters together, which is called an *announcement*. That thread also times the pauses
-/// between announcements, so a waiting task needs no timer of its own. A slow waiter misses intermediate changes, and
-/// never holds up the state machine.
+/// The apply thread wakes all waiters together, which is called an *announcement*. That thread also
+/// times the pauses between announcements, so a waiting task needs no timer of its own. A slow
+/// waiter misses intermediate changes, and never holds up the state machine.
 #[derive(Debug, Default)]
 pub(crate) struct Changes(Mutex<State>);
 
@@ -28,8 +30,8 @@ struct State {
     applied: Index,
     /// The value of `applied` at the last announcement.
     announced: Index,
-    /// The slot on which callers wait for the next announcement. Each caller needs a distinct position in the slot,
-    /// which is taken from the counter `claims`.
+    /// The slot on which callers wait for the next announcement. Each caller needs a distinct
+    /// position in the slot, which is taken from the counter `claims`.
     slot: Arc<Slot>,
     claims: usize,
     paused_until: Option<Instant>,
@@ -41,8 +43,9 @@ impl Changes {
         self.0.lock().applied
     }
 
-    /// Returns a claim on which the caller can wait for a change after `index`. The claim is ready at once if a later
-    /// index has already been announced. Otherwise it becomes ready at the next announcement.
+    /// Returns a claim on which the caller can wait for a change after `index`. The claim is ready
+    /// at once if a later index has already been announced. Otherwise it becomes ready at the next
+    /// announcement.
     pub(crate) fn since(&self, index: Index) -> Claim {
         let mut state = self.0.lock();
         if state.announced > index && !state.is_closed {
@@ -57,8 +60,9 @@ impl Changes {
         self.0.lock().applied = index;
     }
 
-    /// Wakes the waiters if entries were applied since the last announcement. If the pause after that announcement is
-    /// not over yet, this wakes nobody, and returns the time at which the caller must try again.
+    /// Wakes the waiters if entries were applied since the last announcement. If the pause after
+    /// that announcement is not over yet, this wakes nobody, and returns the time at which the
+    /// caller must try again.
     pub(super) fn announce(&self, now: Instant) -> Option<Instant> {
         let mut state = self.0.lock();
         if state.announced == state.applied || state.is_closed {

@@ -1,4 +1,5 @@
-//! Gathers the commands that this process proposes into batches, and tracks each batch until its outcomes arrive.
+//! Gathers the commands that this process proposes into batches, and tracks each batch until its
+//! outcomes arrive.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,17 +16,19 @@ use crate::machine::{FailedCommand, Outcomes, SpaceUse};
 /// The size of a full batch, in bytes. A larger command is a batch of its own.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// After a batch completes, its callers are likely to propose again, so the next batch waits briefly for them. It waits
-/// for `LINGER` per command of the completed batch, up to a total of `MAX_LINGER`.
+/// After a batch completes, its callers are likely to propose again, so the next batch waits
+/// briefly for them. It waits for `LINGER` per command of the completed batch, up to a total of
+/// `MAX_LINGER`.
 const LINGER: Duration = Duration::from_micros(10);
 const MAX_LINGER: Duration = Duration::from_micros(500);
 
-/// The queue in which proposed commands form batches. A batch costs hardly more than a single command.
+/// The queue in which proposed commands form batches. A batch costs hardly more than a single
+/// command.
 ///
-/// A batch that is not full is held back until the earlier batches are complete, as in Nagle's algorithm (RFC 896), but
-/// for no longer than [`MAX_HOLD`]. Most callers propose again as soon as they get a response, so the batch then waits
-/// a little longer, until the queue holds as many commands as it did before the last batch completed. A lone caller is
-/// therefore never delayed.
+/// A batch that is not full is held back until the earlier batches are complete, as in Nagle's
+/// algorithm (RFC 896), but for no longer than [`MAX_HOLD`]. Most callers propose again as soon as
+/// they get a response, so the batch then waits a little longer, until the queue holds as many
+/// commands as it did before the last batch completed. A lone caller is therefore never delayed.
 #[derive(Debug)]
 pub(crate) struct CommandQueue {
     state: Mutex<State>,
@@ -41,10 +44,12 @@ struct State {
     fresh: Vec<(OpenBatch, WaitingBatch)>,
     /// The batches that the engine has taken and that are not complete yet, oldest first.
     proposed: VecDeque<WaitingBatch>,
-    /// The time until which the last batch in `fresh` is held back to gather more commands, unless it fills up.
+    /// The time until which the last batch in `fresh` is held back to gather more commands, unless
+    /// it fills up.
     held_until: Option<Instant>,
-    /// The number of commands that were in the queue just before the latest batch completed. Once the queue holds this
-    /// many again, all callers have probably proposed their next command, so waiting longer is pointless.
+    /// The number of commands that were in the queue just before the latest batch completed. Once
+    /// the queue holds this many again, all callers have probably proposed their next command, so
+    /// waiting longer is pointless.
     expected: u32,
     count: u32,
     bytes: usize,
@@ -52,7 +57,8 @@ struct State {
     refusal: Option<Refusal>,
     /// The sequence number of the last complete batch.
     completed: u64,
-    /// The command on which the state machine failed, if this process proposed it. The server is about to stop.
+    /// The command on which the state machine failed, if this process proposed it. The server is
+    /// about to stop.
     failed: Option<FailedCommand>,
     is_closed: bool,
 }
@@ -63,8 +69,9 @@ struct WaitingBatch {
     count: u32,
     bytes: usize,
     since: Instant,
-    /// The positions of the commands that free space, such as deletions. If the engine refuses commands because it is
-    /// busy or low on space, only these stay in the batch. They get no batch of their own, because sharing is faster.
+    /// The positions of the commands that free space, such as deletions. If the engine refuses
+    /// commands because it is busy or low on space, only these stay in the batch. They get no batch
+    /// of their own, because sharing is faster.
     freeing: Vec<usize>,
     /// Set if a refusal has removed all commands from the batch except those in `freeing`.
     refusal: Option<Refusal>,
@@ -134,9 +141,9 @@ impl CommandQueue {
         batches
     }
 
-    /// Starts or stops refusing commands, as the engine requests. A refusal also applies to queued commands that have
-    /// not been sent to a leader yet. Returns batches with the commands that are exempt from the refusal, which the
-    /// caller must propose now.
+    /// Starts or stops refusing commands, as the engine requests. A refusal also applies to queued
+    /// commands that have not been sent to a leader yet. Returns batches with the commands that are
+    /// exempt from the refusal, which the caller must propose now.
     pub(crate) fn change_gate(&self, change: GateChange) -> Vec<CommandBatch> {
         let mut state = self.state.lock();
         state.refusal = change.refusal;
@@ -165,7 +172,8 @@ impl CommandQueue {
         batches
     }
 
-    /// Returns how long it is until the next batch is due, or `None` if no batch is waiting to be proposed.
+    /// Returns how long it is until the next batch is due, or `None` if no batch is waiting to be
+    /// proposed.
     pub(crate) fn poll_timeout(&self, now: Instant) -> Option<Duration> {
         let state = self.state.lock();
         if state.fresh.is_empty() {
@@ -174,12 +182,13 @@ impl CommandQueue {
         Some(state.held_until.unwrap_or(now).saturating_duration_since(now))
     }
 
-    /// Passes `outcomes` to the callers of the oldest proposed batch. Returns the time at which the first command of
-    /// that batch was submitted, or `None` if the queue is closed.
+    /// Passes `outcomes` to the callers of the oldest proposed batch. Returns the time at which the
+    /// first command of that batch was submitted, or `None` if the queue is closed.
     ///
-    /// No id is needed to match the outcomes with their batch, because the batches of one process are applied exactly
-    /// once each, in the order in which they were proposed. This holds even if the server skips some of them by loading
-    /// a snapshot: the applier then takes their outcomes from the snapshot, in the same order.
+    /// No id is needed to match the outcomes with their batch, because the batches of one process
+    /// are applied exactly once each, in the order in which they were proposed. This holds even if
+    /// the server skips some of them by loading a snapshot: the applier then takes their outcomes
+    /// from the snapshot, in the same order.
     pub(crate) fn complete(&self, outcomes: Arc<Outcomes>, now: Instant) -> Option<Instant> {
         let mut state = self.state.lock();
         let WaitingBatch { slot, count, bytes, since, freeing, refusal } =
@@ -203,8 +212,8 @@ impl CommandQueue {
         Some(since)
     }
 
-    /// Records the command on which the state machine failed. [`close`](Self::close) then tells the caller who proposed
-    /// this command that it stopped the server.
+    /// Records the command on which the state machine failed. [`close`](Self::close) then tells the
+    /// caller who proposed this command that it stopped the server.
     pub(super) fn blame(&self, command: FailedCommand) {
         self.state.lock().failed = Some(command);
     }
@@ -244,11 +253,12 @@ impl State {
         claim
     }
 
-    /// Removes and returns all batches that have not been sent to a leader, oldest first. These are the `withdrawn`
-    /// batches, which the engine has given back, followed by the batches in `fresh`. The withdrawn batches always
-    /// correspond to the last elements of `proposed`.
+    /// Removes and returns all batches that have not been sent to a leader, oldest first. These are
+    /// the `withdrawn` batches, which the engine has given back, followed by the batches in
+    /// `fresh`. The withdrawn batches always correspond to the last elements of `proposed`.
     fn take_unsent(&mut self, withdrawn: Vec<CommandBatch>) -> Vec<(CommandBatch, WaitingBatch)> {
-        // The subtraction saturates because `proposed` is empty if the queue has been closed in the meantime.
+        // The subtraction saturates because `proposed` is empty if the queue has been closed in the
+        // meantime.
         let first = self.proposed.len().saturating_sub(withdrawn.len());
         let withdrawn = withdrawn.into_iter().zip(self.proposed.drain(first..));
         let fresh = self.fresh.drain(..).map(|(batch, waiting)| (batch.close(), waiting));
@@ -277,19 +287,21 @@ impl WaitingBatch {
         self.slot.claim(position)
     }
 
-    /// Converts a command's position in the proposed batch to the position that its caller's `Claim` holds. The two
-    /// differ if a refusal has removed other commands from the batch.
+    /// Converts a command's position in the proposed batch to the position that its caller's
+    /// `Claim` holds. The two differ if a refusal has removed other commands from the batch.
     fn position_of_claim(&self, position: usize) -> usize {
         if self.refusal.is_some() { self.freeing[position] } else { position }
     }
 
-    /// Removes the refused commands from the batch. Returns the remaining commands, or `None` if all were refused.
+    /// Removes the refused commands from the batch. Returns the remaining commands, or `None` if
+    /// all were refused.
     fn refuse(&mut self, batch: CommandBatch, refusal: Refusal) -> Option<CommandBatch> {
         if refusal.applies_to(SpaceUse::Frees) {
             return None;
         }
-        // If every command frees space, there is nothing to remove. This includes a batch that an earlier refusal has
-        // already reduced. Such a batch must not reach `select`, because `freeing` still holds the old positions.
+        // If every command frees space, there is nothing to remove. This includes a batch that an
+        // earlier refusal has already reduced. Such a batch must not reach `select`, because
+        // `freeing` still holds the old positions.
         if self.freeing.len() == usize::from(batch.count()) {
             return Some(batch);
         }

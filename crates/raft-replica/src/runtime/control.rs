@@ -12,8 +12,8 @@ use crate::membership::Servers;
 use crate::position::LogPosition;
 use crate::status::{ClusterStatus, Plan, ReconfigureError, Status};
 
-/// Sends requests to the engine thread, and blocks until the engine replies. The methods that return an `Option` return
-/// `None` if the server stops before it has replied.
+/// Sends requests to the engine thread, and blocks until the engine replies. The methods that
+/// return an `Option` return `None` if the server stops before it has replied.
 #[derive(Debug)]
 pub(crate) struct Control {
     requests: Sender<Request>,
@@ -51,8 +51,8 @@ pub enum SnapshotError {
 
 impl Control {
     pub(super) fn new() -> (Self, Receiver<Request>) {
-        // The channel has no buffer. A buffered request could be left in the channel when the engine thread ends, and
-        // its caller would wait for a reply forever.
+        // The channel has no buffer. A buffered request could be left in the channel when the
+        // engine thread ends, and its caller would wait for a reply forever.
         let (requests, receiver) = bounded(0);
         (Self { requests }, receiver)
     }
@@ -61,7 +61,8 @@ impl Control {
         self.request(Request::Status)
     }
 
-    /// Returns the status, or `None` if the server has stopped or the engine thread does not reply within `timeout`.
+    /// Returns the status, or `None` if the server has stopped or the engine thread does not reply
+    /// within `timeout`.
     #[cfg(feature = "prometheus")]
     pub(super) fn status_within(&self, timeout: Duration) -> Option<Status> {
         let deadline = std::time::Instant::now() + timeout;
@@ -86,7 +87,8 @@ impl Control {
         self.request(|reply| Request::Plan(target, status, reply))
     }
 
-    /// Returns the list of servers that the cluster should have, according to the latest committed membership.
+    /// Returns the list of servers that the cluster should have, according to the latest committed
+    /// membership.
     pub(crate) fn target(&self) -> Option<Servers> {
         self.request(Request::Target)
     }

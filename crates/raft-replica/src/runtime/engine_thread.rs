@@ -1,5 +1,6 @@
-//! The thread that drives the engine. In each *turn* of its loop, it passes the time and new inputs to the engine,
-//! and then distributes the engine's output to the network, the worker threads and the waiting callers.
+//! The thread that drives the engine. In each *turn* of its loop, it passes the time and new inputs
+//! to the engine, and then distributes the engine's output to the network, the worker threads and
+//! the waiting callers.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -24,10 +25,12 @@ use crate::machine::ApplyProgress;
 use crate::status::ConditionKind;
 use crate::timestamp::Timestamp;
 
-/// The maximum number of packets, and of transport events, that the engine thread drains from a channel in one turn.
+/// The maximum number of packets, and of transport events, that the engine thread drains from a
+/// channel in one turn.
 const MAX_PER_TURN: usize = 1_024;
 
-/// How often the engine thread checks the transport's statistics for faults, and logs changes of the server's status.
+/// How often the engine thread checks the transport's statistics for faults, and logs changes of
+/// the server's status.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct EngineThread {
@@ -51,8 +54,8 @@ pub(super) struct Jobs {
     pub reader: Sender<ReadJob>,
 }
 
-/// The input that woke the engine thread, if any. Waiting has already removed this input from its channel, so the next
-/// turn must handle it before reading more from the same channel.
+/// The input that woke the engine thread, if any. Waiting has already removed this input from its
+/// channel, so the next turn must handle it before reading more from the same channel.
 #[derive(Default)]
 struct First {
     envelope: Option<Envelope>,
@@ -163,8 +166,9 @@ impl EngineThread {
 
     fn pass_output(&mut self, shared: &Shared) -> Result<(), Failure> {
         let mut output = self.engine.poll_output();
-        // Publish the cluster time before any result of this turn. A caller that gets a result and then reads the
-        // cluster time must not see a time earlier than that of the entries behind the result.
+        // Publish the cluster time before any result of this turn. A caller that gets a result and
+        // then reads the cluster time must not see a time earlier than that of the entries behind
+        // the result.
         shared.cluster_time.store(self.engine.cluster_time().0, Ordering::Relaxed);
         if let Some(change) = output.gate.take() {
             self.change_gate(change, shared);
@@ -179,8 +183,8 @@ impl EngineThread {
                 self.engine.handle_undeliverable(to);
             }
         }
-        // Publish the events before the replies, so that a caller that gets its reply can already receive the events
-        // that led up to the reply.
+        // Publish the events before the replies, so that a caller that gets its reply can already
+        // receive the events that led up to the reply.
         for event in &output.events {
             shared.events.publish(event.clone());
         }

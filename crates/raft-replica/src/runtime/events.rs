@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 
 use crate::event::Event;
 
-/// How many events can be queued for one subscriber. While its queue is full, the subscriber misses new events.
+/// How many events can be queued for one subscriber. While its queue is full, the subscriber misses
+/// new events.
 const CAPACITY: usize = 1_024;
 
 #[derive(Debug, Default)]
@@ -16,8 +17,8 @@ pub(crate) struct Events(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     subscribers: Vec<Sender<Event>>,
-    /// The events that describe the present state: the latest leader, the latest members, and each condition that has
-    /// not been cleared. A new subscriber receives these first.
+    /// The events that describe the present state: the latest leader, the latest members, and each
+    /// condition that has not been cleared. A new subscriber receives these first.
     current: Vec<Event>,
     is_closed: bool,
 }
@@ -62,8 +63,8 @@ fn supersedes(event: &Event, earlier: &Event) -> bool {
     }
 }
 
-/// Sends an event to a subscriber, or drops the event if the subscriber's queue is full. Returns `false` only if the
-/// subscriber has dropped its receiver.
+/// Sends an event to a subscriber, or drops the event if the subscriber's queue is full. Returns
+/// `false` only if the subscriber has dropped its receiver.
 fn offer(subscriber: &Sender<Event>, event: &Event) -> bool {
     !matches!(subscriber.try_send(event.clone()), Err(TrySendError::Disconnected(_)))
 }

@@ -1,12 +1,14 @@
-//! Detects that the engine thread hangs, for example inside a `tracing` subscriber. A hanging thread cannot report its
-//! own state, so the engine thread records the time of each turn of its loop, and other threads check that time.
+//! Detects that the engine thread hangs, for example inside a `tracing` subscriber. A hanging
+//! thread cannot report its own state, so the engine thread records the time of each turn of its
+//! loop, and other threads check that time.
 
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// How overdue the engine's next turn may be before the thread counts as hanging. The limit is generous because a
-/// failed liveness check leads to a costly restart, which a machine that is merely busy must not trigger.
+/// How overdue the engine's next turn may be before the thread counts as hanging. The limit is
+/// generous because a failed liveness check leads to a costly restart, which a machine that is
+/// merely busy must not trigger.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

@@ -1,5 +1,5 @@
-//! Keeps snapshot validation from exhausting the memory. A new snapshot is checked by decoding it, which builds a
-//! second copy of the state.
+//! Keeps snapshot validation from exhausting the memory. A new snapshot is checked by decoding it,
+//! which builds a second copy of the state.
 //!
 //! The memory limits are read from `/proc` and `/sys`. A limit that cannot be read is ignored.
 
@@ -7,31 +7,33 @@ use std::fs;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-/// The assumed maximum ratio between the size of a decoded value in memory and the size of its encoding. A tree of
-/// small `BTreeMap`s comes close to this ratio.
+/// The assumed maximum ratio between the size of a decoded value in memory and the size of its
+/// encoding. A tree of small `BTreeMap`s comes close to this ratio.
 const MAX_EXPANSION: u64 = 100;
 
 /// How much memory is kept free for the commands that arrive while a snapshot is being checked.
 const MARGIN_BYTES: u64 = 32 << 20;
 
-/// The maximum number of bytes that are read from a snapshot between two measurements of the free memory. A measurement
-/// gets out of date, because other threads and processes allocate memory too.
+/// The maximum number of bytes that are read from a snapshot between two measurements of the free
+/// memory. A measurement gets out of date, because other threads and processes allocate memory too.
 const MAX_STEP_BYTES: u64 = 4 << 20;
 
-/// The resource limits on memory. Each pair holds the name of a limit in `/proc/self/limits`, and the key in
-/// `/proc/self/status` that shows how much of that limit is used.
+/// The resource limits on memory. Each pair holds the name of a limit in `/proc/self/limits`, and
+/// the key in `/proc/self/status` that shows how much of that limit is used.
 const RESOURCE_LIMITS: [(&str, &str); 2] =
     [("Max data size", "VmData:"), ("Max address space", "VmSize:")];
 
-/// Describes where one version of cgroups (v1 or v2) publishes the memory limit and the memory usage.
+/// Describes where one version of cgroups (v1 or v2) publishes the memory limit and the memory
+/// usage.
 struct Cgroups {
-    /// The controller name that marks this version's line in `/proc/self/cgroup`. It is empty for v2.
+    /// The controller name that marks this version's line in `/proc/self/cgroup`. It is empty for
+    /// v2.
     controller: &'static str,
     mount: &'static str,
     limit: &'static str,
     usage: &'static str,
-    /// The keys in `memory.stat` that give the size of the page cache. The reported usage includes this cache, but the
-    /// kernel frees the cache on demand, so we treat it as free memory.
+    /// The keys in `memory.stat` that give the size of the page cache. The reported usage includes
+    /// this cache, but the kernel frees the cache on demand, so we treat it as free memory.
     cache: [&'static str; 2],
 }
 
@@ -74,11 +76,13 @@ impl Memory {
     }
 }
 
-/// A reader that passes a snapshot to a decoder, and returns an error before the decoder can exhaust the memory.
+/// A reader that passes a snapshot to a decoder, and returns an error before the decoder can
+/// exhaust the memory.
 ///
-/// The size of the decoded state cannot be predicted from the memory that the process uses now. For example, a thousand
-/// clones of one `Arc` take almost no memory, but decode as a thousand separate values. This reader therefore measures
-/// the free memory repeatedly, and hands out only as many bytes as are sure to fit once they are decoded.
+/// The size of the decoded state cannot be predicted from the memory that the process uses now. For
+/// example, a thousand clones of one `Arc` take almost no memory, but decode as a thousand separate
+/// values. This reader therefore measures the free memory repeatedly, and hands out only as many
+/// bytes as are sure to fit once they are decoded.
 pub(super) struct MeteredReader<R> {
     file: R,
     measure: fn() -> Memory,
@@ -91,9 +95,10 @@ pub(super) struct MeteredReader<R> {
 
 impl<R> MeteredReader<R> {
     pub(super) fn new(file: R, file_bytes: u64, measure: fn() -> Memory) -> Self {
-        // Keep headroom for one large allocation, because decoding a single byte can trigger one, for example when a
-        // `HashMap` doubles its table. The process already holds the original of each decoded collection, so such an
-        // allocation cannot be much larger than the memory that the process uses now.
+        // Keep headroom for one large allocation, because decoding a single byte can trigger one,
+        // for example when a `HashMap` doubles its table. The process already holds the original of
+        // each decoded collection, so such an allocation cannot be much larger than the memory that
+        // the process uses now.
         let process_bytes = measure().used_bytes.saturating_add(MARGIN_BYTES);
         let headroom_bytes = file_bytes.saturating_mul(MAX_EXPANSION).min(process_bytes);
         Self { file, measure, headroom_bytes, allowance_bytes: 0, has_run_out: false }
@@ -121,15 +126,15 @@ impl<R: Read> Read for MeteredReader<R> {
     }
 }
 
-/// Returns the lower of this process's limits on data size and on address space, in bytes, or `None` if neither is set.
-/// Thread stacks count towards both limits.
+/// Returns the lower of this process's limits on data size and on address space, in bytes, or
+/// `None` if neither is set. Thread stacks count towards both limits.
 pub(super) fn address_limit() -> Option<u64> {
     let limits = Path::new("/proc/self/limits");
     RESOURCE_LIMITS.iter().filter_map(|(limit, _)| number(limits, limit)).min()
 }
 
-/// Returns how many more bytes this process can allocate. This is the minimum of what is left on the machine, in the
-/// process's cgroups, and under its resource limits.
+/// Returns how many more bytes this process can allocate. This is the minimum of what is left on
+/// the machine, in the process's cgroups, and under its resource limits.
 fn free_bytes(root: &Path) -> Option<u64> {
     let mut free = vec![kibibytes(&root.join("proc/meminfo"), "MemAvailable:")];
     for (limit, usage) in RESOURCE_LIMITS {
@@ -144,8 +149,9 @@ fn free_bytes(root: &Path) -> Option<u64> {
 }
 
 impl Cgroups {
-    /// Returns the smallest amount of free memory among the cgroup of this process and that cgroup's ancestors. Groups
-    /// whose files cannot be read are skipped, because a container may see only a part of the hierarchy.
+    /// Returns the smallest amount of free memory among the cgroup of this process and that
+    /// cgroup's ancestors. Groups whose files cannot be read are skipped, because a container may
+    /// see only a part of the hierarchy.
     fn free_bytes(&self, root: &Path) -> Option<u64> {
         let memberships = fs::read_to_string(root.join("proc/self/cgroup")).ok()?;
         let own = memberships.lines().find_map(|line| self.path_in(line))?;
@@ -153,8 +159,9 @@ impl Cgroups {
         own.ancestors().filter_map(|group| self.free_bytes_in(&mount.join(group))).min()
     }
 
-    /// Returns the cgroup's path from a line of `/proc/self/cgroup`, such as `4:memory:/system.slice`. Returns `None`
-    /// if the line belongs to another controller or to the other version of cgroups.
+    /// Returns the cgroup's path from a line of `/proc/self/cgroup`, such as
+    /// `4:memory:/system.slice`. Returns `None` if the line belongs to another controller or to the
+    /// other version of cgroups.
     fn path_in<'a>(&self, line: &'a str) -> Option<&'a Path> {
         let (_, rest) = line.split_once(':')?;
         let (controllers, path) = rest.split_once(":/")?;
@@ -175,8 +182,9 @@ fn kibibytes(file: &Path, key: &str) -> Option<u64> {
     number(file, key).map(|size| size.saturating_mul(1_024))
 }
 
-/// Finds the first line of `file` that starts with `key`, and returns the number after the key. Returns `None` if there
-/// is no such number, for example because the value is `max` or `unlimited`.
+/// Finds the first line of `file` that starts with `key`, and returns the number after the key.
+/// Returns `None` if there is no such number, for example because the value is `max` or
+/// `unlimited`.
 fn number(file: &Path, key: &str) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;
     let rest = text.lines().find_map(|line| line.strip_prefix(key))?;

@@ -12,7 +12,8 @@ use crate::engine::packet::Packet;
 use crate::membership::{Address, Servers};
 use crate::status::{Condition, ConditionKind};
 
-/// Wraps this process's `raft_cluster::Server`, which is the transport. The engine decides which peers it connects to.
+/// Wraps this process's `raft_cluster::Server`, which is the transport. The engine decides which
+/// peers it connects to.
 pub(crate) struct Network {
     /// The configuration with which the process started.
     config: Config,
@@ -21,8 +22,9 @@ pub(crate) struct Network {
     server: Server,
 }
 
-/// Holds two outboxes for each peer: one for urgent packets such as heartbeats, and one for bulk packets with entries,
-/// commands or snapshots. This keeps large transfers from delaying heartbeats.
+/// Holds two outboxes for each peer: one for urgent packets such as heartbeats, and one for bulk
+/// packets with entries, commands or snapshots. This keeps large transfers from delaying
+/// heartbeats.
 #[derive(Debug, Default)]
 pub(super) struct Lanes(RwLock<BTreeMap<Pid, Outboxes>>);
 
@@ -37,8 +39,9 @@ impl Network {
         Self { config, lanes: Arc::default(), mailbox, server }
     }
 
-    /// Returns a copy of `config` that lists only the server `pid`. The transport starts with this copy and gets its
-    /// peers from the engine later, because the configuration file may still list keys that the cluster has revoked.
+    /// Returns a copy of `config` that lists only the server `pid`. The transport starts with this
+    /// copy and gets its peers from the engine later, because the configuration file may still list
+    /// keys that the cluster has revoked.
     pub(crate) fn own_config(config: &Config, pid: Pid) -> ConfigBuilder {
         let mut builder = Config::builder();
         if let Some(name) = config.cluster() {
@@ -71,8 +74,9 @@ impl Network {
         self.server.stats()
     }
 
-    /// Replaces the transport's peers. A peer that the transport rejects, for example because its entry conflicts with
-    /// that of another peer, is left out. Returns a warning for each rejected peer.
+    /// Replaces the transport's peers. A peer that the transport rejects, for example because its
+    /// entry conflicts with that of another peer, is left out. Returns a warning for each rejected
+    /// peer.
     pub(super) fn set_peers(&self, peers: &Servers) -> Result<Vec<Condition>, Box<dyn Error>> {
         let mut builder = Self::own_config(&self.config, self.server.pid());
         let mut unusable = Vec::new();
@@ -121,8 +125,8 @@ fn with_peer(
 }
 
 impl Lanes {
-    /// Queues a packet for a peer without blocking. Drops the packet and returns `false` if the peer is unknown or its
-    /// outbox is full.
+    /// Queues a packet for a peer without blocking. Drops the packet and returns `false` if the
+    /// peer is unknown or its outbox is full.
     pub(super) fn send(&self, to: Pid, packet: &Packet) -> bool {
         let lanes = self.0.read();
         let Some(outboxes) = lanes.get(&to) else { return false };

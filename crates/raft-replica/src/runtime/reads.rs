@@ -11,8 +11,9 @@ use super::slot::{Claim, Completion, MAX_HOLD, Slot};
 use crate::consensus::ReadNumber;
 use crate::engine::{GateChange, Refusal};
 
-/// The queue in which linearizable reads form batches. The engine needs only one request to the leader for a whole
-/// batch. A new batch is held back until the earlier batches are complete, but for no longer than [`MAX_HOLD`].
+/// The queue in which linearizable reads form batches. The engine needs only one request to the
+/// leader for a whole batch. A new batch is held back until the earlier batches are complete, but
+/// for no longer than [`MAX_HOLD`].
 #[derive(Debug)]
 pub(crate) struct ReadQueue {
     state: Mutex<State>,
@@ -21,13 +22,15 @@ pub(crate) struct ReadQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The slot of the batch that new reads join, which the engine has not begun yet. `count` is the size of this
-    /// batch.
+    /// The slot of the batch that new reads join, which the engine has not begun yet. `count` is
+    /// the size of this batch.
     fresh: Arc<Slot>,
     count: usize,
-    /// The batches that the engine has begun, oldest first, each with the number that the engine assigned to it.
+    /// The batches that the engine has begun, oldest first, each with the number that the engine
+    /// assigned to it.
     begun: Vec<(ReadNumber, Arc<Slot>)>,
-    /// How much longer the `fresh` batch is held back while it waits for the `begun` batches to complete.
+    /// How much longer the `fresh` batch is held back while it waits for the `begun` batches to
+    /// complete.
     hold: Duration,
     is_closed: bool,
 }
@@ -54,16 +57,16 @@ impl ReadQueue {
         !state.is_closed && (state.count > 0 || !state.begun.is_empty())
     }
 
-    /// Advances the time by `elapsed`. If a batch is then due, this calls `begin`, which must start a read in the
-    /// engine and return the number of that read.
+    /// Advances the time by `elapsed`. If a batch is then due, this calls `begin`, which must start
+    /// a read in the engine and return the number of that read.
     pub(crate) fn poll(&self, elapsed: Duration, begin: impl FnOnce() -> ReadNumber) {
         let state = &mut *self.state.lock();
         state.hold = state.hold.saturating_sub(elapsed);
         if state.count == 0 || !state.hold.is_zero() || state.is_closed {
             return;
         }
-        // Before the vector grows, remove the batches whose callers have all given up. No batch completes while there
-        // is no leader, so such batches would otherwise pile up.
+        // Before the vector grows, remove the batches whose callers have all given up. No batch
+        // completes while there is no leader, so such batches would otherwise pile up.
         if state.begun.len() == state.begun.capacity() {
             state.begun.retain(|(_, slot)| Arc::strong_count(slot) > 1);
         }
@@ -74,13 +77,15 @@ impl ReadQueue {
         state.hold = MAX_HOLD;
     }
 
-    /// Returns how long it is until the next batch is due, or `None` if no batch is waiting to begin.
+    /// Returns how long it is until the next batch is due, or `None` if no batch is waiting to
+    /// begin.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         let state = self.state.lock();
         (state.count > 0 && !state.is_closed).then_some(state.hold)
     }
 
-    /// Completes all batches whose number is at most `ready`, so that their callers can read the state.
+    /// Completes all batches whose number is at most `ready`, so that their callers can read the
+    /// state.
     pub(crate) fn complete(&self, ready: ReadNumber) {
         let mut state = self.state.lock();
         let count = state.begun.partition_point(|(number, _)| *number <= ready);
@@ -94,8 +99,8 @@ impl ReadQueue {
         }
     }
 
-    /// Fails all current and future reads if this server's state has diverged from that of the cluster. Any other
-    /// reason to refuse requests applies only to commands, and is ignored here.
+    /// Fails all current and future reads if this server's state has diverged from that of the
+    /// cluster. Any other reason to refuse requests applies only to commands, and is ignored here.
     pub(crate) fn change_gate(&self, change: &GateChange) {
         if change.refusal == Some(Refusal::Diverged) {
             self.fail_all(|| Completion::Refused(Refusal::Diverged));
@@ -107,8 +112,8 @@ impl ReadQueue {
         self.fail_all(|| Completion::Stopped);
     }
 
-    /// Completes all current and future reads with `result`. Future reads get the result because they join the `fresh`
-    /// batch, whose slot is filled here and never replaced again.
+    /// Completes all current and future reads with `result`. Future reads get the result because
+    /// they join the `fresh` batch, whose slot is filled here and never replaced again.
     fn fail_all(&self, result: impl Fn() -> Completion) {
         let mut state = self.state.lock();
         state.is_closed = true;

@@ -1,5 +1,5 @@
-//! Passes requests to the engine. If the engine cannot answer a request at once, this module keeps the caller's reply
-//! channel until the result appears in the engine's output.
+//! Passes requests to the engine. If the engine cannot answer a request at once, this module keeps
+//! the caller's reply channel until the result appears in the engine's output.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use crate::event::Event;
 use crate::id::Index;
 use crate::position::LogPosition;
 
-/// The reply channels of the requests that have no result yet. Dropping this value disconnects the channels, which
-/// tells the callers that the server has stopped.
+/// The reply channels of the requests that have no result yet. Dropping this value disconnects the
+/// channels, which tells the callers that the server has stopped.
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     calls: BTreeMap<CallId, Sender<Result<(), CallError>>>,
@@ -30,7 +30,8 @@ struct AwaitedSnapshot {
 }
 
 impl Replies {
-    /// Passes a request to the engine. Replies at once if possible, and otherwise keeps the reply channel for later.
+    /// Passes a request to the engine. Replies at once if possible, and otherwise keeps the reply
+    /// channel for later.
     pub(super) fn handle_request(&mut self, request: Request, engine: &mut Engine) {
         match request {
             Request::Status(reply) => deliver(&reply, engine.status()),
@@ -53,7 +54,8 @@ impl Replies {
         }
     }
 
-    /// Takes the results of finished requests from the engine's output, and sends each to the caller that waits for it.
+    /// Takes the results of finished requests from the engine's output, and sends each to the
+    /// caller that waits for it.
     pub(super) fn handle_output(&mut self, output: &mut Output) {
         for (id, result) in output.replies.drain(..) {
             if let Some(reply) = self.calls.remove(&id) {

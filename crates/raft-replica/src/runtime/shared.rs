@@ -25,8 +25,9 @@ use crate::engine::{Call, Settings};
 use crate::status::{Condition, ConditionKind, Role, Status};
 use crate::storage::{Directory, SnapshotStore};
 
-/// The state that a replica's threads share with the application. There is no overall lock, because each field does its
-/// own synchronization. The methods of this type are the operations that involve several fields.
+/// The state that a replica's threads share with the application. There is no overall lock, because
+/// each field does its own synchronization. The methods of this type are the operations that
+/// involve several fields.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub commands: CommandQueue,
@@ -38,18 +39,18 @@ pub(crate) struct Shared {
     pub sync_times: Histogram,
     pub response_times: Histogram,
     pub failure_tolerance: FailureTolerance,
-    /// The engine's latest estimate of the cluster time, which is the clock that stamps log entries. The value is a
-    /// `Timestamp` in microseconds.
+    /// The engine's latest estimate of the cluster time, which is the clock that stamps log
+    /// entries. The value is a `Timestamp` in microseconds.
     pub cluster_time: AtomicU64,
     pub settings: Settings,
     pub(super) liveness: Liveness,
     pid: Pid,
     engine: Signal,
-    /// Carries the results of jobs to the engine. The channel needs no bound, because each job produces one report and
-    /// the engine limits the number of jobs.
+    /// Carries the results of jobs to the engine. The channel needs no bound, because each job
+    /// produces one report and the engine limits the number of jobs.
     reports: Sender<JobResult>,
-    /// The snapshot store, from which backups are read. The store holds the lock on the data directory, so this field
-    /// is set to `None` when the server stops.
+    /// The snapshot store, from which backups are read. The store holds the lock on the data
+    /// directory, so this field is set to `None` when the server stops.
     snapshots: Mutex<Option<SnapshotStore<Directory>>>,
 }
 
@@ -120,7 +121,8 @@ impl Shared {
         }
     }
 
-    /// Writes a backup on the calling thread. `timeout` limits only the initial wait for the leader, not the writing.
+    /// Writes a backup on the calling thread. `timeout` limits only the initial wait for the
+    /// leader, not the writing.
     pub(crate) fn backup(
         &self,
         to: impl Write,
@@ -128,8 +130,8 @@ impl Shared {
     ) -> Result<BackupInfo, BackupError> {
         let snapshots = self.begin_backup(timeout)?;
         let source = Source::running(self.pid, &snapshots, |after| self.control.excerpt(after));
-        // The store holds the lock on the data directory. Drop it before writing, so that a writer that blocks cannot
-        // keep the directory locked after the server has stopped.
+        // The store holds the lock on the data directory. Drop it before writing, so that a writer
+        // that blocks cannot keep the directory locked after the server has stopped.
         drop(snapshots);
         let result = source.and_then(|source| source.write(to));
         if result.as_ref().is_err_and(BackupError::suggests_corruption) {
@@ -140,9 +142,9 @@ impl Shared {
 
     /// Writes a backup that extends the earlier backup `base` with all commands since then.
     ///
-    /// This method reads old log segments while it writes, so it keeps the server's data directory locked until it
-    /// returns. The caller must therefore make sure that `base` and `to` fail, rather than block, once the server
-    /// stops.
+    /// This method reads old log segments while it writes, so it keeps the server's data directory
+    /// locked until it returns. The caller must therefore make sure that `base` and `to` fail,
+    /// rather than block, once the server stops.
     pub(crate) fn backup_with_base(
         &self,
         base: impl Read,
@@ -155,20 +157,21 @@ impl Shared {
         source.write_with_base(base, directory, to)
     }
 
-    /// Waits until this server's commit index covers every command that any server has answered so far, so that the
-    /// backup will contain those commands. Returns the snapshot store.
+    /// Waits until this server's commit index covers every command that any server has answered so
+    /// far, so that the backup will contain those commands. Returns the snapshot store.
     fn begin_backup(&self, timeout: Duration) -> Result<SnapshotStore<Directory>, BackupError> {
         let barrier = self.control.call(Call::Barrier, timeout).ok_or(BackupError::Stopped)?;
         barrier.map_err(|_| BackupError::TimedOut)?;
-        // Log the backup when it begins rather than when it ends. Even a backup that is abandoned just before its end
-        // has revealed the whole state.
+        // Log the backup when it begins rather than when it ends. Even a backup that is abandoned
+        // just before its end has revealed the whole state.
         #[cfg(feature = "tracing")]
         tracing::info!(target: super::trace::TARGET, "server {} writes a backup", self.pid);
         self.snapshots.lock().clone().ok_or(BackupError::Stopped)
     }
 
-    /// Passes the result of a job to the engine. The engine is woken if the result is urgent, or if entries were
-    /// applied while reads are waiting. Other results stay in the channel until the engine wakes up for another reason.
+    /// Passes the result of a job to the engine. The engine is woken if the result is urgent, or if
+    /// entries were applied while reads are waiting. Other results stay in the channel until the
+    /// engine wakes up for another reason.
     pub(crate) fn report(&self, report: JobResult) {
         let is_urgent = report.is_urgent(&self.settings);
         let is_applied = matches!(report, JobResult::Applied(_));

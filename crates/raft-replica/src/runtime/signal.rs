@@ -13,13 +13,14 @@ impl Signal {
     }
 
     pub(super) fn notify(&self) {
-        // Sending fails only if a notification is already pending or the thread has ended. Neither needs handling.
+        // Sending fails only if a notification is already pending or the thread has ended. Neither
+        // needs handling.
         let _ = self.0.try_send(());
     }
 }
 
-/// Sends a value to another thread. If that thread has ended or stopped waiting, it no longer needs the value, so the
-/// error is ignored.
+/// Sends a value to another thread. If that thread has ended or stopped waiting, it no longer needs
+/// the value, so the error is ignored.
 pub(super) fn deliver<T>(to: &Sender<T>, value: T) {
     let _ = to.send(value);
 }

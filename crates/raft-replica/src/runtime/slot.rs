@@ -9,17 +9,19 @@ use std::time::Duration;
 use crate::engine::Refusal;
 use crate::machine::{Outcome, Outcomes, UNIT};
 
-/// The longest time for which a batch of commands or reads is held back while earlier batches are in flight.
+/// The longest time for which a batch of commands or reads is held back while earlier batches are
+/// in flight.
 pub(super) const MAX_HOLD: Duration = Duration::from_millis(2);
 
-/// A cell that receives the result of a batch once. All callers in the batch share it, each through a `Claim`.
+/// A cell that receives the result of a batch once. All callers in the batch share it, each through
+/// a `Claim`.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     result: OnceLock<Completion>,
     /// The waiting tasks, by their positions in the batch.
     wakers: Mutex<BTreeMap<usize, Waker>>,
-    /// Wakes the blocked threads. This is the standard library's `Condvar` because it wakes all of them with one system
-    /// call, which the `Condvar` of `parking_lot` does not.
+    /// Wakes the blocked threads. This is the standard library's `Condvar` because it wakes all of
+    /// them with one system call, which the `Condvar` of `parking_lot` does not.
     filled: Condvar,
 }
 
@@ -35,8 +37,8 @@ pub(super) enum Completion {
     Refused(Refusal),
     Readable,
     Stopped,
-    /// The server stopped because `apply` failed on a command of this batch. `position` is the command's position in
-    /// the batch, and `index` is its `Entry::index`.
+    /// The server stopped because `apply` failed on a command of this batch. `position` is the
+    /// command's position in the batch, and `index` is its `Entry::index`.
     Failed {
         position: usize,
         index: u64,
@@ -48,7 +50,8 @@ impl Slot {
         Claim { slot: Arc::clone(self), position }
     }
 
-    /// Sets the result and wakes all waiting callers. If the slot already has a result, the earlier result is kept.
+    /// Sets the result and wakes all waiting callers. If the slot already has a result, the earlier
+    /// result is kept.
     pub(super) fn fill(&self, result: Completion) {
         self.result.get_or_init(|| result);
         let wakers = mem::take(&mut *self.lock());
@@ -63,7 +66,8 @@ impl Slot {
     }
 }
 
-/// A handle with which one caller waits for a batch, and then gets the result of its own command or read.
+/// A handle with which one caller waits for a batch, and then gets the result of its own command or
+/// read.
 #[derive(Debug)]
 pub(crate) struct Claim {
     slot: Arc<Slot>,
@@ -91,8 +95,8 @@ impl Claim {
         self.slot.result.get().is_some()
     }
 
-    /// Returns the outcome of this caller's request. Returns `None` if the claim is not ready yet, if the request was
-    /// refused, or if the server stopped.
+    /// Returns the outcome of this caller's request. Returns `None` if the claim is not ready yet,
+    /// if the request was refused, or if the server stopped.
     pub(crate) fn outcome(&self) -> Option<Outcome<'_>> {
         match self.slot.result.get()? {
             Completion::Applied(outcomes) => Some(outcomes.get(self.position)),
@@ -130,14 +134,15 @@ impl Claim {
         }
     }
 
-    /// Registers a waker to be woken when the claim becomes ready. The caller must check [`is_ready`](Self::is_ready)
-    /// afterwards, because nothing is registered if the claim is ready already.
+    /// Registers a waker to be woken when the claim becomes ready. The caller must check
+    /// [`is_ready`](Self::is_ready) afterwards, because nothing is registered if the claim is ready
+    /// already.
     pub(crate) fn register(&self, waker: &Waker) {
         let mut wakers = self.slot.lock();
         if !self.is_ready() {
             let replaced = wakers.insert(self.position, waker.clone());
-            // Release the lock before dropping the old waker. That waker may own other claims on this slot, and
-            // dropping a claim takes the same lock, which would deadlock.
+            // Release the lock before dropping the old waker. That waker may own other claims on
+            // this slot, and dropping a claim takes the same lock, which would deadlock.
             drop(wakers);
             drop(replaced);
         }
@@ -154,13 +159,13 @@ impl Claim {
 }
 
 impl Drop for Claim {
-    /// Removes this claim's waker from the slot. A slot may stay empty for a long time, and the wakers of tasks that
-    /// gave up would otherwise accumulate without limit.
+    /// Removes this claim's waker from the slot. A slot may stay empty for a long time, and the
+    /// wakers of tasks that gave up would otherwise accumulate without limit.
     fn drop(&mut self) {
         if !self.is_ready() {
             let waker = self.slot.lock().remove(&self.position);
-            // Drop the waker only after the lock is released. The waker may own other claims on this slot, and dropping
-            // those takes the same lock.
+            // Drop the waker only after the lock is released. The waker may own other claims on
+            // this slot, and dropping those takes the same lock.
             drop(waker);
         }
     }

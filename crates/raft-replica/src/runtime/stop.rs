@@ -16,8 +16,8 @@ use crate::status::{Condition, ConditionKind};
 pub(crate) struct StopFlag {
     is_set: AtomicBool,
     failure: OnceLock<Failure>,
-    /// One end of each socket pair that `socket` has created. Setting the flag closes these ends, which wakes the
-    /// threads that poll the other ends.
+    /// One end of each socket pair that `socket` has created. Setting the flag closes these ends,
+    /// which wakes the threads that poll the other ends.
     sockets: Mutex<Vec<UnixStream>>,
 }
 
@@ -59,16 +59,16 @@ impl StopFlag {
         Condition::problem(ConditionKind::Stopped, format!("stopped: {reason}"))
     }
 
-    /// Returns a socket that becomes readable when [`set`](Self::set) is next called. A thread that blocks in the
-    /// `poll` system call can watch this socket to notice that the server stops.
+    /// Returns a socket that becomes readable when [`set`](Self::set) is next called. A thread that
+    /// blocks in the `poll` system call can watch this socket to notice that the server stops.
     pub(crate) fn socket(&self) -> io::Result<UnixStream> {
         let (sender, receiver) = UnixStream::pair()?;
         self.sockets.lock().push(sender);
         Ok(receiver)
     }
 
-    /// Sets the flag, and records the failure in `result`, if any. Only the first failure is kept, because later ones
-    /// are its consequences.
+    /// Sets the flag, and records the failure in `result`, if any. Only the first failure is kept,
+    /// because later ones are its consequences.
     pub(super) fn set(&self, result: Result<(), Failure>) {
         if let Err(failure) = result {
             self.failure.get_or_init(|| {

@@ -1,5 +1,6 @@
-//! Measures how many more voters may fail, by regularly asking all members for their status. This *inquiry* runs in the
-//! background, so that a request for the metrics never has to wait for other servers.
+//! Measures how many more voters may fail, by regularly asking all members for their status. This
+//! *inquiry* runs in the background, so that a request for the metrics never has to wait for other
+//! servers.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -17,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// No other data depends on these values, so relaxed access is enough.
 #[derive(Debug, Default)]
 pub(crate) struct FailureTolerance {
-    /// Whether the metrics need this value. It stays `false` on a server that exports no metrics, and such a server
-    /// sends no inquiries for it.
+    /// Whether the metrics need this value. It stays `false` on a server that exports no metrics,
+    /// and such a server sends no inquiries for it.
     is_measured: AtomicBool,
     voters: AtomicUsize,
 }
@@ -35,7 +36,8 @@ impl FailureTolerance {
     }
 }
 
-/// Regularly starts an inquiry into the status of all members, with at most one in progress. The engine thread owns it.
+/// Regularly starts an inquiry into the status of all members, with at most one in progress. The
+/// engine thread owns it.
 #[derive(Debug)]
 pub(super) struct Surveyor {
     open: Option<InquiryId>,
@@ -60,8 +62,8 @@ impl Surveyor {
         }
     }
 
-    /// Stores `voters` as the new failure tolerance, unless `id` belongs to an inquiry that someone else started.
-    /// `voters` is `None` if no majority is healthy, which is stored as 0.
+    /// Stores `voters` as the new failure tolerance, unless `id` belongs to an inquiry that someone
+    /// else started. `voters` is `None` if no majority is healthy, which is stored as 0.
     pub(super) fn handle_answer(
         &mut self,
         tolerance: &FailureTolerance,

@@ -9,7 +9,8 @@ use crate::status::{Condition, ConditionKind, Role, Severity, Status};
 
 pub(super) const TARGET: &str = "raft_replica";
 
-/// Remembers the previous status, in order to log each change of the role, the term or the members once.
+/// Remembers the previous status, in order to log each change of the role, the term or the members
+/// once.
 #[derive(Debug)]
 pub(super) struct StatusLog(Status);
 
@@ -59,7 +60,8 @@ fn raised(condition: &Condition) {
         (Corruption | Diverged | SafetyViolation, _) => {
             error!(target: TARGET, %kind, "{condition}");
         }
-        // Joining, loading a snapshot and stopping are part of a normal start or shutdown, so they are not warnings.
+        // Joining, loading a snapshot and stopping are part of a normal start or shutdown, so they
+        // are not warnings.
         (Joining | LoadingSnapshot | Stopping, _) | (_, Severity::Notice) => {
             info!(target: TARGET, %kind, "{condition}");
         }

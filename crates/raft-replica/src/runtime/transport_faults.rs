@@ -1,4 +1,5 @@
-//! Detects failed connections and rejected peers in the transport's statistics, so that the engine can report them.
+//! Detects failed connections and rejected peers in the transport's statistics, so that the engine
+//! can report them.
 
 use std::mem::discriminant;
 
@@ -8,8 +9,9 @@ use crate::engine::{ConnectivityFault, PeerFault, TransportFault};
 
 /// Finds new faults by comparing the transport's statistics with those of the previous poll.
 ///
-/// A rejected connection needs two sources. Only the transport's events carry the details of a rejection, but they can
-/// be up to a minute apart. The counters in the statistics show whether rejections of that kind are still happening.
+/// A rejected connection needs two sources. Only the transport's events carry the details of a
+/// rejection, but they can be up to a minute apart. The counters in the statistics show whether
+/// rejections of that kind are still happening.
 #[derive(Debug, Default)]
 pub(super) struct TransportFaults {
     stats: Stats,
@@ -55,9 +57,9 @@ fn new_failure(before: ConnectionFailures, now: ConnectionFailures) -> Option<Pe
     None
 }
 
-/// Returns the fault that a rejection indicates, and the current count of rejections of that kind. Returns `None` for
-/// the kinds that are not reported as faults. For example, any port scanner can cause a malformed frame or a failed
-/// handshake, so these do not point to a misconfigured peer.
+/// Returns the fault that a rejection indicates, and the current count of rejections of that kind.
+/// Returns `None` for the kinds that are not reported as faults. For example, any port scanner can
+/// cause a malformed frame or a failed handshake, so these do not point to a misconfigured peer.
 fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(ConnectivityFault, u64)> {
     Some(match rejection {
         Rejection::UnlistedKey => (ConnectivityFault::UnlistedKey, counts.unlisted_key),
@@ -77,8 +79,9 @@ fn rejected(rejection: Rejection, counts: &Rejections) -> Option<(ConnectivityFa
     })
 }
 
-/// Pairs each kind of connection fault with its counter, in order of precedence. `Refused` comes before `Handshake`
-/// because a peer that exits can cause both, and the broken handshake would then be the misleading one.
+/// Pairs each kind of connection fault with its counter, in order of precedence. `Refused` comes
+/// before `Handshake` because a peer that exits can cause both, and the broken handshake would then
+/// be the misleading one.
 fn failed(counts: ConnectionFailures) -> [(PeerFault, u64); 5] {
     [
         (PeerFault::UnknownHost, counts.name),

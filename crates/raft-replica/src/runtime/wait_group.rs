@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
-/// Waits for a group of threads to end. Each thread holds a token, which is a sender of one shared channel, so the
-/// channel disconnects when the last thread drops its token.
+/// Waits for a group of threads to end. Each thread holds a token, which is a sender of one shared
+/// channel, so the channel disconnects when the last thread drops its token.
 #[derive(Debug)]
 pub(crate) struct WaitGroup {
     token: Option<Sender<()>>,
@@ -23,8 +23,8 @@ impl WaitGroup {
         self.token.clone()
     }
 
-    /// Blocks until all tokens are dropped or the timeout expires, and returns `true` if all were dropped. Tokens that
-    /// are created after the first call of this method are never waited for.
+    /// Blocks until all tokens are dropped or the timeout expires, and returns `true` if all were
+    /// dropped. Tokens that are created after the first call of this method are never waited for.
     pub(crate) fn wait(&mut self, timeout: Duration) -> bool {
         self.token = None;
         self.ended.recv_timeout(timeout) == Err(RecvTimeoutError::Disconnected)

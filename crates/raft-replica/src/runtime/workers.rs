@@ -1,5 +1,5 @@
-//! The workers that carry out the jobs which the engine hands out, such as writing the log or applying entries. The
-//! real threads and the simulation run the same workers.
+//! The workers that carry out the jobs which the engine hands out, such as writing the log or
+//! applying entries. The real threads and the simulation run the same workers.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
@@ -66,11 +66,12 @@ impl<F: Files> ProcessParts<F> {
         })
     }
 
-    /// Marks this process as part of a rehearsal, in which a temporary cluster is restored from a backup and replays
-    /// the backup's commands. The entries of the backup end at the index at which the restored cluster was founded.
+    /// Marks this process as part of a rehearsal, in which a temporary cluster is restored from a
+    /// backup and replays the backup's commands. The entries of the backup end at the index at
+    /// which the restored cluster was founded.
     ///
-    /// A server that joins the temporary cluster sees 0 for that index. This does no harm, because such a server
-    /// replays nothing: it receives the state of the backup as a snapshot.
+    /// A server that joins the temporary cluster sees 0 for that index. This does no harm, because
+    /// such a server replays nothing: it receives the state of the backup as a snapshot.
     pub(crate) fn rehearse(&mut self, rehearsal: Rehearsal) {
         let backup_end = self.engine.raft().log().membership().origin.index;
         self.applier.rehearse(rehearsal, backup_end);
@@ -83,7 +84,8 @@ pub(crate) struct LogWorker<F: Files> {
     jobs: VecDeque<LogJob>,
 }
 
-/// The result of a log job: a report for the engine, and the packets that may be sent now that the write is durable.
+/// The result of a log job: a report for the engine, and the packets that may be sent now that the
+/// write is durable.
 pub(crate) struct LogResult {
     pub report: JobResult,
     pub packets: Vec<(Pid, Packet)>,
@@ -101,10 +103,11 @@ impl<F: Files> LogWorker<F> {
                 write.then.extend(next.then);
                 write.is_awaited |= next.is_awaited;
             }
-            // Apply a new retention limit at once instead of queueing it. A write at the front of the queue may be
-            // waiting for the very disk space that a lower limit frees.
+            // Apply a new retention limit at once instead of queueing it. A write at the front of
+            // the queue may be waiting for the very disk space that a lower limit frees.
             (_, LogJob::Retain(retention)) => self.wal.retain(retention),
-            // Drop all queued jobs. The member is retiring, so it will never acknowledge the writes among them.
+            // Drop all queued jobs. The member is retiring, so it will never acknowledge the writes
+            // among them.
             (_, LogJob::Retire) => self.jobs = VecDeque::from([LogJob::Retire]),
             (_, job) => self.jobs.push_back(job),
         }
@@ -117,8 +120,8 @@ impl<F: Files> LogWorker<F> {
     /// Runs queued jobs until one produces a report, or until none are left. If the report is
     /// [`JobResult::WriteDelayed`], the caller should pause before it calls this again.
     ///
-    /// After an error, the server must stop. Linux reports a failed write only once, so a retry could appear to succeed
-    /// although data was lost.
+    /// After an error, the server must stop. Linux reports a failed write only once, so a retry
+    /// could appear to succeed although data was lost.
     pub(crate) fn run(&mut self) -> io::Result<Option<LogResult>> {
         while let Some(job) = self.jobs.pop_front() {
             match job {
@@ -144,8 +147,9 @@ impl<F: Files> LogWorker<F> {
             }
             Err(WriteError::Failed(error)) => Err(error),
             Err(WriteError::Retry(error)) => {
-                // The disk may be full. If a compaction is queued behind this write, release the segments that its
-                // snapshot covers now, so that deleting them frees space for the retry.
+                // The disk may be full. If a compaction is queued behind this write, release the
+                // segments that its snapshot covers now, so that deleting them frees space for the
+                // retry.
                 for job in &self.jobs {
                     if let LogJob::Compact(last) = job {
                         self.wal.release(*last);
@@ -158,7 +162,8 @@ impl<F: Files> LogWorker<F> {
     }
 }
 
-/// The result of one run of the log maintenance: a report of the disk usage, and how long to wait before the next run.
+/// The result of one run of the log maintenance: a report of the disk usage, and how long to wait
+/// before the next run.
 pub(crate) struct MaintenanceResult {
     pub report: JobResult,
     pub pause: Duration,
@@ -174,12 +179,12 @@ pub(crate) fn run_maintenance<F: Files>(
         Ok(true) => Duration::ZERO,
         Ok(false) => MAINTENANCE_INTERVAL,
         Err(WriteError::Failed(error)) => return Err(error),
-        // A temporary error need not be reported here. If it persists, the log worker reports it when a write needs the
-        // space that the maintenance could not allocate.
+        // A temporary error need not be reported here. If it persists, the log worker reports it
+        // when a write needs the space that the maintenance could not allocate.
         Err(WriteError::Retry(error)) => {
             if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) {
-                // Report the disk as full, whatever was measured. The free space that the file system reports does not
-                // take the user's quota into account.
+                // Report the disk as full, whatever was measured. The free space that the file
+                // system reports does not take the user's quota into account.
                 usage.space = usage.space.map(|space| DiskSpace { free_bytes: 0, ..space });
                 usage.history_bytes = 0;
             }
@@ -189,8 +194,8 @@ pub(crate) fn run_maintenance<F: Files>(
     Ok(MaintenanceResult { report: JobResult::Measured(usage), pause })
 }
 
-/// The result of an apply job: a report for the engine, and the outcomes of any batches that this process proposed and
-/// that the job completed, oldest first.
+/// The result of an apply job: a report for the engine, and the outcomes of any batches that this
+/// process proposed and that the job completed, oldest first.
 pub(crate) struct ApplyResult {
     pub report: JobResult,
     pub outcomes: Vec<Arc<Outcomes>>,
@@ -212,8 +217,8 @@ pub(crate) fn run_apply_job(
     Ok(ApplyResult { report: JobResult::Applied(applier.applied()), outcomes })
 }
 
-/// Reads old entries and snapshots from disk for followers that are behind. This worker has its own thread, so that
-/// followers do not have to wait while the snapshot worker writes a new snapshot.
+/// Reads old entries and snapshots from disk for followers that are behind. This worker has its own
+/// thread, so that followers do not have to wait while the snapshot worker writes a new snapshot.
 pub(crate) struct ReadWorker<F: Files> {
     history: History<F>,
     snapshots: SnapshotStore<F>,
@@ -250,7 +255,8 @@ impl<F: Files> ReadWorker<F> {
     }
 }
 
-/// Decides whether a newly written snapshot is decoded again, to check that the application can restore it.
+/// Decides whether a newly written snapshot is decoded again, to check that the application can
+/// restore it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CheckPolicy {
     Never,
@@ -263,7 +269,8 @@ pub(crate) struct SnapshotWorker<F: Files> {
     snapshots: SnapshotStore<F>,
     pub check: CheckPolicy,
     incoming: Option<Incoming<F>>,
-    /// The index of the last entry in the latest snapshot that was completely received from a leader.
+    /// The index of the last entry in the latest snapshot that was completely received from a
+    /// leader.
     completed: Index,
 }
 
@@ -272,8 +279,8 @@ impl<F: Files> SnapshotWorker<F> {
         &self.snapshots
     }
 
-    /// Runs a job. If `has_stopped` is set while a snapshot is being written, the snapshot is discarded, so that it
-    /// does not delay the shutdown.
+    /// Runs a job. If `has_stopped` is set while a snapshot is being written, the snapshot is
+    /// discarded, so that it does not delay the shutdown.
     pub(crate) fn run(&mut self, job: SnapshotJob, has_stopped: &AtomicBool) -> JobResult {
         if matches!(job, SnapshotJob::Verify { .. }) {
             self.close_abandoned_transfer();
@@ -292,15 +299,18 @@ impl<F: Files> SnapshotWorker<F> {
         })
     }
 
-    /// Closes a partly received snapshot file if it has been deleted, which happens when this server stores a newer
-    /// snapshot. The disk space of the file is freed only once it is closed. A leader does not say when it abandons a
-    /// transfer, so this check runs with each of the periodic `Verify` jobs.
+    /// Closes a partly received snapshot file if it has been deleted, which happens when this
+    /// server stores a newer snapshot. The disk space of the file is freed only once it is closed.
+    /// A leader does not say when it abandons a transfer, so this check runs with each of the
+    /// periodic `Verify` jobs.
     fn close_abandoned_transfer(&mut self) {
-        // Close the file on an error too. If the transfer is still going on, its next chunk reopens the file.
+        // Close the file on an error too. If the transfer is still going on, its next chunk reopens
+        // the file.
         self.incoming.take_if(|incoming| !incoming.is_in_place().unwrap_or(false));
     }
 
-    /// Writes a snapshot to a new file, and verifies the file by reading it back before it replaces the older snapshot.
+    /// Writes a snapshot to a new file, and verifies the file by reading it back before it replaces
+    /// the older snapshot.
     fn write(
         &self,
         snapshot: CapturedSnapshot,
@@ -309,8 +319,9 @@ impl<F: Files> SnapshotWorker<F> {
         let mut writer =
             Cancellable { file: self.snapshots.create(snapshot.header.last)?, has_stopped };
         let state = snapshot.write_to(&mut writer)?;
-        // Check for a stop once more. The application's code may have swallowed the error of a cancelled write, as a
-        // `BufWriter` does when it is dropped, and the file would then be incomplete.
+        // Check for a stop once more. The application's code may have swallowed the error of a
+        // cancelled write, as a `BufWriter` does when it is dropped, and the file would then be
+        // incomplete.
         writer.check()?;
         let mut is_unchecked = false;
         let id = writer.file.finish_with_check(|content, file_bytes| {

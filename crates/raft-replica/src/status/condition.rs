@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use super::ConditionKind;
 
-/// Something about a server or its cluster that an operator may need to know, such as an unreachable peer or a disk
-/// that is almost full.
+/// Something about a server or its cluster that an operator may need to know, such as an
+/// unreachable peer or a disk that is almost full.
 ///
-/// [`Status::conditions`](crate::Status::conditions) lists the current ones. The [events](crate::Event), the log, the
-/// metrics and `raftctl status` are all derived from that list. `Display` writes the message.
+/// [`Status::conditions`](crate::Status::conditions) lists the current ones. The
+/// [events](crate::Event), the log, the metrics and `raftctl status` are all derived from that
+/// list. `Display` writes the message.
 ///
 /// ```no_run
 /// use raft_replica::{ConditionKind, Severity};
@@ -34,8 +35,8 @@ pub struct Condition {
     pub kind: ConditionKind,
     /// How it affects the server that reports it.
     pub severity: Severity,
-    /// The servers that the condition is about, in order. The list is empty if it concerns only the server that
-    /// reports it, or the cluster as a whole.
+    /// The servers that the condition is about, in order. The list is empty if it concerns only the
+    /// server that reports it, or the cluster as a whole.
     pub servers: Vec<Pid>,
     /// The details, and what to do about them. The wording may change in any release.
     pub message: String,

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Condition;
 
-/// The steps that a membership change would take. [`Replica::plan`](crate::Replica::plan) returns it.
+/// The steps that a membership change would take. [`Replica::plan`](crate::Replica::plan) returns
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Plan {
@@ -15,8 +16,9 @@ pub struct Plan {
     pub steps: Vec<Step>,
     /// Why the change would wait after these steps, or `None` if they complete it.
     pub waiting: Option<Condition>,
-    /// The voters that the complete change would remove or demote, in the order of their pids, even if it would have to
-    /// wait before those steps. This includes servers that are listed as voters, but are still joining or rejoining.
+    /// The voters that the complete change would remove or demote, in the order of their pids, even
+    /// if it would have to wait before those steps. This includes servers that are listed as
+    /// voters, but are still joining or rejoining.
     pub dropped_voters: Vec<Pid>,
 }
 
@@ -50,17 +52,19 @@ pub enum ReconfigureError {
         "the membership change has not completed in time; the status of the leader shows what it is waiting for"
     )]
     TimedOut,
-    /// Another membership change, requested on any server, has replaced this one. Some steps of this change may have
-    /// been carried out.
+    /// Another membership change, requested on any server, has replaced this one. Some steps of
+    /// this change may have been carried out.
     #[error(
         "another membership change has replaced this one; check the members before you try again"
     )]
     Superseded,
-    /// The cluster's server list is no longer the one that this change was based on. This applies to changes that edit
-    /// the current list, such as those of `raftctl member`. Nothing was changed.
+    /// The cluster's server list is no longer the one that this change was based on. This applies
+    /// to changes that edit the current list, such as those of `raftctl member`. Nothing was
+    /// changed.
     #[error("another change of the members came first; check the members, and try again")]
     ListChanged,
-    /// None of the members is in the new configuration. Keep at least one of them, and replace it later.
+    /// None of the members is in the new configuration. Keep at least one of them, and replace it
+    /// later.
     #[error(
         "the new configuration has none of the members; keep one of them, and replace it later"
     )]
@@ -68,7 +72,8 @@ pub enum ReconfigureError {
     /// The configuration gives all servers `"voter": false`. Nothing was changed.
     #[error("the new configuration has no voter; remove `\"voter\": false` from a server")]
     NoVoters,
-    /// The configuration drops the key that this member uses, so it would be locked out. Nothing was changed.
+    /// The configuration drops the key that this member uses, so it would be locked out. Nothing
+    /// was changed.
     #[error(
         "the new configuration drops the key that server {0} uses; list both keys and restart it with the new one, \
          or remove the server first"
@@ -77,7 +82,8 @@ pub enum ReconfigureError {
     /// A key of this server was revoked, or belongs to another server. Nothing was changed.
     #[error("a key of server {0} was revoked, or belongs to another server; generate a new one")]
     KeyReused(Pid),
-    /// The configuration specifies a different cluster name, or switches keys on or off. Nothing was changed.
+    /// The configuration specifies a different cluster name, or switches keys on or off. Nothing
+    /// was changed.
     #[error(
         "the new configuration has another cluster name, or switches keys on or off; check the file"
     )]

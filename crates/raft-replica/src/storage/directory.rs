@@ -2,9 +2,10 @@
 //!
 //! # Invariant
 //!
-//! **Only one process changes a directory, and no other process reads it meanwhile.** The lock is held on the open
-//! directory handle, and all files are opened relative to that handle. So even if the directory is moved and another
-//! one takes its path, the process never touches files that it has not locked.
+//! **Only one process changes a directory, and no other process reads it meanwhile.** The lock is
+//! held on the open directory handle, and all files are opened relative to that handle. So even if
+//! the directory is moved and another one takes its path, the process never touches files that it
+//! has not locked.
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
@@ -22,8 +23,8 @@ use rustix::io::{Errno, retry_on_intr};
 use super::error::{OpenError, if_found, with_path};
 use super::files::{DiskSpace, File, Files};
 
-/// The pause between attempts to lock the directory. A process that was just killed still holds its lock for a moment,
-/// and `flock` has no timeout, so the lock is polled.
+/// The pause between attempts to lock the directory. A process that was just killed still holds its
+/// lock for a moment, and `flock` has no timeout, so the lock is polled.
 const LOCK_INTERVAL: Duration = Duration::from_millis(100);
 const LOCK_ATTEMPTS: u32 = 20;
 
@@ -58,15 +59,16 @@ impl Directory {
         Self::lock(path, FlockOperation::NonBlockingLockShared, OFlags::RDONLY)
     }
 
-    /// Fails if the directory belongs to an untrusted user. The owner of a directory can replace any file in it,
-    /// regardless of the file's permissions.
+    /// Fails if the directory belongs to an untrusted user. The owner of a directory can replace
+    /// any file in it, regardless of the file's permissions.
     ///
-    /// The server trusts root and `user`, the user that it runs as. The directory's permissions are not checked,
-    /// because the owner may deliberately give others write access. Kubernetes, for example, grants write access to the
-    /// `fsGroup` of a volume.
+    /// The server trusts root and `user`, the user that it runs as. The directory's permissions are
+    /// not checked, because the owner may deliberately give others write access. Kubernetes, for
+    /// example, grants write access to the `fsGroup` of a volume.
     ///
-    /// If root owns the directory, each file in it must belong to a trusted user too. That is because root also owns
-    /// shared directories such as `/tmp`, where anyone could have planted a log file or a symbolic link.
+    /// If root owns the directory, each file in it must belong to a trusted user too. That is
+    /// because root also owns shared directories such as `/tmp`, where anyone could have planted a
+    /// log file or a symbolic link.
     pub(crate) fn check_owner(&self, user: u32) -> Result<(), OpenError> {
         let check = |path: PathBuf, owner: u32| {
             if owner == user || owner == ROOT {
@@ -163,8 +165,8 @@ impl Files for Directory {
     }
 
     fn disk_space(&self) -> Option<DiskSpace> {
-        // Some file systems fail this call, or report a size of zero. Ignoring the error is safe, because a broken disk
-        // is noticed when a write fails.
+        // Some file systems fail this call, or report a size of zero. Ignoring the error is safe,
+        // because a broken disk is noticed when a write fails.
         let stats = fstatvfs(&self.handle).ok().filter(|stats| stats.f_blocks > 0)?;
         Some(DiskSpace {
             total_bytes: stats.f_blocks.saturating_mul(stats.f_frsize),
@@ -174,15 +176,15 @@ impl Files for Directory {
 }
 
 impl DirectoryFile {
-    /// Retries a failed read with readahead turned off. Linux reads ahead in large groups of pages (folios), and if one
-    /// block is unreadable, the read fails for the whole group. btrfs reports a flipped bit as an unreadable block.
-    /// Without this retry, a flipped bit in an unused part of the file could therefore make dozens of intact blocks
-    /// unreadable.
+    /// Retries a failed read with readahead turned off. Linux reads ahead in large groups of pages
+    /// (folios), and if one block is unreadable, the read fails for the whole group. btrfs reports
+    /// a flipped bit as an unreadable block. Without this retry, a flipped bit in an unused part of
+    /// the file could therefore make dozens of intact blocks unreadable.
     #[cfg(target_os = "linux")]
     fn read_without_neighbors(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         use rustix::fs::{Advice, fadvise};
-        // Ignore errors from `fadvise`. These calls only make the read more likely to succeed, and if the read fails
-        // again, its error is returned.
+        // Ignore errors from `fadvise`. These calls only make the read more likely to succeed, and
+        // if the read fails again, its error is returned.
         let _ = fadvise(&self.file, 0, None, Advice::Random);
         let _ = fadvise(&self.file, 0, None, Advice::DontNeed);
         let result = self.file.read_exact_at(buffer, offset);
@@ -221,9 +223,9 @@ impl File for DirectoryFile {
     #[cfg(target_os = "linux")]
     fn drop_cache(&self, length: u64) {
         use rustix::fs::{Advice, fadvise};
-        // Ignore a failure, because the kernel evicts the pages anyway when it needs the memory. The only drawback is
-        // that the periodic check for corruption reads the cached pages, and not the device, for as long as they stay
-        // cached.
+        // Ignore a failure, because the kernel evicts the pages anyway when it needs the memory.
+        // The only drawback is that the periodic check for corruption reads the cached pages, and
+        // not the device, for as long as they stay cached.
         let _ = fadvise(&self.file, 0, std::num::NonZero::new(length), Advice::DontNeed);
     }
 

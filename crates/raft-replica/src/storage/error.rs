@@ -1,7 +1,8 @@
 //! The errors of a data directory.
 //!
-//! A failed write may be retried only if disk space or file descriptors ran out. Any other error is fatal, because
-//! Linux reports a failed sync only once: a second sync could succeed even though the data never reached the disk.
+//! A failed write may be retried only if disk space or file descriptors ran out. Any other error is
+//! fatal, because Linux reports a failed sync only once: a second sync could succeed even though
+//! the data never reached the disk.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -9,9 +10,9 @@ use std::path::{Path, PathBuf};
 use raft_cluster::Pid;
 use rustix::io::Errno;
 
-/// How many times reading a file must fail with the same error before the file counts as corrupt. In addition, a test
-/// write to another file must succeed after each attempt, so that a temporary outage of the whole disk is not mistaken
-/// for corruption.
+/// How many times reading a file must fail with the same error before the file counts as corrupt.
+/// In addition, a test write to another file must succeed after each attempt, so that a temporary
+/// outage of the whole disk is not mistaken for corruption.
 pub(crate) const READ_ATTEMPTS: usize = 3;
 
 /// Why a data directory cannot be opened.
@@ -96,8 +97,9 @@ pub(crate) fn is_shortage(error: &io::Error) -> bool {
         || matches!(error_code(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-/// Returns whether the error is `EIO` or `EBADMSG`, which indicate either a failing disk or corruption. btrfs and ZFS
-/// report a flipped bit in this way, and ext4 and XFS do so for a wrong checksum in their metadata.
+/// Returns whether the error is `EIO` or `EBADMSG`, which indicate either a failing disk or
+/// corruption. btrfs and ZFS report a flipped bit in this way, and ext4 and XFS do so for a wrong
+/// checksum in their metadata.
 pub(crate) fn is_disk_error(error: &io::Error) -> bool {
     matches!(error_code(error), Some(Errno::IO | Errno::BADMSG))
 }
@@ -131,8 +133,8 @@ pub(crate) fn if_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Remembers an error, so that all later operations on the same object can fail with it. This prevents a caller from
-/// ignoring the error and continuing.
+/// Remembers an error, so that all later operations on the same object can fail with it. This
+/// prevents a caller from ignoring the error and continuing.
 #[derive(Debug, Default)]
 pub(super) struct StickyError {
     error: Option<(ErrorKind, String)>,
@@ -140,8 +142,8 @@ pub(super) struct StickyError {
 
 impl StickyError {
     pub(super) fn set(&mut self, error: &io::Error) {
-        // Store `Interrupted` as `Other`. `read_exact` and `write_all` retry after `Interrupted`, so they would loop
-        // forever if every call returned that kind.
+        // Store `Interrupted` as `Other`. `read_exact` and `write_all` retry after `Interrupted`,
+        // so they would loop forever if every call returned that kind.
         let kind = match error.kind() {
             ErrorKind::Interrupted => ErrorKind::Other,
             kind => kind,

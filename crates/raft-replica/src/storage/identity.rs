@@ -1,16 +1,17 @@
-//! The file `identity` records which server and which member own this data directory. The file is replaced only when
-//! the server becomes a new member.
+//! The file `identity` records which server and which member own this data directory. The file is
+//! replaced only when the server becomes a new member.
 //!
-//! The file consists of the magic bytes `RAFT#DIR`, a [record] with the format version of all files, and a record with
-//! the [`Identity`]. Future formats must keep the magic bytes and the version record, so that an older program can
-//! recognize a format that it cannot read.
+//! The file consists of the magic bytes `RAFT#DIR`, a [record] with the format version of all
+//! files, and a record with the [`Identity`]. Future formats must keep the magic bytes and the
+//! version record, so that an older program can recognize a format that it cannot read.
 //!
 //! # Invariant
 //!
-//! **A former member never runs again.** A former member is one that this server has abandoned, for example because its
-//! files were corrupt. The `identity` file lists the former members next to the current one, and is replaced atomically
-//! by a rename. If someone puts an old `identity` file back, the directory contains files of a newer member that the
-//! old file does not list. The server detects those files, and treats the directory as corrupt.
+//! **A former member never runs again.** A former member is one that this server has abandoned, for
+//! example because its files were corrupt. The `identity` file lists the former members next to the
+//! current one, and is replaced atomically by a rename. If someone puts an old `identity` file
+//! back, the directory contains files of a newer member that the old file does not list. The server
+//! detects those files, and treats the directory as corrupt.
 
 use std::collections::BTreeSet;
 
@@ -28,8 +29,8 @@ pub(super) const IDENTITY: &str = "identity";
 const MAGIC: &[u8] = b"RAFT#DIR";
 const VERSION: u32 = 1;
 
-/// The magic bytes of the formats that were used before the first release. Such a file is refused, and reported as
-/// format version 0.
+/// The magic bytes of the formats that were used before the first release. Such a file is refused,
+/// and reported as format version 0.
 const UNRELEASED_MAGICS: [&[u8]; 4] = [b"RAFTREPL", b"RAFTDATA", b"RAFT-DIR", b"RAFT:DIR"];
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -37,7 +38,8 @@ pub(super) struct Identity {
     pub pid: Pid,
     pub member: MemberId,
     pub is_join_only: bool,
-    /// The earlier members of this server whose files were in the directory when `member` was created.
+    /// The earlier members of this server whose files were in the directory when `member` was
+    /// created.
     pub former: BTreeSet<MemberId>,
 }
 
@@ -45,8 +47,8 @@ pub(super) struct Identity {
 #[derive(Debug)]
 pub(super) struct StoredMembers {
     pub identity: Option<Identity>,
-    /// Set if the `identity` file is corrupt, or if the directory contains files of a member that `identity` does not
-    /// list. The second case means that `identity` is missing or outdated.
+    /// Set if the `identity` file is corrupt, or if the directory contains files of a member that
+    /// `identity` does not list. The second case means that `identity` is missing or outdated.
     pub corruption: Option<Corruption>,
     /// The current member, and the former ones whose files still exist.
     pub all: BTreeSet<MemberId>,

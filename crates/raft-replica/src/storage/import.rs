@@ -2,9 +2,10 @@
 //!
 //! # Invariant
 //!
-//! **The directory counts as empty until the import is complete.** The import first writes and syncs the new member's
-//! identity under a temporary name. As long as that file exists, the member counts as unfinished, and its other files
-//! are ignored. The last step of the import renames the file to `identity`.
+//! **The directory counts as empty until the import is complete.** The import first writes and
+//! syncs the new member's identity under a temporary name. As long as that file exists, the member
+//! counts as unfinished, and its other files are ignored. The last step of the import renames the
+//! file to `identity`.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,12 +21,13 @@ use super::recovery::Found;
 use super::snapshots::SnapshotStore;
 use crate::id::MemberId;
 
-/// A freshly formatted volume contains this subdirectory, so a data directory that contains nothing else counts as
-/// empty.
+/// A freshly formatted volume contains this subdirectory, so a data directory that contains nothing
+/// else counts as empty.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// The files of a new member that is being imported, for example from a backup. The member owns the directory only
-/// after `commit`. If the process crashes before that, the directory still counts as empty.
+/// The files of a new member that is being imported, for example from a backup. The member owns the
+/// directory only after `commit`. If the process crashes before that, the directory still counts as
+/// empty.
 #[derive(Debug)]
 pub(crate) struct Import<F: Files> {
     pub wal: Wal<F>,
@@ -33,8 +35,8 @@ pub(crate) struct Import<F: Files> {
     unfinished: Unfinished<F>,
 }
 
-/// A guard that cleans up after a failed import. Dropping the guard removes the new member's files, unless the import
-/// was committed.
+/// A guard that cleans up after a failed import. Dropping the guard removes the new member's files,
+/// unless the import was committed.
 #[derive(Debug)]
 struct Unfinished<F: Files> {
     files: MemberFiles<F>,
@@ -66,17 +68,19 @@ impl<F: Files> Import<F> {
         Ok(Self { wal, snapshots, unfinished })
     }
 
-    /// Completes the import, by atomically making the imported member the directory's current member.
+    /// Completes the import, by atomically making the imported member the directory's current
+    /// member.
     pub(crate) fn commit(self) -> io::Result<()> {
         let files = &self.unfinished.files;
-        // Record in the notes file that the last batch was synced. Otherwise, if corruption later turned the batch into
-        // zeros, recovery would mistake it for a write that never completed, and silently drop it.
+        // Record in the notes file that the last batch was synced. Otherwise, if corruption later
+        // turned the batch into zeros, recovery would mistake it for a write that never completed,
+        // and silently drop it.
         let note = self.wal.shared().progress.lock().note;
         notes::create(files, note)?;
         let new = Name::NewIdentity.of(files.member);
         if let Err(error) = files.directory.rename(&new, IDENTITY) {
-            // `rename` also syncs the directory, so the file may have its new name despite the error. Rename it back,
-            // so that a failed import always leaves the member unfinished.
+            // `rename` also syncs the directory, so the file may have its new name despite the
+            // error. Rename it back, so that a failed import always leaves the member unfinished.
             if_found(files.directory.rename(IDENTITY, &new))?;
             return Err(error);
         }

@@ -2,10 +2,10 @@
 //!
 //! # Invariant
 //!
-//! **The logs of different clusters are never compared.** A directory may still contain files from a cluster that the
-//! server belonged to earlier. Terms are meaningful only within one cluster, so those old files may have higher terms
-//! than the current ones. The inspection therefore first chooses the cluster, and then picks the member of that cluster
-//! with the most up-to-date log.
+//! **The logs of different clusters are never compared.** A directory may still contain files from
+//! a cluster that the server belonged to earlier. Terms are meaningful only within one cluster, so
+//! those old files may have higher terms than the current ones. The inspection therefore first
+//! chooses the cluster, and then picks the member of that cluster with the most up-to-date log.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -29,9 +29,9 @@ pub(crate) struct Inspection<F: Files> {
     /// `None` if the identity is unreadable.
     pub pid: Option<Pid>,
     pub recovered: Recovered,
-    /// The old log entries that can be replayed to make up for a lost snapshot. There are none if the latest snapshot
-    /// is intact. To rebuild the full state, load the older snapshot in `recovered`, apply these entries, and then
-    /// apply the entries in `recovered`.
+    /// The old log entries that can be replayed to make up for a lost snapshot. There are none if
+    /// the latest snapshot is intact. To rebuild the full state, load the older snapshot in
+    /// `recovered`, apply these entries, and then apply the entries in `recovered`.
     pub replaced: ReplacedEntries<F>,
     pub standing: Standing,
     /// The first error that the disk reported.
@@ -42,7 +42,8 @@ pub(crate) struct Inspection<F: Files> {
 /// The status of the inspected member within its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// The member is the one that ran last in this directory, and its files do not say that the cluster removed it.
+    /// The member is the one that ran last in this directory, and its files do not say that the
+    /// cluster removed it.
     Current,
     /// The cluster has removed or evicted the member.
     Retired,
@@ -55,8 +56,9 @@ struct FoundMember {
     found: Found,
 }
 
-/// Reads as much as possible of one member's data. If the directory contains files of several members, this considers
-/// those of the most recent cluster, and picks the one with the most up-to-date log.
+/// Reads as much as possible of one member's data. If the directory contains files of several
+/// members, this considers those of the most recent cluster, and picks the one with the most
+/// up-to-date log.
 pub(crate) fn inspect<F: Files>(directory: F) -> Result<Inspection<F>, OpenError> {
     let mut salvage = Salvage::default();
     let members = StoredMembers::read(&directory, &mut salvage)?;
@@ -113,8 +115,8 @@ fn current_member(members: &StoredMembers) -> Option<MemberId> {
     }
 }
 
-/// Returns the cluster id that the candidates' files contain, or `None` if no candidate has recorded one. Fails if the
-/// candidates belong to different clusters.
+/// Returns the cluster id that the candidates' files contain, or `None` if no candidate has
+/// recorded one. Fails if the candidates belong to different clusters.
 fn only_cluster(candidates: &[FoundMember]) -> Result<Option<ClusterId>, OpenError> {
     let mut clusters = BTreeSet::new();
     let mut descriptions = Vec::new();

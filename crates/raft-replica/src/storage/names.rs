@@ -2,8 +2,8 @@
 //!
 //! # Invariant
 //!
-//! **The storage never touches a file that it did not create.** It recognizes a file name only if parsing the name and
-//! formatting it again with [`Name::of`] gives exactly the same text.
+//! **The storage never touches a file that it did not create.** It recognizes a file name only if
+//! parsing the name and formatting it again with [`Name::of`] gives exactly the same text.
 
 use std::io;
 use std::path::PathBuf;
@@ -15,8 +15,8 @@ use crate::id::{Index, LogId, MemberId, Term};
 /// A file of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Name {
-    /// The `identity` file of a new member, before it is renamed into place. As long as this file exists, the member
-    /// has never run.
+    /// The `identity` file of a new member, before it is renamed into place. As long as this file
+    /// exists, the member has never run.
     NewIdentity,
     Notes,
     Cluster,
@@ -25,10 +25,11 @@ pub(crate) enum Name {
     NewSegment,
     Segment(u64),
     Snapshot(LogId),
-    /// A temporary file, usually a snapshot that is being written. The number distinguishes the temporary files of one
-    /// process.
+    /// A temporary file, usually a snapshot that is being written. The number distinguishes the
+    /// temporary files of one process.
     NewSnapshot(u64),
-    /// A snapshot that is being received. The fields are its last entry, and the size that the complete file will have.
+    /// A snapshot that is being received. The fields are its last entry, and the size that the
+    /// complete file will have.
     Incoming(LogId, u64),
 }
 
@@ -49,7 +50,8 @@ impl Name {
         }
     }
 
-    /// Returns whether this file can be deleted once a snapshot up to the entry `snapshot` is durable.
+    /// Returns whether this file can be deleted once a snapshot up to the entry `snapshot` is
+    /// durable.
     pub(crate) fn is_superseded_by(self, snapshot: LogId) -> bool {
         match self {
             Self::Snapshot(other) => other.index < snapshot.index,
@@ -58,7 +60,8 @@ impl Name {
         }
     }
 
-    /// Parses a file name. Returns `None` if it is not a name that the storage gives to a member's file.
+    /// Parses a file name. Returns `None` if it is not a name that the storage gives to a member's
+    /// file.
     pub(super) fn parse(text: &str) -> Option<(MemberId, Self)> {
         let (stem, extension) = text.split_once('.')?;
         let mut parts = stem.split('-');
@@ -71,7 +74,8 @@ impl Name {
             ("cluster", []) => Self::Cluster,
             ("retired", []) => Self::Retired,
             ("allocating", []) => Self::NewSegment,
-            // Reject huge segment numbers, so that incrementing the number for each new segment cannot overflow.
+            // Reject huge segment numbers, so that incrementing the number for each new segment
+            // cannot overflow.
             ("log", &[number]) if number < u64::MAX / 2 => Self::Segment(number),
             ("snapshot", &[index, term]) => Self::Snapshot(log_id(index, term)),
             ("new", &[number]) => Self::NewSnapshot(number),
@@ -101,7 +105,8 @@ impl<F: Files> MemberFiles<F> {
         Self { directory: directory.clone(), member }
     }
 
-    /// Returns the sorted names of this member's files. Segments and snapshots are each listed oldest first.
+    /// Returns the sorted names of this member's files. Segments and snapshots are each listed
+    /// oldest first.
     pub(super) fn list(&self) -> io::Result<Vec<Name>> {
         let all = list(&self.directory)?.into_iter();
         Ok(all.filter_map(|(member, name)| (member == self.member).then_some(name)).collect())
@@ -152,7 +157,8 @@ impl<F: Files> MemberFiles<F> {
         Corruption { path: self.path(name), offset }
     }
 
-    /// Returns the error for a file that another program deleted or replaced while the server was using it.
+    /// Returns the error for a file that another program deleted or replaced while the server was
+    /// using it.
     pub(crate) fn displaced(&self, name: &str) -> io::Error {
         let text = "or its directory was deleted or replaced while the server was running";
         let text = format!("{} {text}", self.directory.path(name).display());

@@ -2,11 +2,13 @@
 //!
 //! # Invariants
 //!
-//! - **A member runs only if everything that it synced is intact.** If recovery finds corruption, a new member takes
-//!   the directory.
-//! - **A read error makes the server abandon its data only if the error repeats while the disk otherwise works.** An
-//!   outage of the disk is temporary and can hit all servers at once, so it must not make them all abandon their data.
-//! - **All files of a member exist before `identity` names it.** A missing file thus cannot be the result of a crash.
+//! - **A member runs only if everything that it synced is intact.** If recovery finds corruption, a
+//!   new member takes the directory.
+//! - **A read error makes the server abandon its data only if the error repeats while the disk
+//!   otherwise works.** An outage of the disk is temporary and can hit all servers at once, so it
+//!   must not make them all abandon their data.
+//! - **All files of a member exist before `identity` names it.** A missing file thus cannot be the
+//!   result of a crash.
 
 use std::io;
 
@@ -29,12 +31,12 @@ use super::snapshots::SnapshotStore;
 use crate::entry::{HardState, LogEntry};
 use crate::id::{MemberId, SnapshotId};
 
-/// The size of a new member's first segment. It is smaller than later segments in order to speed up the start, which
-/// reads the whole file even if it is nearly empty.
+/// The size of a new member's first segment. It is smaller than later segments in order to speed up
+/// the start, which reads the whole file even if it is nearly empty.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
 
-/// Describes the server that opens a data directory. The directory is refused if it belongs to another server or
-/// another cluster.
+/// Describes the server that opens a data directory. The directory is refused if it belongs to
+/// another server or another cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     pub pid: Pid,
@@ -59,8 +61,8 @@ pub(crate) struct Opened<F: Files> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recovered {
     pub member: MemberId,
-    /// Whether this member may only join a cluster, and never bootstrap one. That is the case if the directory has had
-    /// another member before, or was filled by a restore.
+    /// Whether this member may only join a cluster, and never bootstrap one. That is the case if
+    /// the directory has had another member before, or was filled by a restore.
     pub is_join_only: bool,
     /// The corruption that was found while reading the directory, if any.
     pub corruption: Option<Corruption>,
@@ -79,10 +81,11 @@ impl Recovered {
     }
 }
 
-/// Opens a data directory. Creates a new member if the directory contains none, if the current member's files are
-/// corrupt, or if the cluster has removed the current member.
+/// Opens a data directory. Creates a new member if the directory contains none, if the current
+/// member's files are corrupt, or if the cluster has removed the current member.
 ///
-/// All data that this function returns is durable, even if the previous process did not get to sync it.
+/// All data that this function returns is durable, even if the previous process did not get to sync
+/// it.
 pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, OpenError> {
     let mut salvage = Salvage::default();
     let StoredMembers { identity, mut corruption, all, unfinished } =
@@ -117,9 +120,10 @@ pub(crate) fn open<F: Files>(directory: F, owner: &Owner) -> Result<Opened<F>, O
 
 /// Reads the files of a member, and retries after a read error.
 ///
-/// btrfs and ZFS report a flipped bit as a read error, so a read error can mean corruption. A file counts as corrupt if
-/// reading it fails `READ_ATTEMPTS` times in the same way, while a test write (`test_disk`) shows each time that the disk
-/// works. Any other read error does not prove corruption, so the server refuses to start and keeps its data.
+/// btrfs and ZFS report a flipped bit as a read error, so a read error can mean corruption. A file
+/// counts as corrupt if reading it fails `READ_ATTEMPTS` times in the same way, while a test write
+/// (`test_disk`) shows each time that the disk works. Any other read error does not prove
+/// corruption, so the server refuses to start and keeps its data.
 fn read_member<F: Files>(files: &MemberFiles<F>) -> Result<Found, OpenError> {
     let mut failures = Vec::new();
     loop {
@@ -137,11 +141,11 @@ fn read_member<F: Files>(files: &MemberFiles<F>) -> Result<Found, OpenError> {
     }
 }
 
-/// Checks that the disk works, by writing a temporary file and reading it back. If a crash leaves the file behind, the
-/// next start removes it.
+/// Checks that the disk works, by writing a temporary file and reading it back. If a crash leaves
+/// the file behind, the next start removes it.
 fn test_disk(files: &MemberFiles<impl Files>) -> io::Result<()> {
-    // Write a whole block. A file system may store a smaller file inside its metadata, which stays cached, so reading
-    // it back would not touch the disk.
+    // Write a whole block. A file system may store a smaller file inside its metadata, which stays
+    // cached, so reading it back would not touch the disk.
     const CONTENT: [u8; 4096] = [1; 4096];
     let name = Name::NewSnapshot(0);
     let file = files.create(name)?;
@@ -175,14 +179,16 @@ fn check_owner(
     }
 }
 
-/// Decodes the file that stores the cluster's name, or returns `None` if the file is not intact. The name only guards
-/// against starting a server with the wrong data directory, so the server still starts normally if the name is lost.
+/// Decodes the file that stores the cluster's name, or returns `None` if the file is not intact.
+/// The name only guards against starting a server with the wrong data directory, so the server
+/// still starts normally if the name is lost.
 fn cluster_name(content: &[u8]) -> Option<String> {
     record::read(content, 0)
 }
 
-/// Creates all files of a new member. The caller then makes it the current member by renaming `Name::NewIdentity` to
-/// `identity`. Because all files exist before that rename, recovery can treat a missing file as corruption.
+/// Creates all files of a new member. The caller then makes it the current member by renaming
+/// `Name::NewIdentity` to `identity`. Because all files exist before that rename, recovery can
+/// treat a missing file as corruption.
 pub(super) fn create_member(
     files: &MemberFiles<impl Files>,
     identity: &Identity,
@@ -199,34 +205,36 @@ pub(super) fn create_member(
     notes::create(files, Note { checksum, ..Note::default() })?;
     let usual_size = files.directory.segment_size().min(FIRST_SEGMENT_BYTES);
     let size = usual_size.max(segment::START + bytes.len() as u64);
-    // Creating the segment syncs the directory, which also makes the name of the notes file durable.
+    // Creating the segment syncs the directory, which also makes the name of the notes file
+    // durable.
     let segment = Segment::create(files, 1, size)?;
     segment.file.write_and_sync(&bytes, segment::START)
 }
 
-/// Undoes an interrupted [`create_member`]. The file that marks the member as unfinished is deleted last.
+/// Undoes an interrupted [`create_member`]. The file that marks the member as unfinished is deleted
+/// last.
 pub(super) fn remove_unfinished(files: &MemberFiles<impl Files>) -> io::Result<()> {
     files.remove_if(|name| name != Name::NewIdentity)?;
     files.directory.sync()?;
     files.remove(Name::NewIdentity)
 }
 
-/// Prepares the files of an intact member for a running server: removes the leftovers of the previous process, and
-/// opens the log for writing.
+/// Prepares the files of an intact member for a running server: removes the leftovers of the
+/// previous process, and opens the log for writing.
 fn resume<F: Files>(
     files: MemberFiles<F>,
     identity: &Identity,
     owner: &Owner,
     found: Found,
 ) -> io::Result<Opened<F>> {
-    // Sync the directory, because the previous process may have renamed a file and crashed before the rename was
-    // durable.
+    // Sync the directory, because the previous process may have renamed a file and crashed before
+    // the rename was durable.
     files.directory.sync()?;
-    // Remove unfinished files first, so that the writes below find free space on a full disk. On btrfs, even
-    // overwriting a block needs free space.
+    // Remove unfinished files first, so that the writes below find free space on a full disk. On
+    // btrfs, even overwriting a block needs free space.
     files.remove_if(|name| matches!(name, Name::NewSegment | Name::NewSnapshot(_)))?;
-    // The recovered snapshot is now certain to be durable, so it is safe to delete the older snapshots. Also delete any
-    // preallocated segment after the end of the log.
+    // The recovered snapshot is now certain to be durable, so it is safe to delete the older
+    // snapshots. Also delete any preallocated segment after the end of the log.
     files.remove_if(|name| match name {
         Name::Segment(number) => number > found.last_segment(),
         _ => name.is_superseded_by(found.compacted()),
@@ -234,8 +242,9 @@ fn resume<F: Files>(
     let wal = Wal::open(files.clone(), &found)?;
     let former = identity.former.clone();
     let mut maintenance = LogMaintenance::open(files.clone(), wal.shared(), former)?;
-    // A lack of space or file descriptors must not keep the server from starting, and these two writes can wait. The
-    // log maintenance retries the notes file, and the next start writes the cluster name.
+    // A lack of space or file descriptors must not keep the server from starting, and these two
+    // writes can wait. The log maintenance retries the notes file, and the next start writes the
+    // cluster name.
     ignore_shortage(maintenance.write_note())?;
     ignore_shortage(write_cluster_name(&files, owner))?;
     let recovered = Recovered::new(files.member, Some(identity), found);

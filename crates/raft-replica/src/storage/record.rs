@@ -1,4 +1,5 @@
-//! A *record* is an encoded value, preceded by its checksum and its size. Both numbers are little-endian.
+//! A *record* is an encoded value, preceded by its checksum and its size. Both numbers are
+//! little-endian.
 //!
 //! | offset | size | content |
 //! |---|---|---|
@@ -8,8 +9,8 @@
 //!
 //! # Invariant
 //!
-//! **Only bytes with a correct checksum are decoded.** An encoded value is never empty, so a run of zeros is never a
-//! valid record, whatever the seed is.
+//! **Only bytes with a correct checksum are decoded.** An encoded value is never empty, so a run of
+//! zeros is never a valid record, whatever the seed is.
 
 use std::io::{self, Read};
 
@@ -48,8 +49,8 @@ pub(crate) fn to_vec(value: &impl Serialize, seed: u64) -> Vec<u8> {
     buffer
 }
 
-/// Decodes the record at the start of `bytes`, and advances `bytes` past it. Returns `None` if the record is not
-/// intact.
+/// Decodes the record at the start of `bytes`, and advances `bytes` past it. Returns `None` if the
+/// record is not intact.
 pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<Record<T>> {
     let (checksum, rest) = bytes.split_first_chunk()?;
     let (size, rest) = rest.split_first_chunk()?;
@@ -60,8 +61,8 @@ pub(crate) fn take<T: DeserializeOwned>(bytes: &mut &[u8], seed: u64) -> Option<
         return None;
     }
     *bytes = rest;
-    // Decode from a copy of just this record. Decoded entries keep a reference to the buffer that they were decoded
-    // from, so sharing the caller's buffer would keep a whole segment in memory.
+    // Decode from a copy of just this record. Decoded entries keep a reference to the buffer that
+    // they were decoded from, so sharing the caller's buffer would keep a whole segment in memory.
     let copy = Bytes::copy_from_slice(value);
     let value = encoding::decode(&copy).ok()?;
     Some(Record { value, checksum })
@@ -73,8 +74,8 @@ pub(crate) fn read<T: DeserializeOwned>(mut bytes: &[u8], seed: u64) -> Option<T
     Some(record.value)
 }
 
-/// Appends the next record of a stream to a buffer, without verifying it. Reads at most `max_bytes` of the value, since
-/// the size field may be corrupt.
+/// Appends the next record of a stream to a buffer, without verifying it. Reads at most `max_bytes`
+/// of the value, since the size field may be corrupt.
 pub(crate) fn fetch(from: &mut impl Read, max_bytes: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
     from.take(PREFIX as u64).read_to_end(buffer)?;
     let size = buffer.last_chunk().map_or(0, |size| u64::from_le_bytes(*size));

@@ -2,19 +2,19 @@
 //!
 //! # Invariants
 //!
-//! - **A crash never looks like corruption.** A batch is written only after the previous one was synced, so a crash can
-//!   tear only the last one. [`batch`] explains how recovery recognizes a torn batch. Segments and snapshots get their
-//!   final names only after they are synced.
-//! - **The recovered entries are a log that the member once had, or a prefix of one.** Replay stops at the first break
-//!   in the chain of checksums.
-//! - **Recovery holds at most as many entries in memory as the member once held.** This needs care if a snapshot is
-//!   lost, because recovery then falls back on the entries in the old segments, which together can be as large as the
-//!   whole state. It therefore reads the segments one at a time, and remembers only the ids of those entries
-//!   (`Found::replaced`).
+//! - **A crash never looks like corruption.** A batch is written only after the previous one was
+//!   synced, so a crash can tear only the last one. [`batch`] explains how recovery recognizes a
+//!   torn batch. Segments and snapshots get their final names only after they are synced.
+//! - **The recovered entries are a log that the member once had, or a prefix of one.** Replay stops
+//!   at the first break in the chain of checksums.
+//! - **Recovery holds at most as many entries in memory as the member once held.** This needs care
+//!   if a snapshot is lost, because recovery then falls back on the entries in the old segments,
+//!   which together can be as large as the whole state. It therefore reads the segments one at a
+//!   time, and remembers only the ids of those entries (`Found::replaced`).
 //!
-//! One case is ambiguous. If corruption turns whole sectors of the last batch into zeros, the batch looks as if its
-//! write had been interrupted. Recovery still reports the batch as corrupt if the header of a later batch or the
-//! [note](super::log::notes) proves that the batch was synced.
+//! One case is ambiguous. If corruption turns whole sectors of the last batch into zeros, the batch
+//! looks as if its write had been interrupted. Recovery still reports the batch as corrupt if the
+//! header of a later batch or the [note](super::log::notes) proves that the batch was synced.
 
 use std::io;
 use std::ops::Range;
@@ -45,10 +45,11 @@ pub(crate) struct Found {
     pub is_retired: bool,
     pub note: Option<Note>,
     pub snapshot: Option<SnapshotId>,
-    /// Identifies the log entries that can make up for a lost snapshot, and is normally empty. If the member's latest
-    /// snapshot is lost, `snapshot` is an older one or `None`. The old segments may still contain the entries between
-    /// the older snapshot and the lost one. To save memory, this list holds only one id for each term among those
-    /// entries: the id of the term's last entry.
+    /// Identifies the log entries that can make up for a lost snapshot, and is normally empty. If
+    /// the member's latest snapshot is lost, `snapshot` is an older one or `None`. The old segments
+    /// may still contain the entries between the older snapshot and the lost one. To save memory,
+    /// this list holds only one id for each term among those entries: the id of the term's last
+    /// entry.
     pub replaced: Vec<LogId>,
     /// The entries that follow `replaced`, or follow the snapshot if `replaced` is empty.
     pub entries: Vec<LogEntry>,
@@ -56,7 +57,8 @@ pub(crate) struct Found {
     pub segments: Vec<Needed>,
     /// The last batch of the last segment.
     pub batch: BatchInfo,
-    /// The byte range of a torn batch that follows `batch` in the last segment. It is empty if no write was torn.
+    /// The byte range of a torn batch that follows `batch` in the last segment. It is empty if no
+    /// write was torn.
     pub torn: Range<usize>,
     /// The first corruption that was found.
     pub corruption: Option<Corruption>,
@@ -93,9 +95,10 @@ impl Found {
         let numbers = found.find_segments(files, &names, salvage)?;
         let log_corruption = found.read_log(files, &numbers, salvage)?;
 
-        // The last batch's header and the notes file each record the latest snapshot. If the recovered snapshot is
-        // older than that, a snapshot has been lost. Such a loss can make the log look corrupt as well. Only the first
-        // report is kept, so report the snapshot first, because it is the real cause.
+        // The last batch's header and the notes file each record the latest snapshot. If the
+        // recovered snapshot is older than that, a snapshot has been lost. Such a loss can make the
+        // log look corrupt as well. Only the first report is kept, so report the snapshot first,
+        // because it is the real cause.
         let expected = found.batch.header.snapshot.max(found.note.unwrap_or_default().snapshot);
         if expected.index > found.compacted().index {
             found.report(files.corruption(Name::Snapshot(expected), 0));
@@ -152,7 +155,8 @@ impl Found {
         Ok(())
     }
 
-    /// Returns the numbers of the segments that can contain entries after the snapshot, the oldest first.
+    /// Returns the numbers of the segments that can contain entries after the snapshot, the oldest
+    /// first.
     fn find_segments(
         &self,
         files: &MemberFiles<impl Files>,
@@ -174,8 +178,8 @@ impl Found {
         Ok(numbers)
     }
 
-    /// Replays the segments `numbers`, and stores the entries after the snapshot in `entries`. If the log is corrupt,
-    /// keeps the entries that precede the corruption, and returns its location.
+    /// Replays the segments `numbers`, and stores the entries after the snapshot in `entries`. If
+    /// the log is corrupt, keeps the entries that precede the corruption, and returns its location.
     fn read_log(
         &mut self,
         files: &MemberFiles<impl Files>,
@@ -210,9 +214,9 @@ impl Found {
         Ok(self.check_tails(files, segments))
     }
 
-    /// Examines the bytes after the last intact batch of each segment. If they are the remains of an interrupted write
-    /// at the end of the log, records their range in `torn`. Reports corruption if a crash cannot explain the bytes, or
-    /// if a segment has the wrong size.
+    /// Examines the bytes after the last intact batch of each segment. If they are the remains of
+    /// an interrupted write at the end of the log, records their range in `torn`. Reports
+    /// corruption if a crash cannot explain the bytes, or if a segment has the wrong size.
     fn check_tails(
         &mut self,
         files: &MemberFiles<impl Files>,
@@ -220,9 +224,9 @@ impl Found {
     ) -> Option<Corruption> {
         let last_segment = self.last_segment();
         for segment in segments {
-            // Unreadable bytes after a segment's last intact batch could be a corrupt batch, but only at the end of the
-            // log. In an earlier segment they do not matter: the chain of checksums continues in the next segment,
-            // which proves that no batch is missing.
+            // Unreadable bytes after a segment's last intact batch could be a corrupt batch, but
+            // only at the end of the log. In an earlier segment they do not matter: the chain of
+            // checksums continues in the next segment, which proves that no batch is missing.
             let may_hide_batch = segment.is_tail_corrupt && segment.number >= last_segment;
             if may_hide_batch || !segment.has_recorded_size {
                 return Some(
@@ -238,21 +242,22 @@ impl Found {
 
     /// Returns the number of the last batch that is known to have been synced.
     ///
-    /// There are two sources of evidence. The notes file records such a number directly. And if the header of batch N
-    /// is found among the unreadable bytes at the end of a segment, batch N - 1 was synced, because the log writes a
-    /// batch only after syncing the previous one.
+    /// There are two sources of evidence. The notes file records such a number directly. And if the
+    /// header of batch N is found among the unreadable bytes at the end of a segment, batch N - 1
+    /// was synced, because the log writes a batch only after syncing the previous one.
     fn last_synced_batch(&self, segments: &[SegmentContent]) -> u64 {
         let noted = self.note.map_or(0, |note| note.batch);
         let begun = segments.iter().filter_map(|segment| segment.last_in_tail).max();
         noted.max(begun.unwrap_or(0).saturating_sub(1))
     }
 
-    /// Moves the batches out of `segment`, and replays them into `log`. Stops and returns `false` at the first batch
-    /// that does not continue the log replayed so far.
+    /// Moves the batches out of `segment`, and replays them into `log`. Stops and returns `false`
+    /// at the first batch that does not continue the log replayed so far.
     fn replay(&mut self, log: &mut Replay, segment: &mut SegmentContent) -> bool {
         for (batch, entries) in std::mem::take(&mut segment.batches) {
-            // The notes file records the number and the checksum of one synced batch. A batch with that number but
-            // another checksum belongs to a diverged copy of the log, so replay must stop.
+            // The notes file records the number and the checksum of one synced batch. A batch with
+            // that number but another checksum belongs to a diverged copy of the log, so replay
+            // must stop.
             let is_fork = self.note.is_some_and(|note| {
                 note.batch == batch.header.number && note.checksum != batch.checksum
             });
@@ -267,8 +272,9 @@ impl Found {
         true
     }
 
-    /// Replays one batch, which was read from the segment `number`. Returns `false` if the batch does not continue the
-    /// log replayed so far, for example because the batch before it is missing.
+    /// Replays one batch, which was read from the segment `number`. Returns `false` if the batch
+    /// does not continue the log replayed so far, for example because the batch before it is
+    /// missing.
     fn add(
         &mut self,
         log: &mut Replay,
@@ -287,8 +293,9 @@ impl Found {
         }
         self.batch = batch;
         if header.snapshot.index > self.before_entries().index {
-            // The batch refers to a later snapshot than the recovered one, so that snapshot is lost. Replay can
-            // continue only if the log still contains all entries that the lost snapshot covered.
+            // The batch refers to a later snapshot than the recovered one, so that snapshot is
+            // lost. Replay can continue only if the log still contains all entries that the lost
+            // snapshot covered.
             let Some(replaced) = log.take(self.before_entries(), header.snapshot) else {
                 return false;
             };
@@ -309,11 +316,11 @@ impl Found {
     }
 }
 
-/// Returns the cluster id in the member's most recent note or batch. Only the most recent one counts, because a member
-/// can move to another cluster while its log is empty.
+/// Returns the cluster id in the member's most recent note or batch. Only the most recent one
+/// counts, because a member can move to another cluster while its log is empty.
 pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option<ClusterId>> {
-    // Tolerate read errors. This function is used on former members, and an unreadable file may be the reason why the
-    // server abandoned the member.
+    // Tolerate read errors. This function is used on former members, and an unreadable file may be
+    // the reason why the server abandoned the member.
     let mut salvage = Salvage::default();
     let mut read = |name: Name| -> io::Result<Vec<u8>> {
         Ok(salvage.read(&files.directory, &name.of(files.member))?.unwrap_or_default())
@@ -325,8 +332,8 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
         let last = batch::find_headers(&content, files.member).rfind(|it| it.cluster.is_some());
         free_segment(content);
         let Some(last) = last else { continue };
-        // The notes file normally lags behind the log, so prefer the cluster id in the batch. The notes file is newer
-        // only if the end of the log is lost.
+        // The notes file normally lags behind the log, so prefer the cluster id in the batch. The
+        // notes file is newer only if the end of the log is lost.
         if note.is_none_or(|note| note.batch <= last.number) {
             return Ok(last.cluster);
         }
@@ -338,11 +345,13 @@ pub(super) fn find_cluster(files: &MemberFiles<impl Files>) -> io::Result<Option
     salvage.into_error().map_or(Ok(None), Err)
 }
 
-/// Frees the buffer that held a segment file, in a way that avoids a side effect of glibc's allocator.
+/// Frees the buffer that held a segment file, in a way that avoids a side effect of glibc's
+/// allocator.
 ///
-/// When a process frees a block of 16 MiB, glibc adapts to such large blocks, and from then on keeps up to 32 MiB of
-/// free memory in the heap of each thread (see `M_MMAP_THRESHOLD` in mallopt(3)). Shrinking the block before freeing it
-/// gives the memory back to the system without triggering that adaptation.
+/// When a process frees a block of 16 MiB, glibc adapts to such large blocks, and from then on
+/// keeps up to 32 MiB of free memory in the heap of each thread (see `M_MMAP_THRESHOLD` in
+/// mallopt(3)). Shrinking the block before freeing it gives the memory back to the system without
+/// triggering that adaptation.
 fn free_segment(mut bytes: Vec<u8>) {
     bytes.clear();
     bytes.shrink_to(1);
@@ -353,7 +362,8 @@ fn free_segment(mut bytes: Vec<u8>) {
 /// The log as it is rebuilt during recovery, batch by batch.
 #[derive(Debug, Default)]
 struct Replay {
-    /// The index that precedes the first of `entries`. `base_term` is the term at that index, if it is known.
+    /// The index that precedes the first of `entries`. `base_term` is the term at that index, if it
+    /// is known.
     base: Index,
     base_term: Option<Term>,
     entries: Vec<LogEntry>,
@@ -364,12 +374,13 @@ impl Replay {
         Self { base: id.index, base_term: Some(id.term), entries: Vec::new() }
     }
 
-    /// Appends an entry, replacing any entries from its index on. Returns `None` if the entry would leave a gap.
+    /// Appends an entry, replacing any entries from its index on. Returns `None` if the entry would
+    /// leave a gap.
     fn push(&mut self, entry: LogEntry) -> Option<()> {
         let before = entry.id.index.checked_sub(entry.payload.width())?;
         if before < self.base {
-            // The new entry starts before the first replayed entry. An entry replaces everything from its index on, so
-            // all entries that were replayed so far are discarded.
+            // The new entry starts before the first replayed entry. An entry replaces everything
+            // from its index on, so all entries that were replayed so far are discarded.
             *self = Self { base: before, ..Self::default() };
         }
         let kept = self.count_to(before)?;
@@ -378,16 +389,17 @@ impl Replay {
         Some(())
     }
 
-    /// Returns how many of `entries` have an index of at most `index`. Returns `None` if `index` lies outside the log,
-    /// or in the middle of an entry. (An entry with several commands spans several indexes.)
+    /// Returns how many of `entries` have an index of at most `index`. Returns `None` if `index`
+    /// lies outside the log, or in the middle of an entry. (An entry with several commands spans
+    /// several indexes.)
     fn count_to(&self, index: Index) -> Option<usize> {
         let count = self.entries.partition_point(|entry| entry.id.index <= index);
         let end = self.entries[..count].last().map_or(self.base, |entry| entry.id.index);
         (end == index).then_some(count)
     }
 
-    /// Returns whether the log is compatible with a snapshot that ends at `id`. That is the case if the log contains
-    /// the entry `id`, or begins after that entry.
+    /// Returns whether the log is compatible with a snapshot that ends at `id`. That is the case if
+    /// the log contains the entry `id`, or begins after that entry.
     fn reaches(&self, id: LogId) -> bool {
         match self.count_to(id.index) {
             None => id.index < self.base,
@@ -396,17 +408,18 @@ impl Replay {
         }
     }
 
-    /// Applies Raft's rule for installing a snapshot (Ongaro's thesis, §5.1). The entries are kept if they include the
-    /// snapshot's last entry or begin after it. Otherwise they are all discarded, and the log continues after the
-    /// snapshot.
+    /// Applies Raft's rule for installing a snapshot (Ongaro's thesis, §5.1). The entries are kept
+    /// if they include the snapshot's last entry or begin after it. Otherwise they are all
+    /// discarded, and the log continues after the snapshot.
     fn install(&mut self, snapshot: LogId) {
         if !self.reaches(snapshot) {
             *self = Self::after(snapshot);
         }
     }
 
-    /// Removes all entries up to and including `last`, and returns the removed entries that come after `after`. Returns
-    /// `None`, and removes nothing, unless the log contains the whole range from `after` to `last`.
+    /// Removes all entries up to and including `last`, and returns the removed entries that come
+    /// after `after`. Returns `None`, and removes nothing, unless the log contains the whole range
+    /// from `after` to `last`.
     fn take(&mut self, after: LogId, last: LogId) -> Option<impl Iterator<Item = LogEntry>> {
         let start = self.count_to(after.index)?;
         let end = self.count_to(last.index)?;
@@ -418,8 +431,8 @@ impl Replay {
         Some(self.entries.drain(..end).skip(start))
     }
 
-    /// Returns the entries that follow the snapshot, or `None` if there is a gap between the snapshot and the first
-    /// entry.
+    /// Returns the entries that follow the snapshot, or `None` if there is a gap between the
+    /// snapshot and the first entry.
     fn into_entries_after(mut self, snapshot: LogId) -> Option<Vec<LogEntry>> {
         self.install(snapshot);
         let compacted = self.count_to(snapshot.index)?;

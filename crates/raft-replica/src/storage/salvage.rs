@@ -1,10 +1,12 @@
-//! Reads the readable beginning of a file even if a later block causes an I/O error. Such an error does not always mean
-//! that the disk is broken, because btrfs and ZFS also report a flipped bit in this way.
+//! Reads the readable beginning of a file even if a later block causes an I/O error. Such an error
+//! does not always mean that the disk is broken, because btrfs and ZFS also report a flipped bit in
+//! this way.
 //!
 //! # Invariant
 //!
-//! **No read error is lost.** To the caller, a file with an unreadable sector looks truncated, but [`Salvage`]
-//! remembers the error. A starting server then checks whether the error repeats, and an inspection reports it.
+//! **No read error is lost.** To the caller, a file with an unreadable sector looks truncated, but
+//! [`Salvage`] remembers the error. A starting server then checks whether the error repeats, and an
+//! inspection reports it.
 
 use std::io;
 
@@ -12,14 +14,16 @@ use super::error::{Corruption, OpenError, if_found, is_disk_error};
 use super::files::{File, Files, SECTOR};
 use super::names::{MemberFiles, Name};
 
-/// Lets recovery continue after read errors, and remembers the first such error for the caller to examine afterwards.
+/// Lets recovery continue after read errors, and remembers the first such error for the caller to
+/// examine afterwards.
 #[derive(Debug, Default)]
 pub(super) struct Salvage {
     error: Option<io::Error>,
 }
 
 impl Salvage {
-    /// Returns the content of a file up to its first unreadable sector, or `None` if the file is missing.
+    /// Returns the content of a file up to its first unreadable sector, or `None` if the file is
+    /// missing.
     pub(super) fn read(&mut self, files: &impl Files, name: &str) -> io::Result<Option<Vec<u8>>> {
         let opened = if_found(files.open(name));
         let file = match self.tolerate(opened)? {
@@ -46,8 +50,8 @@ impl Salvage {
         Ok(content)
     }
 
-    /// Turns a disk error such as `EIO` into `Ok(None)`, and remembers it if it is the first. Other errors, such as a
-    /// missing permission, are returned unchanged.
+    /// Turns a disk error such as `EIO` into `Ok(None)`, and remembers it if it is the first. Other
+    /// errors, such as a missing permission, are returned unchanged.
     pub(super) fn tolerate<T>(&mut self, result: io::Result<T>) -> io::Result<Option<T>> {
         match result {
             Ok(value) => Ok(Some(value)),
@@ -59,9 +63,9 @@ impl Salvage {
         }
     }
 
-    /// Separates corruption from other failures in `verified`, the result of verifying the file `name`. Returns
-    /// `Ok(Err(_))` if the file is corrupt or the disk cannot read it, and `Err(_)` for any other failure, such as a
-    /// missing permission.
+    /// Separates corruption from other failures in `verified`, the result of verifying the file
+    /// `name`. Returns `Ok(Err(_))` if the file is corrupt or the disk cannot read it, and `Err(_)`
+    /// for any other failure, such as a missing permission.
     pub(super) fn find_corruption<T>(
         &mut self,
         files: &MemberFiles<impl Files>,

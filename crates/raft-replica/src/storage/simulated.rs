@@ -1,12 +1,14 @@
 //! A disk in memory that can lose power and fail.
 //!
-//! Simulated processes read and write a page cache, whose content survives the crash of a process. A power cut clears
-//! the cache. The disk then keeps everything that was synced, and an arbitrary subset of the [unsynced
-//! changes](Unsynced). Any sectors of an unsynced write may thus survive while the others are lost.
+//! Simulated processes read and write a page cache, whose content survives the crash of a process.
+//! A power cut clears the cache. The disk then keeps everything that was synced, and an arbitrary
+//! subset of the [unsynced changes](Unsynced). Any sectors of an unsynced write may thus survive
+//! while the others are lost.
 //!
-//! A failed sync or [writeback](SimulatedDisk::fail_writeback) loses data in the same way as on Linux. The affected
-//! pages are marked as clean although they never reached the disk, so processes can read the data only until the pages
-//! are evicted. Only one sync reports the error, and later syncs succeed.
+//! A failed sync or [writeback](SimulatedDisk::fail_writeback) loses data in the same way as on
+//! Linux. The affected pages are marked as clean although they never reached the disk, so processes
+//! can read the data only until the pages are evicted. Only one sync reports the error, and later
+//! syncs succeed.
 
 mod process;
 
@@ -38,14 +40,15 @@ struct State {
     directory: Names,
     /// The directory on the disk.
     synced: Names,
-    /// The changes to the directory that are not on the disk yet. Each inner list is one atomic change, such as a
-    /// rename. It pairs each affected name with the file that the name now refers to, or with `None` if the name was
-    /// removed.
+    /// The changes to the directory that are not on the disk yet. Each inner list is one atomic
+    /// change, such as a rename. It pairs each affected name with the file that the name now refers
+    /// to, or with `None` if the name was removed.
     unsynced: Vec<Vec<(String, Option<SharedContent>)>>,
-    /// The number of the process that currently uses the disk. Processes with lower numbers have ended, and their
-    /// operations fail.
+    /// The number of the process that currently uses the disk. Processes with lower numbers have
+    /// ended, and their operations fail.
     process: u64,
-    /// How many modifying operations, such as writes, syncs and renames, the processes have attempted.
+    /// How many modifying operations, such as writes, syncs and renames, the processes have
+    /// attempted.
     changes: u64,
     faults: BTreeMap<u64, DiskFault>,
     /// The limit for the total size of all files in bytes, or `None` if there is no limit.
@@ -74,21 +77,22 @@ struct FileContent {
     unsynced: Vec<(usize, Vec<u8>)>,
     /// The numbers of the sectors that fail each read.
     unreadable: BTreeSet<usize>,
-    /// The process that was running when a background write of this file failed. If that process syncs the file, the
-    /// sync reports the error. A process that starts later is not told about the error.
+    /// The process that was running when a background write of this file failed. If that process
+    /// syncs the file, the sync reports the error. A process that starts later is not told about
+    /// the error.
     writeback_error_for: Option<u64>,
     /// The number of open handles to the file.
     handles: usize,
 }
 
-/// A change that was not synced. A power cut either keeps or loses the whole change, independently of all other
-/// changes.
+/// A change that was not synced. A power cut either keeps or loses the whole change, independently
+/// of all other changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unsynced {
     /// A file was created, renamed or removed.
     Name,
-    /// A write or an allocation made a file longer. If the new size survives but the new data does not, the added bytes
-    /// read as zeros.
+    /// A write or an allocation made a file longer. If the new size survives but the new data does
+    /// not, the added bytes read as zeros.
     Size,
     /// The part of a write that lies in one sector. The parts of each write are numbered from 0.
     Sector(usize),
@@ -99,8 +103,8 @@ pub(crate) enum Unsynced {
 pub(crate) enum DiskFault {
     /// The process ends.
     Crash,
-    /// The operation fails. If the operation is a sync, the unsynced data never reaches the disk, even though later
-    /// syncs succeed.
+    /// The operation fails. If the operation is a sync, the unsynced data never reaches the disk,
+    /// even though later syncs succeed.
     Error,
     /// Works like `Error`, except that the operation reports a full disk.
     Full,
@@ -112,12 +116,14 @@ impl SimulatedDisk {
         Self { state: Arc::default(), segment_size }
     }
 
-    /// Returns an independent disk with the files as processes see them. Faults and limits are not copied.
+    /// Returns an independent disk with the files as processes see them. Faults and limits are not
+    /// copied.
     pub(crate) fn copy(&self) -> Self {
         self.copy_of(&self.state.lock().directory, |content| &content.cached)
     }
 
-    /// Returns an independent disk with only the synced names and bytes. Faults and limits are not copied.
+    /// Returns an independent disk with only the synced names and bytes. Faults and limits are not
+    /// copied.
     pub(crate) fn durable_copy(&self) -> Self {
         self.copy_of(&self.state.lock().synced, |content| &content.synced)
     }
@@ -137,8 +143,8 @@ impl SimulatedDisk {
         copy
     }
 
-    /// Simulates the start of a new process, and returns that process's handle to the disk. All handles of the previous
-    /// process stop working.
+    /// Simulates the start of a new process, and returns that process's handle to the disk. All
+    /// handles of the previous process stop working.
     pub(crate) fn start_process(&self) -> SimulatedFiles {
         let mut state = self.state.lock();
         state.process += 1;
@@ -174,8 +180,8 @@ impl SimulatedDisk {
         self.cut_power(|_| random.f64() < share);
     }
 
-    /// Simulates the kernel's background writeback of all dirty pages, and makes a random share of these page writes
-    /// fail.
+    /// Simulates the kernel's background writeback of all dirty pages, and makes a random share of
+    /// these page writes fail.
     pub(crate) fn fail_writeback(&self, random: &mut fastrand::Rng) {
         let state = self.state.lock();
         let share = [0.2, 0.5, 1.0, 1.0][random.usize(..4)];
@@ -199,20 +205,22 @@ impl SimulatedDisk {
     pub(crate) fn space_of_removed_files(&self) -> usize {
         let state = self.state.lock();
         let is_named = |file: &_| state.directory.values().any(|named| Arc::ptr_eq(named, file));
-        // Count the open handles, because the reference count would mislead: the simulated disk itself keeps a
-        // reference to a file until its removal is synced.
+        // Count the open handles, because the reference count would mislead: the simulated disk
+        // itself keeps a reference to a file until its removal is synced.
         let is_open = |file: &SharedContent| file.lock().handles > 0;
         let removed = state.files().into_iter().filter(|file| !is_named(file) && is_open(file));
         removed.map(|content| content.lock().cached.len()).sum()
     }
 
-    /// Returns how many modifying operations, such as writes, syncs and renames, have been attempted on this disk.
+    /// Returns how many modifying operations, such as writes, syncs and renames, have been
+    /// attempted on this disk.
     pub(crate) fn changes(&self) -> u64 {
         self.state.lock().changes
     }
 
-    /// Injects a fault into the modifying operation with the number `change`. Operations are numbered from 0, so
-    /// passing the result of [`changes`](Self::changes) makes the next one fail.
+    /// Injects a fault into the modifying operation with the number `change`. Operations are
+    /// numbered from 0, so passing the result of [`changes`](Self::changes) makes the next one
+    /// fail.
     pub(crate) fn inject(&self, change: u64, fault: DiskFault) {
         self.state.lock().faults.insert(change, fault);
     }
@@ -222,25 +230,27 @@ impl SimulatedDisk {
         self.state.lock().reads
     }
 
-    /// Makes the read with the number `read` fail. Reads are numbered from 0, so passing the result of
-    /// [`reads`](Self::reads) makes the next one fail.
+    /// Makes the read with the number `read` fail. Reads are numbered from 0, so passing the result
+    /// of [`reads`](Self::reads) makes the next one fail.
     pub(crate) fn inject_read_error(&self, read: u64) {
         self.state.lock().read_errors.insert(read);
     }
 
-    /// Makes every read fail that touches the sector containing `offset`. This is how btrfs and ZFS report a flipped
-    /// bit.
+    /// Makes every read fail that touches the sector containing `offset`. This is how btrfs and ZFS
+    /// report a flipped bit.
     pub(crate) fn make_unreadable(&self, name: &str, offset: usize) {
         let state = self.state.lock();
         state.directory[name].lock().unreadable.insert(offset / SECTOR);
     }
 
-    /// Makes each read of a file fail until the faults are cancelled, as during an outage of the device.
+    /// Makes each read of a file fail until the faults are cancelled, as during an outage of the
+    /// device.
     pub(crate) fn fail_all_reads(&self) {
         self.state.lock().fails_all_reads = true;
     }
 
-    /// Simulates running out of file descriptors, so that all attempts to list, open or create files fail.
+    /// Simulates running out of file descriptors, so that all attempts to list, open or create
+    /// files fail.
     pub(crate) fn exhaust_descriptors(&self) {
         self.state.lock().lacks_descriptors = true;
     }
@@ -249,8 +259,8 @@ impl SimulatedDisk {
         self.state.lock().lacks_descriptors = false;
     }
 
-    /// Simulates a copy-on-write file system such as btrfs, where even overwriting existing data needs free space. If
-    /// the disk is full, either the write or the following sync fails.
+    /// Simulates a copy-on-write file system such as btrfs, where even overwriting existing data
+    /// needs free space. If the disk is full, either the write or the following sync fails.
     pub(crate) fn use_copy_on_write(&self) {
         self.state.lock().is_copy_on_write = true;
     }
@@ -272,8 +282,8 @@ impl SimulatedDisk {
         self.state.lock().space.is_some()
     }
 
-    /// Makes the space limit behave like a quota: writes beyond it still fail, but the file system no longer reports
-    /// how much space is free.
+    /// Makes the space limit behave like a quota: writes beyond it still fail, but the file system
+    /// no longer reports how much space is free.
     pub(crate) fn hide_space(&self) {
         self.state.lock().is_space_hidden = true;
     }
@@ -311,7 +321,8 @@ impl SimulatedDisk {
         state.synced.remove(name);
     }
 
-    /// Changes the content of a file on the disk. The page cache keeps the correct bytes until it drops them.
+    /// Changes the content of a file on the disk. The page cache keeps the correct bytes until it
+    /// drops them.
     pub(crate) fn corrupt_behind_cache(&self, name: &str, change: impl FnOnce(&mut [u8])) {
         change(&mut self.state.lock().directory[name].lock().synced);
     }
@@ -327,8 +338,8 @@ impl SimulatedDisk {
 }
 
 impl FileContent {
-    /// Returns how much free space a sync of this file needs on a copy-on-write file system. Bytes that were written
-    /// several times count once.
+    /// Returns how much free space a sync of this file needs on a copy-on-write file system. Bytes
+    /// that were written several times count once.
     fn unsynced_space(&self) -> usize {
         let mut writes: Vec<_> =
             self.unsynced.iter().map(|(at, bytes)| (*at, at + bytes.len())).collect();
@@ -359,8 +370,8 @@ impl FileContent {
         self.drop_cache();
     }
 
-    /// Writes the dirty pages to the disk. `fails` is called once for each page, and decides whether writing that page
-    /// fails. Returns whether any page failed.
+    /// Writes the dirty pages to the disk. `fails` is called once for each page, and decides
+    /// whether writing that page fails. Returns whether any page failed.
     fn write_back(&mut self, mut fails: impl FnMut() -> bool) -> bool {
         let mut dirty = BTreeSet::new();
         for (offset, bytes) in self.unsynced.drain(..).filter(|(_, bytes)| !bytes.is_empty()) {
@@ -379,8 +390,9 @@ impl FileContent {
         has_failed
     }
 
-    /// Simulates evicting the file from the page cache. Afterwards, processes see the bytes on the disk, plus the
-    /// writes that still wait for a sync. Data that a failed sync lost is no longer visible.
+    /// Simulates evicting the file from the page cache. Afterwards, processes see the bytes on the
+    /// disk, plus the writes that still wait for a sync. Data that a failed sync lost is no longer
+    /// visible.
     fn drop_cache(&mut self) {
         self.cached.clone_from(&self.synced);
         for (offset, bytes) in &self.unsynced {

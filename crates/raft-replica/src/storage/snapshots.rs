@@ -2,10 +2,10 @@
 //!
 //! # Invariants
 //!
-//! - **A file with the name of a snapshot is complete, synced and verified.** It is written under a temporary name, and
-//!   renamed at the end. A failed write is remembered, and prevents the rename.
-//! - **The latest snapshot is never removed.** Older ones are deleted only after the rename of their successor is
-//!   durable.
+//! - **A file with the name of a snapshot is complete, synced and verified.** It is written under a
+//!   temporary name, and renamed at the end. A failed write is remembered, and prevents the rename.
+//! - **The latest snapshot is never removed.** Older ones are deleted only after the rename of
+//!   their successor is durable.
 
 pub(super) mod format;
 
@@ -21,12 +21,13 @@ use super::files::{File, Files};
 use super::names::{MemberFiles, Name};
 use crate::id::{LogId, SnapshotId};
 
-/// The snapshots of a member. Any number of threads can use its clones, and the data directory stays
-/// locked for as long as one exists.
+/// The snapshots of a member. Any number of threads can use its clones, and the data directory
+/// stays locked for as long as one exists.
 #[derive(Clone, Debug)]
 pub(crate) struct SnapshotStore<F: Files> {
     files: MemberFiles<F>,
-    /// The number of `SnapshotWriter`s created so far. It gives each writer a unique name for its temporary file.
+    /// The number of `SnapshotWriter`s created so far. It gives each writer a unique name for its
+    /// temporary file.
     writers: Arc<AtomicU64>,
 }
 
@@ -56,8 +57,8 @@ impl<F: Files> SnapshotStore<F> {
         Ok(SnapshotWriter { files, name, last, file, block: Vec::new(), checksums })
     }
 
-    /// Opens the content of a snapshot, which stays readable even after a later snapshot has replaced
-    /// it. Fails with `NotFound` if that has happened already.
+    /// Opens the content of a snapshot, which stays readable even after a later snapshot has
+    /// replaced it. Fails with `NotFound` if that has happened already.
     pub(crate) fn open(&self, id: SnapshotId) -> io::Result<SnapshotReader<F>> {
         SnapshotReader::open(&self.files, Name::Snapshot(id.last), id.last)
     }
@@ -68,8 +69,8 @@ impl<F: Files> SnapshotStore<F> {
         Ok(Outgoing { files: self.files.clone(), id, file })
     }
 
-    /// Begins to receive a snapshot, or resumes an interrupted transfer of the same snapshot. Deletes any other
-    /// snapshot that was only partly received.
+    /// Begins to receive a snapshot, or resumes an interrupted transfer of the same snapshot.
+    /// Deletes any other snapshot that was only partly received.
     pub(crate) fn open_incoming(&self, id: SnapshotId) -> io::Result<Incoming<F>> {
         let name = Name::Incoming(id.last, id.size);
         self.files.remove_if(|other| matches!(other, Name::Incoming(..)) && other != name)?;
@@ -80,8 +81,9 @@ impl<F: Files> SnapshotStore<F> {
         Ok(Incoming { files: self.files.clone(), id, file: Appender::new(file)? })
     }
 
-    /// Checks one part of a snapshot for corruption, so that a large snapshot can be verified in small steps. Pass an
-    /// `offset` of 0 for the first part, and then the offset that the previous call returned.
+    /// Checks one part of a snapshot for corruption, so that a large snapshot can be verified in
+    /// small steps. Pass an `offset` of 0 for the first part, and then the offset that the previous
+    /// call returned.
     pub(crate) fn verify_part(&self, id: SnapshotId, offset: u64) -> Verified {
         let verify = || {
             let file = self.open(id)?;
@@ -92,8 +94,8 @@ impl<F: Files> SnapshotStore<F> {
             Ok(Some(end)) => Verified::UpTo(end),
             Ok(None) => Verified::ToEnd,
             Err(error) if is_shortage(&error) => Verified::Postponed,
-            // Any other error counts as corruption, including an I/O error, because that is how btrfs and ZFS report a
-            // flipped bit.
+            // Any other error counts as corruption, including an I/O error, because that is how
+            // btrfs and ZFS report a flipped bit.
             Err(error) => Verified::Corrupt(error.to_string()),
         }
     }
@@ -108,12 +110,13 @@ pub(crate) enum Verified {
     ToEnd,
     /// The file is missing, corrupt or unreadable.
     Corrupt(String),
-    /// The part could not be verified now, and should be tried again later. The process ran out of file
-    /// descriptors.
+    /// The part could not be verified now, and should be tried again later. The process ran out of
+    /// file descriptors.
     Postponed,
 }
 
-/// A snapshot that is being sent to another server. It stays readable even after a newer snapshot has replaced it.
+/// A snapshot that is being sent to another server. It stays readable even after a newer snapshot
+/// has replaced it.
 #[derive(Debug)]
 pub(crate) struct Outgoing<F: Files> {
     files: MemberFiles<F>,
@@ -126,8 +129,8 @@ impl<F: Files> Outgoing<F> {
         self.id
     }
 
-    /// Returns a range of the file without verifying its checksums. Fails with `InvalidData` if the file's size differs
-    /// from the size in the snapshot's id.
+    /// Returns a range of the file without verifying its checksums. Fails with `InvalidData` if the
+    /// file's size differs from the size in the snapshot's id.
     pub(crate) fn read_chunk(&self, offset: u64, length: u64) -> io::Result<Bytes> {
         let size = self.file.size()?;
         if size != self.id.size {
@@ -157,8 +160,8 @@ impl<F: Files> SnapshotWriter<F> {
         self.finish_with_check(|_, _| Ok(()))
     }
 
-    /// Works like `finish`, but first calls `check` with a reader for the written content and with the size of the
-    /// file. If `check` fails, the snapshot is discarded.
+    /// Works like `finish`, but first calls `check` with a reader for the written content and with
+    /// the size of the file. If `check` fails, the snapshot is discarded.
     pub(crate) fn finish_with_check(
         mut self,
         check: impl FnOnce(&mut dyn Read, u64) -> io::Result<()>,
@@ -168,8 +171,8 @@ impl<F: Files> SnapshotWriter<F> {
         let size = self.file.size();
         let mut content = SnapshotReader::open(&self.files, self.name, self.last)?;
         check(&mut content, size)?;
-        // Read the rest of the file, so that all checksums are verified even if the check stopped early. The reader
-        // remembers errors, so this also fails if the check ignored a read error.
+        // Read the rest of the file, so that all checksums are verified even if the check stopped
+        // early. The reader remembers errors, so this also fails if the check ignored a read error.
         io::copy(&mut content, &mut io::sink())?;
         publish(&self.files, self.name, self.last)?;
         Ok(SnapshotId { last: self.last, size })
@@ -202,14 +205,15 @@ impl<F: Files> Write for SnapshotWriter<F> {
 
 impl<F: Files> Drop for SnapshotWriter<F> {
     fn drop(&mut self) {
-        // Remove the temporary file of an unfinished snapshot. A finished snapshot has been renamed, so it is not
-        // affected. An error can be ignored, because the next start removes temporary files too.
+        // Remove the temporary file of an unfinished snapshot. A finished snapshot has been
+        // renamed, so it is not affected. An error can be ignored, because the next start removes
+        // temporary files too.
         let _ = self.files.remove(self.name);
     }
 }
 
-/// A snapshot that is being received. After an I/O error, the caller must drop this value and call `open_incoming`
-/// again.
+/// A snapshot that is being received. After an I/O error, the caller must drop this value and call
+/// `open_incoming` again.
 #[derive(Debug)]
 pub(crate) struct Incoming<F: Files> {
     files: MemberFiles<F>,
@@ -227,15 +231,15 @@ impl<F: Files> Incoming<F> {
         self.file.size()
     }
 
-    /// Returns whether the partly received file still exists. The file is deleted if this server stores a snapshot that
-    /// is at least as recent while the transfer is in progress.
+    /// Returns whether the partly received file still exists. The file is deleted if this server
+    /// stores a snapshot that is at least as recent while the transfer is in progress.
     pub(crate) fn is_in_place(&self) -> io::Result<bool> {
         self.file.is_in_place()
     }
 
-    /// Appends those bytes of a chunk that have not been received yet. Ignores a chunk that starts beyond the received
-    /// bytes, because it would leave a gap. An empty chunk writes nothing: the sender uses it to ask how much has
-    /// arrived.
+    /// Appends those bytes of a chunk that have not been received yet. Ignores a chunk that starts
+    /// beyond the received bytes, because it would leave a gap. An empty chunk writes nothing: the
+    /// sender uses it to ask how much has arrived.
     pub(crate) fn write_chunk(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
         // After a retransmission, the chunk may begin with bytes that the file already contains.
         let known = self.received().checked_sub(offset);
@@ -249,8 +253,8 @@ impl<F: Files> Incoming<F> {
 
     /// Verifies the snapshot, and makes it durable.
     ///
-    /// Fails with `InvalidData` if the snapshot is corrupt. In that case the received data is discarded, and the next
-    /// transfer starts from the first byte.
+    /// Fails with `InvalidData` if the snapshot is corrupt. In that case the received data is
+    /// discarded, and the next transfer starts from the first byte.
     pub(crate) fn finish(mut self) -> io::Result<()> {
         let name = Name::Incoming(self.id.last, self.id.size);
         self.file.sync()?;
@@ -264,11 +268,13 @@ impl<F: Files> Incoming<F> {
     }
 }
 
-/// Renames the synced temporary file `name` to the final name of the snapshot, and removes older snapshots.
+/// Renames the synced temporary file `name` to the final name of the snapshot, and removes older
+/// snapshots.
 fn publish(files: &MemberFiles<impl Files>, name: Name, last: LogId) -> io::Result<()> {
     files.rename(name, Name::Snapshot(last))?;
-    // Ignore errors during the cleanup. The rename has made the new snapshot durable, and an error would make the
-    // caller believe otherwise. The next snapshot or the next start retries the removal.
+    // Ignore errors during the cleanup. The rename has made the new snapshot durable, and an error
+    // would make the caller believe otherwise. The next snapshot or the next start retries the
+    // removal.
     let _ = files.remove_if(|other| other.is_superseded_by(last));
     Ok(())
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(super) struct Agenda<T> {
     now: Duration,
-    /// The scheduled items, sorted by time. Items with the same time stay in the order in which they were added. Most
-    /// new items are due soon and so belong near the front, where a `VecDeque` inserts cheaply.
+    /// The scheduled items, sorted by time. Items with the same time stay in the order in which
+    /// they were added. Most new items are due soon and so belong near the front, where a
+    /// `VecDeque` inserts cheaply.
     planned: VecDeque<(Duration, T)>,
 }
 
@@ -26,8 +27,8 @@ impl<T> Agenda<T> {
         self.planned.insert(place, (at, item));
     }
 
-    /// Advances the time to the next item, and returns that item. If no item is due by `end`, advances the time to
-    /// `end` and returns `None`.
+    /// Advances the time to the next item, and returns that item. If no item is due by `end`,
+    /// advances the time to `end` and returns `None`.
     pub(super) fn next_until(&mut self, end: Duration) -> Option<T> {
         let is_due = self.planned.front().is_some_and(|(at, _)| *at <= end);
         if !is_due {

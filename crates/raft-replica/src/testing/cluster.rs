@@ -35,8 +35,9 @@ use crate::storage::{DiskFault, OpenError, SimulatedDisk};
 
 /// A simulated cluster.
 ///
-/// It runs in the thread of the test, in virtual time: a minute takes milliseconds. The same seed always gives the
-/// same run. Only threads, sockets and disks are simulated; everything else is the code that runs in production.
+/// It runs in the thread of the test, in virtual time: a minute takes milliseconds. The same seed
+/// always gives the same run. Only threads, sockets and disks are simulated; everything else is the
+/// code that runs in production.
 ///
 /// ```
 /// use raft_replica::testing::Cluster;
@@ -69,7 +70,8 @@ pub struct Cluster<M> {
     pub(crate) settings: Settings,
     pub(crate) network: Network,
     pub(crate) random: Rng,
-    /// If `true`, a failure of the state machine only ends the simulated process. Otherwise it makes the test panic.
+    /// If `true`, a failure of the state machine only ends the simulated process. Otherwise it
+    /// makes the test panic.
     pub(crate) expects_machine_failures: bool,
     pub(crate) observer: Option<Box<Observer<M>>>,
     agenda: Agenda<(Pid, Act)>,
@@ -79,13 +81,14 @@ pub struct Cluster<M> {
     results: BTreeMap<u64, Result<(), CallError>>,
 }
 
-/// A test's hook, which is called after each turn of a server's engine, and after each job other than log maintenance.
-/// It receives the packets that the server is about to send, and may remove some of them.
+/// A test's hook, which is called after each turn of a server's engine, and after each job other
+/// than log maintenance. It receives the packets that the server is about to send, and may remove
+/// some of them.
 type Observer<M> = dyn Fn(&Cluster<M>, Pid, &mut Vec<(Pid, Packet)>);
 
 impl<M: StateMachine> Cluster<M> {
-    /// Starts a cluster of `servers` servers, with the pids 1, 2 and so on. `machine` returns the initial state for
-    /// each server.
+    /// Starts a cluster of `servers` servers, with the pids 1, 2 and so on. `machine` returns the
+    /// initial state for each server.
     pub fn new(servers: u32, seed: u64, machine: impl FnMut() -> M + 'static) -> Self {
         Self::with_settings(servers, seed, Settings::default(), machine)
     }
@@ -148,8 +151,8 @@ impl<M: StateMachine> Cluster<M> {
         leaders.max_by_key(|(_, raft)| raft.term()).map(|(pid, _)| pid)
     }
 
-    /// Sets up a new server with an empty disk, but does not start it. An existing server with the same pid is killed
-    /// and replaced.
+    /// Sets up a new server with an empty disk, but does not start it. An existing server with the
+    /// same pid is killed and replaced.
     pub(crate) fn install(&mut self, pid: Pid, file: Servers) -> &mut Server {
         let mut server = Server::new(pid, file, self.new_disk());
         if self.servers.contains_key(&pid) {
@@ -174,8 +177,8 @@ impl<M: StateMachine> Cluster<M> {
         }
     }
 
-    /// Starts a server, unless it is running. Unlike `start`, this leaves injected disk faults in place, so the start
-    /// can fail or crash.
+    /// Starts a server, unless it is running. Unlike `start`, this leaves injected disk faults in
+    /// place, so the start can fail or crash.
     pub(crate) fn try_start(&mut self, pid: Pid) -> Result<(), OpenError> {
         if self.process(pid).is_some() {
             return Ok(());
@@ -204,26 +207,28 @@ impl<M: StateMachine> Cluster<M> {
         Ok(())
     }
 
-    /// Restarts a server with another version of the program: an upgrade or a rollback. A program that is too old for
-    /// the cluster stops again.
+    /// Restarts a server with another version of the program: an upgrade or a rollback. A program
+    /// that is too old for the cluster stops again.
     ///
-    /// Create the cluster with the latest version of your state machine, because that determines the types of its
-    /// commands and responses. To begin with an older version, deploy that version on a server before any time passes.
+    /// Create the cluster with the latest version of your state machine, because that determines
+    /// the types of its commands and responses. To begin with an older version, deploy that version
+    /// on a server before any time passes.
     pub fn deploy<V: StateMachine>(&mut self, pid: Pid, machine: impl FnMut() -> V + 'static) {
         self.kill(pid);
         self.server(pid).program = Some(Program::new(machine));
         self.start(pid);
     }
 
-    /// Tries to start a stopped server, as a supervisor such as systemd would. A failed start is recorded in the
-    /// server's `exits`.
+    /// Tries to start a stopped server, as a supervisor such as systemd would. A failed start is
+    /// recorded in the server's `exits`.
     pub(crate) fn supervise(&mut self, pid: Pid) {
         if let Err(error) = self.try_start(pid) {
             self.server(pid).exits.push(Exit::DiskFailed(error.to_string()));
         }
     }
 
-    /// Kills the process of a server, as `kill -9` does. Its disk keeps everything that was written.
+    /// Kills the process of a server, as `kill -9` does. Its disk keeps everything that was
+    /// written.
     pub fn kill(&mut self, pid: Pid) {
         self.end_process(pid, Exit::Killed);
     }
@@ -241,8 +246,8 @@ impl<M: StateMachine> Cluster<M> {
             let mut workers = [Worker::Log, Worker::Snapshots, Worker::LogMaintenance];
             server.disk.inject(server.disk.changes() + random.u64(..8), DiskFault::Crash);
             random.shuffle(&mut workers);
-            // Let each worker run its job until it hits the injected crash. The results are discarded, because a
-            // crashed process would never see them.
+            // Let each worker run its job until it hits the injected crash. The results are
+            // discarded, because a crashed process would never see them.
             for worker in workers {
                 drop(process.end_work(worker));
             }
@@ -264,8 +269,8 @@ impl<M: StateMachine> Cluster<M> {
         self.run_until(time, |_| false);
     }
 
-    /// Runs the cluster until `holds` returns `true`, or until `limit` of virtual time has passed. Returns whether the
-    /// condition was met.
+    /// Runs the cluster until `holds` returns `true`, or until `limit` of virtual time has passed.
+    /// Returns whether the condition was met.
     pub(crate) fn run_until(&mut self, limit: Duration, holds: impl Fn(&Self) -> bool) -> bool {
         let end = self.now() + limit;
         while !holds(self) {
@@ -275,7 +280,8 @@ impl<M: StateMachine> Cluster<M> {
         true
     }
 
-    /// Removes a disk's limits on space and file descriptors, and cancels the faults that were scheduled for it.
+    /// Removes a disk's limits on space and file descriptors, and cancels the faults that were
+    /// scheduled for it.
     pub(crate) fn repair_disk(&mut self, pid: Pid) {
         let disk = &self.server(pid).disk;
         disk.limit_space(None);
@@ -283,8 +289,8 @@ impl<M: StateMachine> Cluster<M> {
         disk.cancel_faults();
     }
 
-    /// Returns an empty disk. Its log segments are very small, so that even in a short test a snapshot makes some of
-    /// them obsolete and they are deleted.
+    /// Returns an empty disk. Its log segments are very small, so that even in a short test a
+    /// snapshot makes some of them obsolete and they are deleted.
     fn new_disk(&self) -> SimulatedDisk {
         SimulatedDisk::new(
             self.settings.snapshot_after_bytes.min(8 << 10).next_power_of_two() as u64
@@ -316,7 +322,8 @@ impl<M: StateMachine> fmt::Debug for Cluster<M> {
                 Some(process) => format!("{:?}", process.parts.engine.status()),
                 None => format!("{:?}", server.exits.last()),
             };
-            // The state is formatted in advance, so that each server takes one line even with `{:#?}`.
+            // The state is formatted in advance, so that each server takes one line even with
+            // `{:#?}`.
             servers.entry(&pid.as_u32(), &format_args!("{state}"));
         }
         servers.finish()

@@ -8,21 +8,22 @@ use raft_cluster::Pid;
 
 use crate::engine::packet::{Content, Packet};
 
-/// Decides whether and when a packet arrives. Each direction of a link has two lanes, one for urgent packets and one
-/// for bulk packets. A lane delivers its packets in order, unless `unreliability` is set.
+/// Decides whether and when a packet arrives. Each direction of a link has two lanes, one for
+/// urgent packets and one for bulk packets. A lane delivers its packets in order, unless
+/// `unreliability` is set.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
     /// The broken links, as pairs of sender and receiver. The opposite direction may still work.
     broken: BTreeSet<(Pid, Pid)>,
-    /// The probability that a packet is lost. Packets are also duplicated, and delayed out of order, each with this
-    /// probability.
+    /// The probability that a packet is lost. Packets are also duplicated, and delayed out of
+    /// order, each with this probability.
     pub unreliability: f64,
     /// The usual time that a packet takes.
     pub delay: Duration,
     /// How many bytes a bulk lane carries in a second, or `None` if there is no limit.
     pub rate: Option<u64>,
-    /// The size of the send buffer of a bulk lane. While this many bytes are queued, further bulk packets are rejected
-    /// as undeliverable.
+    /// The size of the send buffer of a bulk lane. While this many bytes are queued, further bulk
+    /// packets are rejected as undeliverable.
     pub window_bytes: usize,
     lanes: BTreeMap<(Pid, Pid), Lanes>,
     /// How many packets were sent.
@@ -36,7 +37,8 @@ pub(crate) struct Network {
 struct Lanes {
     /// The time at which the last queued bulk packet will have left the sender.
     idle_at: Duration,
-    /// The arrival time of the last packet on the urgent lane, and of the last packet on the bulk lane.
+    /// The arrival time of the last packet on the urgent lane, and of the last packet on the bulk
+    /// lane.
     last_arrivals: [Duration; 2],
 }
 
@@ -63,8 +65,8 @@ impl Network {
         !self.broken.contains(&(from, to))
     }
 
-    /// Queues a packet of `size` bytes in its lane, and returns how long it takes to arrive. Returns `None` if the
-    /// lane's send buffer is full.
+    /// Queues a packet of `size` bytes in its lane, and returns how long it takes to arrive.
+    /// Returns `None` if the lane's send buffer is full.
     pub(crate) fn transmit(
         &mut self,
         link: (Pid, Pid),
@@ -93,12 +95,14 @@ impl Network {
         Some(*arrival - now)
     }
 
-    /// Decides how many copies of a packet arrive: 0 if it is lost, 2 if it is duplicated, and otherwise 1.
+    /// Decides how many copies of a packet arrive: 0 if it is lost, 2 if it is duplicated, and
+    /// otherwise 1.
     pub(crate) fn copies(&self, random: &mut Rng) -> usize {
         if self.misbehaves(random) { 0 } else { 1 + usize::from(self.misbehaves(random)) }
     }
 
-    /// Returns a random extra delay for a packet. It is usually zero, but can be longer than an election takes.
+    /// Returns a random extra delay for a packet. It is usually zero, but can be longer than an
+    /// election takes.
     pub(crate) fn lateness(&self, random: &mut Rng) -> Duration {
         if !self.misbehaves(random) {
             return Duration::ZERO;

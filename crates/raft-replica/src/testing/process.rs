@@ -1,4 +1,5 @@
-//! A process of a simulated server. It drives the engine and the workers as the threads of the runtime do.
+//! A process of a simulated server. It drives the engine and the workers as the threads of the
+//! runtime do.
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
@@ -54,7 +55,8 @@ pub(crate) enum Exit {
     MachineFailed(String),
 }
 
-/// An input that is queued for the engine's next turn. The `u64` in `Call` is the number of the call's ticket.
+/// An input that is queued for the engine's next turn. The `u64` in `Call` is the number of the
+/// call's ticket.
 #[derive(Debug)]
 pub(crate) enum Input {
     Packet(Pid, Bytes),
@@ -82,29 +84,32 @@ pub(crate) struct Process {
     pub key: Option<Key>,
     /// The peers of the transport.
     pub peers: Servers,
-    /// For each peer whose url has changed, the time at which the connection to the new url is established.
+    /// For each peer whose url has changed, the time at which the connection to the new url is
+    /// established.
     pub connecting_until: BTreeMap<Pid, Duration>,
-    /// The links that the transport has reported as up or one-way. Each is stored with the peer's `Server::starts` at
-    /// the time of the report, which reveals whether the peer has restarted since.
+    /// The links that the transport has reported as up or one-way. Each is stored with the peer's
+    /// `Server::starts` at the time of the report, which reveals whether the peer has restarted
+    /// since.
     pub links: BTreeMap<Pid, (Link, u64)>,
     pub inputs: Vec<Input>,
     pub commands: CommandQueue,
-    /// The commands that have not entered `commands` yet, because that queue was full. They are submitted again, in
-    /// order, whenever the queue may have space.
+    /// The commands that have not entered `commands` yet, because that queue was full. They are
+    /// submitted again, in order, whenever the queue may have space.
     pub retries: VecDeque<Submission>,
     pub reads: ReadQueue,
     /// Receives a notification when `commands` or `reads` needs the engine to take a turn.
     pub signal: Receiver<()>,
-    /// The `Instant` that represents virtual time zero. The command queue takes an `Instant`, so it gets this value
-    /// plus the virtual time.
+    /// The `Instant` that represents virtual time zero. The command queue takes an `Instant`, so it
+    /// gets this value plus the virtual time.
     epoch: Instant,
     pub calls: BTreeMap<CallId, u64>,
     /// The answers to the inquiries, by their ids.
     pub answers: BTreeMap<InquiryId, InquiryResult>,
     /// The last entry that the state machine applied.
     pub applied: Index,
-    /// The index of the command that a slow state machine pretends to be applying. Only this index advances while the
-    /// simulated time passes. The whole job is really applied in one step, after the delay of its last command.
+    /// The index of the command that a slow state machine pretends to be applying. Only this index
+    /// advances while the simulated time passes. The whole job is really applied in one step, after
+    /// the delay of its last command.
     current_command: Index,
     /// The virtual time at which the engine needs its next turn.
     pub next_turn: Duration,
@@ -140,7 +145,8 @@ pub(crate) struct FinishedJob {
     pub is_urgent: bool,
 }
 
-/// One version of an application. It creates the state machine for each new process that runs this version.
+/// One version of an application. It creates the state machine for each new process that runs this
+/// version.
 pub(crate) struct Program {
     pub version: u32,
     new_machine: Box<dyn FnMut() -> NewMachine>,
@@ -175,7 +181,8 @@ impl Process {
         let owner = Owner { pid, cluster_name: None, new_member, listed_servers };
         let (engine, signal) = Signal::new();
         let commands = CommandQueue::new(engine.clone(), &setup.settings);
-        // Pretend that memory is unlimited, so that the simulation does not depend on the machine that runs it.
+        // Pretend that memory is unlimited, so that the simulation does not depend on the machine
+        // that runs it.
         let check = CheckPolicy::IfItFits(|| Memory { used_bytes: 0, free_bytes: u64::MAX });
         let key = setup.key.clone();
         let file = setup.listed.clone();
@@ -220,8 +227,8 @@ impl Process {
         keys.is_some_and(|keys| key.map_or(keys.is_empty(), |key| keys.contains(key)))
     }
 
-    /// Runs one turn of the engine, and queues the resulting jobs for the workers. Returns the rest of the engine's
-    /// output, such as packets and events.
+    /// Runs one turn of the engine, and queues the resulting jobs for the workers. Returns the rest
+    /// of the engine's output, such as packets and events.
     pub(crate) fn turn(&mut self, now: Duration, clocks: Clocks) -> Output {
         let engine = &mut self.parts.engine;
         engine.handle_progress(Index(self.current_command.0.saturating_sub(1)));
@@ -271,8 +278,8 @@ impl Process {
         output
     }
 
-    /// Marks a worker as busy if it is idle and has a job. Returns `true` in that case, and the caller must then
-    /// schedule `end_work`, which actually runs the job.
+    /// Marks a worker as busy if it is idle and has a job. Returns `true` in that case, and the
+    /// caller must then schedule `end_work`, which actually runs the job.
     pub(crate) fn begin_work(&mut self, worker: Worker) -> bool {
         if self.is_busy[worker as usize] {
             return false;
@@ -292,8 +299,8 @@ impl Process {
         self.is_busy[worker as usize]
     }
 
-    /// Advances `current_command` to the next command of the pending apply job. Returns `false` if the job has no more
-    /// commands.
+    /// Advances `current_command` to the next command of the pending apply job. Returns `false` if
+    /// the job has no more commands.
     pub(crate) fn begin_command(&mut self) -> bool {
         let Some(ApplyJob::Apply(entries)) = self.apply_jobs.front() else { return false };
         let next = self.current_command.max(self.applied).next();
@@ -321,8 +328,8 @@ impl Process {
         }
     }
 
-    /// Runs the job that a worker has begun, and marks the worker as idle. A job takes effect all at once, at the end
-    /// of its simulated duration.
+    /// Runs the job that a worker has begun, and marks the worker as idle. A job takes effect all
+    /// at once, at the end of its simulated duration.
     pub(crate) fn end_work(&mut self, worker: Worker) -> Result<FinishedJob, Exit> {
         self.is_busy[worker as usize] = false;
         let mut work = FinishedJob::default();
@@ -379,8 +386,9 @@ impl Process {
             Worker::Reader => {
                 let Some(mut job) = self.read_jobs.pop_front() else { return Ok(None) };
                 if let ReadJob::Entries { committed, .. } = &mut job {
-                    // A test sets `history_bytes` to 0 to force followers to catch up from a snapshot. But even the
-                    // newest segment can still contain compacted entries, so make the read find none of them.
+                    // A test sets `history_bytes` to 0 to force followers to catch up from a
+                    // snapshot. But even the newest segment can still contain compacted entries, so
+                    // make the read find none of them.
                     if self.parts.engine.settings().history_bytes == 0 {
                         *committed = Terms::default();
                     }
@@ -397,7 +405,8 @@ impl Process {
         Ok(Some(report))
     }
 
-    /// Finishes the queued log writes after the engine has stopped, and runs the log maintenance one last time.
+    /// Finishes the queued log writes after the engine has stopped, and runs the log maintenance
+    /// one last time.
     pub(crate) fn finish(&mut self) -> Result<(), Exit> {
         loop {
             let work = self.end_work(Worker::Log)?;

@@ -1,8 +1,9 @@
 //! Finds bugs in a user's state machine by applying random logs to it.
 //!
-//! This simulation needs no cluster, because a state machine sees nothing but entries and snapshots, whatever faults
-//! the servers suffer. It therefore generates logs directly, and takes a snapshot after each entry. This is faster than
-//! simulating a cluster, and a failing log can be shrunk to a few entries.
+//! This simulation needs no cluster, because a state machine sees nothing but entries and
+//! snapshots, whatever faults the servers suffer. It therefore generates logs directly, and takes a
+//! snapshot after each entry. This is faster than simulating a cluster, and a failing log can be
+//! shrunk to a few entries.
 
 mod clock;
 mod copies;
@@ -33,7 +34,8 @@ use self::proposer::Proposer;
 use self::shrinking::{FailedLog, reproduce};
 use crate::machine::StateMachine;
 
-/// Applies random commands to several copies of a state machine, and compares them after each entry.
+/// Applies random commands to several copies of a state machine, and compares them after each
+/// entry.
 ///
 /// ```
 /// use raft_replica::testing::Simulation;
@@ -59,26 +61,30 @@ use crate::machine::StateMachine;
 /// - all copies agree on their states, responses and deadlines;
 /// - a snapshot restores the whole state, into a new machine and into a used one;
 /// - `on_deadline` handles everything that is due;
-/// - a log has the same effect a second later, which finds [some uses of the wall clock](Self#the-wall-clock);
+/// - a log has the same effect a second later, which finds [some uses of the wall
+///   clock](Self#the-wall-clock);
 /// - commands and responses survive encoding, and each command then looks the same in `Debug`;
 /// - nothing panics.
 ///
-/// It compares states with `PartialEq`, so the order of a `HashMap` matters only if your code depends on it. Between
-/// two entries, up to an hour passes, or the time until the next deadline. A [`Failure`] is shrunk to a few commands.
+/// It compares states with `PartialEq`, so the order of a `HashMap` matters only if your code
+/// depends on it. Between two entries, up to an hour passes, or the time until the next deadline. A
+/// [`Failure`] is shrunk to a few commands.
 ///
 /// # The wall clock
 ///
-/// `apply` must not read the wall clock, but the simulation can detect that only in part. A library cannot set the
-/// clock, so the simulation waits for one second, and then replays some logs. That reveals a clock reading that ends up
-/// in the state or in a response, even if it is rounded to whole seconds. It reveals a comparison such as
-/// `lease_end <= SystemTime::now()` only if a lease happens to end within that second, which is unlikely for long
-/// leases. To be safe, forbid the clocks with clippy's `disallowed-methods`.
+/// `apply` must not read the wall clock, but the simulation can detect that only in part. A library
+/// cannot set the clock, so the simulation waits for one second, and then replays some logs. That
+/// reveals a clock reading that ends up in the state or in a response, even if it is rounded to
+/// whole seconds. It reveals a comparison such as `lease_end <= SystemTime::now()` only if a lease
+/// happens to end within that second, which is unlikely for long leases. To be safe, forbid the
+/// clocks with clippy's `disallowed-methods`.
 ///
 /// # Extreme variants
 ///
-/// One command that makes `apply` panic stops all servers, and clients send values that your generator does not. The
-/// simulation therefore replays each log with *extreme variants* of its commands, and reports the shortest ones that panic.
-/// A variant differs from a generated command in one value:
+/// One command that makes `apply` panic stops all servers, and clients send values that your
+/// generator does not. The simulation therefore replays each log with *extreme variants* of its
+/// commands, and reports the shortest ones that panic. A variant differs from a generated command
+/// in one value:
 ///
 /// | value | becomes |
 /// |---|---|
@@ -88,9 +94,10 @@ use crate::machine::StateMachine;
 /// | a map | empty, or a single entry with an extreme key |
 /// | an `Option` | `None`, or `Some` with one of the above |
 ///
-/// If your program refuses bad values before it proposes them, pass that function to [`check`](Self::check). Your
-/// invariants need not hold for variants. If the test hangs or runs out of memory, a variant probably reached a loop or
-/// an allocation without a limit, which would stop the servers too.
+/// If your program refuses bad values before it proposes them, pass that function to
+/// [`check`](Self::check). Your invariants need not hold for variants. If the test hangs or runs
+/// out of memory, a variant probably reached a loop or an allocation without a limit, which would
+/// stop the servers too.
 #[must_use = "a simulation does nothing until you call `run`"]
 pub struct Simulation<M: StateMachine> {
     subject: Subject<M>,
@@ -102,17 +109,19 @@ pub struct Simulation<M: StateMachine> {
 
 type NewCommand<M, C> = dyn Fn(&M, &mut Rng) -> C;
 
-/// A generated log, and the check that it failed, if any. The log ends at the entry that failed the check.
+/// A generated log, and the check that it failed, if any. The log ends at the entry that failed the
+/// check.
 struct Exploration {
     log: Vec<Step>,
     finding: Option<Finding>,
 }
 
 impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simulation<M> {
-    /// Returns a simulation. `machine` returns the initial state, and `command` generates a random command for the
-    /// current state.
+    /// Returns a simulation. `machine` returns the initial state, and `command` generates a random
+    /// command for the current state.
     ///
-    /// Draw keys and client names from a small set, so that the commands often interact with each other.
+    /// Draw keys and client names from a small set, so that the commands often interact with each
+    /// other.
     pub fn new(
         machine: impl Fn() -> M + 'static,
         command: impl Fn(&M, &mut Rng) -> M::Command + 'static,
@@ -133,18 +142,21 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Skips the [extreme variants](Self#extreme-variants) that your program refuses before it proposes them.
+    /// Skips the [extreme variants](Self#extreme-variants) that your program refuses before it
+    /// proposes them.
     ///
-    /// The generated commands themselves are always applied. For a service, `raft_service::testing` passes its `check`.
+    /// The generated commands themselves are always applied. For a service, `raft_service::testing`
+    /// passes its `check`.
     pub fn check(mut self, check: impl Fn(&M::Command) -> Result<(), String> + 'static) -> Self {
         self.proposer.check = Box::new(check);
         self
     }
 
-    /// Repeats the selected commands, like a client that retries after a timeout. The simulation fails if a repeated
-    /// command changes the state a second time.
+    /// Repeats the selected commands, like a client that retries after a timeout. The simulation
+    /// fails if a repeated command changes the state a second time.
     ///
-    /// Commands with a [request id](crate::Replica::propose_once) need no such check: `apply` sees them only once.
+    /// Commands with a [request id](crate::Replica::propose_once) need no such check: `apply` sees
+    /// them only once.
     ///
     /// The repetition comes within ten seconds. A few other commands may come before it.
     pub fn repeat(mut self, select: fn(&M::Command) -> bool) -> Self {
@@ -152,16 +164,18 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Adds a copy of the state machine that runs an older version, as during a rolling upgrade. That copy takes part
-    /// until the first command that [requires](StateMachine::required_version) a later version.
+    /// Adds a copy of the state machine that runs an older version, as during a rolling upgrade.
+    /// That copy takes part until the first command that [requires](StateMachine::required_version)
+    /// a later version.
     ///
-    /// Until then, both versions must respond alike, and get the same state from each other's snapshots. Each
-    /// command that requires no later version must mean the same to both, including its
-    /// [extreme variants](Self#extreme-variants). That enforces the rules for a new field: it is an `Option`, it raises
-    /// `VERSION`, and `Some` requires that version.
+    /// Until then, both versions must respond alike, and get the same state from each other's
+    /// snapshots. Each command that requires no later version must mean the same to both, including
+    /// its [extreme variants](Self#extreme-variants). That enforces the rules for a new field: it
+    /// is an `Option`, it raises `VERSION`, and `Some` requires that version.
     ///
-    /// If the new `VERSION` is higher, your generator must make a command that requires it. Otherwise the simulation
-    /// fails, because it would never run the code that waits for [`Entry::version`](crate::Entry::version).
+    /// If the new `VERSION` is higher, your generator must make a command that requires it.
+    /// Otherwise the simulation fails, because it would never run the code that waits for
+    /// [`Entry::version`](crate::Entry::version).
     pub fn upgrade_from<Old>(mut self, machine: impl Fn() -> Old + 'static) -> Self
     where
         Old: StateMachine<Response: Debug> + PartialEq + Debug,
@@ -183,7 +197,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         self
     }
 
-    /// Runs the simulation. It takes at least a second, since it replays the logs after the wall clock advances.
+    /// Runs the simulation. It takes at least a second, since it replays the logs after the wall
+    /// clock advances.
     ///
     /// # Errors
     ///
@@ -202,9 +217,10 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
                 if reproduce(&log, finding.check, |log| self.replay(log)).is_some() {
                     return Err(FailedLog { log, finding }.shrink(seed, |log| self.replay(log)));
                 }
-                // The failure cannot be reproduced. The state machine may read the wall clock in whole seconds, and a
-                // second may have ended between two copies. `clock::check` below can reproduce and shrink such a
-                // failure, so keep this one only as a fallback.
+                // The failure cannot be reproduced. The state machine may read the wall clock in
+                // whole seconds, and a second may have ended between two copies. `clock::check`
+                // below can reproduce and shrink such a failure, so keep this one only as a
+                // fallback.
                 unrepeatable.get_or_insert(Failure::new(seed, &log, finding));
             } else {
                 extremes.search(seed, &log)?;
@@ -224,8 +240,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         result.map_err(|finding| Failure::new(self.seeds.start, NO_ENTRIES, finding))
     }
 
-    /// Generates and checks a log, and stops at the first failed check. Returns an error only if a generated command is
-    /// itself invalid, for example because it cannot be encoded.
+    /// Generates and checks a log, and stops at the first failed check. Returns an error only if a
+    /// generated command is itself invalid, for example because it cannot be encoded.
     fn explore(&self, seed: u64) -> Result<Exploration, Failure> {
         let mut copies = Copies::new(&self.subject);
         let mut generator = Generator::new(seed, copies.version(), self.entries);
@@ -244,7 +260,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         Ok(Exploration { log, finding: None })
     }
 
-    /// Replays a log with all checks. If a check fails, returns the log up to and including the failing entry.
+    /// Replays a log with all checks. If a check fails, returns the log up to and including the
+    /// failing entry.
     fn replay(&self, log: &[Step]) -> Option<FailedLog> {
         let mut copies = Copies::new(&self.subject);
         for (position, step) in log.iter().enumerate() {
@@ -255,8 +272,8 @@ impl<M: StateMachine<Command: Debug, Response: Debug> + PartialEq + Debug> Simul
         None
     }
 
-    /// Replays a log on a single copy, without comparisons or invariants. If an entry fails, for example with a panic,
-    /// returns the log up to and including that entry.
+    /// Replays a log on a single copy, without comparisons or invariants. If an entry fails, for
+    /// example with a panic, returns the log up to and including that entry.
     fn replay_alone(&self, log: &[Step]) -> Option<FailedLog> {
         let mut machine = (self.subject.machine)();
         for (position, step) in log.iter().enumerate() {

@@ -1,6 +1,8 @@
-//! Compares the encodings with the samples in `tests/formats`, and reads these. See `docs/internals/formats.md`.
+//! Compares the encodings with the samples in `tests/formats`, and reads these. See
+//! `docs/internals/formats.md`.
 //!
-//! Each field of a sample gets a different value, so that reordering the fields changes the encoding.
+//! Each field of a sample gets a different value, so that reordering the fields changes the
+//! encoding.
 
 mod files;
 pub(super) mod packets;

@@ -1,7 +1,8 @@
-//! The randomized simulation: clients, faults and an operator act at the same time, and checks run after each step.
+//! The randomized simulation: clients, faults and an operator act at the same time, and checks run
+//! after each step.
 //!
-//! Each seed runs one loop of steps ([`exercise`]). Then the faults end, and the cluster must recover. If the operator took
-//! a backup, the run continues in a cluster that is restored from it.
+//! Each seed runs one loop of steps ([`exercise`]). Then the faults end, and the cluster must
+//! recover. If the operator took a backup, the run continues in a cluster that is restored from it.
 //!
 //! | role | modules |
 //! |---|---|
@@ -11,7 +12,8 @@
 //! | what must happen after them | `recovery`, `health`, `clocks`, `space`, `overload` |
 //! | what some seeds add at their end | `restores`, `application`, `mistakes`, `catch_up`, `large`, `directories`, `speeds` |
 //!
-//! [`harness::seeds`] lists the variables that select the seeds. The trace has all packets, and the actions of the operator.
+//! [`harness::seeds`] lists the variables that select the seeds. The trace has all packets, and the
+//! actions of the operator.
 
 mod application;
 mod backups;
@@ -244,8 +246,8 @@ fn random_settings(requests: RequestLimits, random: &mut Rng) -> Settings {
         reserve_bytes_per_member: tiny_limit(8..14, random),
     };
     settings.queued_chunks = settings.queued_chunks.max(settings.chunks_in_flight as usize);
-    // A short queue keeps batches small and backlogs away, so most seeds need the usual one. As in production, the queue
-    // always has space for the largest command.
+    // A short queue keeps batches small and backlogs away, so most seeds need the usual one. As in
+    // production, the queue always has space for the largest command.
     if random.u8(..4) == 0 {
         settings.waiting_commands = tiny_limit(0..8, random) as u32;
         settings.waiting_bytes = tiny_limit(11..16, random) + space::ballast_bytes(&settings);
@@ -275,8 +277,8 @@ fn random_cluster(
     cluster
 }
 
-/// Corrupts one voter, and corrupts or wipes others, until no quorum is left. None of them sets `join_only`. They must
-/// neither answer nor bootstrap another cluster.
+/// Corrupts one voter, and corrupts or wipes others, until no quorum is left. None of them sets
+/// `join_only`. They must neither answer nor bootstrap another cluster.
 fn destroy_a_majority(site: &mut Site, random: &mut Rng) {
     let file = site.with_real_urls(site.membership().unwrap().target.clone());
     let mut victims: Vec<Pid> = listed_voters(&file).collect();

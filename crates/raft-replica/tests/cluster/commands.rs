@@ -23,7 +23,8 @@ fn commands_and_reads_need_no_heartbeat() {
     add_concurrently(&[builder.start(Sum::default()).unwrap()]);
 }
 
-/// Lets several threads add 1 at a time. Each must get a sum of its own, and then read it on the next server.
+/// Lets several threads add 1 at a time. Each must get a sum of its own, and then read it on the
+/// next server.
 fn add_concurrently(servers: &[Replica<Sum>]) -> u64 {
     const THREADS: u64 = 9;
     const COMMANDS: u64 = 50;

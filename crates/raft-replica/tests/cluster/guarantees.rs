@@ -1,14 +1,16 @@
-//! Tests the statements of `docs/concepts/guarantees.md` through the public API, with one module for each section.
+//! Tests the statements of `docs/concepts/guarantees.md` through the public API, with one module
+//! for each section.
 //!
-//! The comment of each test quotes its statement. A few statements need faults that only a whole process can have, so
-//! their tests are among those of `raft-service`, and quote them there:
+//! The comment of each test quotes its statement. A few statements need faults that only a whole
+//! process can have, so their tests are among those of `raft-service`, and quote them there:
 //!
 //! | statement about | test |
 //! |---|---|
 //! | wrong clocks, and `--reset-time` | `tests/service/clocks.rs`, which runs programs with a wrong date |
 //! | `NoSpace` | `tests/service/recipes.rs`, which fills the disks of programs |
 //!
-//! The scenarios in `src/tests/scenarios/{time,flow_control}.rs` test clocks and speeds in more detail, in virtual time.
+//! The scenarios in `src/tests/scenarios/{time,flow_control}.rs` test clocks and speeds in more
+//! detail, in virtual time.
 
 mod availability;
 mod durability;

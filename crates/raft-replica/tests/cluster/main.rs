@@ -1,4 +1,5 @@
-//! Real servers with threads, sockets and disks work together. Everything else is shown in the simulation.
+//! Real servers with threads, sockets and disks work together. Everything else is shown in the
+//! simulation.
 
 mod admin;
 mod backups;

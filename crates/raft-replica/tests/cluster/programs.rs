@@ -91,7 +91,8 @@ fn a_new_command_waits_for_the_upgrade_and_then_forbids_a_rollback() {
     start_new(2).propose(&Command::Cancel).unwrap();
 }
 
-/// Returns the files without the notes and the empty spare segment. Opening a directory renews these.
+/// Returns the files without the notes and the empty spare segment. Opening a directory renews
+/// these.
 fn data(directory: &Path) -> Vec<Vec<u8>> {
     /// An empty segment contains only its size, in its first bytes.
     const SIZE_RECORD: usize = 32;

@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::support::Cluster;
 
-/// Responds with the amount plus the fee of its release. Each charge sets a deadline that the next entry reaches.
+/// Responds with the amount plus the fee of its release. Each charge sets a deadline that the next
+/// entry reaches.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Till<const FEE: u64> {
     invoice_due: Option<SystemTime>,
@@ -34,7 +35,8 @@ impl<const FEE: u64> StateMachine for Till<FEE> {
     }
 }
 
-/// Returns a backup with a charge, its retry and a second charge, and the options that drop all later entries.
+/// Returns a backup with a charge, its retry and a second charge, and the options that drop all
+/// later entries.
 fn back_up_two_charges() -> (Vec<u8>, RestoreOptions) {
     let cluster = Cluster::new(1);
     let server = cluster.builder(1).start(Till::<0>::default()).unwrap();

@@ -1,4 +1,5 @@
-//! A deep state does not overflow the stacks of real threads, and the check of snapshots can be turned off.
+//! A deep state does not overflow the stacks of real threads, and the check of snapshots can be
+//! turned off.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};

@@ -73,7 +73,8 @@ pub(crate) fn wait_for_event(events: &Receiver<Event>, is_awaited: impl Fn(&Even
     while !is_awaited(&events.recv_deadline(deadline).unwrap()) {}
 }
 
-/// Blocks until the server's status satisfies a predicate. This polls, since not every change causes an event.
+/// Blocks until the server's status satisfies a predicate. This polls, since not every change
+/// causes an event.
 #[track_caller]
 pub(crate) fn wait_for_status(
     server: &Replica<impl StateMachine>,
@@ -94,8 +95,8 @@ pub(crate) fn wait_for_condition(
     });
 }
 
-/// Blocks until the server is ready, so that its own disk stores each committed entry. A response shows that only for a
-/// quorum.
+/// Blocks until the server is ready, so that its own disk stores each committed entry. A response
+/// shows that only for a quorum.
 #[track_caller]
 pub(crate) fn wait_until_ready(server: &Replica<impl StateMachine>) {
     wait_for_status(server, |_| server.ready().is_ok());

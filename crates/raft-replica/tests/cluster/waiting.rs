@@ -150,7 +150,8 @@ fn a_task_is_woken_by_a_response_a_barrier_and_a_shutdown() {
     assert_eq!(two.barrier().wait(BOUND), Err(ReadError::Stopped));
 }
 
-/// Runs a future in this thread. Calls `idle` whenever the future waits, and nothing has woken it yet.
+/// Runs a future in this thread. Calls `idle` whenever the future waits, and nothing has woken it
+/// yet.
 fn block_on<F: Future + Send>(future: F, mut idle: impl FnMut()) -> F::Output {
     let (notify, woken) = unbounded();
     let waker = Waker::from(Arc::new(Notify(notify)));

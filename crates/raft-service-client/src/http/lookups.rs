@@ -1,4 +1,5 @@
-//! Runs DNS lookups on background threads, because the system's resolver blocks and accepts no timeout.
+//! Runs DNS lookups on background threads, because the system's resolver blocks and accepts no
+//! timeout.
 
 use std::io;
 use std::net::ToSocketAddrs;
@@ -13,15 +14,15 @@ use crate::url::Url;
 
 #[derive(Default)]
 pub(super) struct Lookups {
-    /// The results that have not been taken yet. There is at most one for each url, because the next lookup of a url
-    /// starts only after the previous result was taken.
+    /// The results that have not been taken yet. There is at most one for each url, because the
+    /// next lookup of a url starts only after the previous result was taken.
     finished: Mutex<Vec<FinishedLookup>>,
     has_finished: Condvar,
 }
 
 impl Lookups {
-    /// Starts a thread that performs one lookup and then exits. The thread is never joined, so dropping the client does
-    /// not block even if a name server never answers.
+    /// Starts a thread that performs one lookup and then exits. The thread is never joined, so
+    /// dropping the client does not block even if a name server never answers.
     pub(super) fn start(self: &Arc<Self>, index: usize, url: Url) -> io::Result<()> {
         let lookups = Arc::clone(self);
         thread::Builder::new().name("raft-service-client-dns".to_owned()).spawn(move || {

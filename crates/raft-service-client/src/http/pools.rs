@@ -1,7 +1,8 @@
 //! Keeps a pool of connections for each address.
 //!
-//! `ureq` pools connections by host name, and decides by itself which address of the host it connects to. This client
-//! needs to choose the address, so each address gets its own `ureq` agent, whose resolver returns only that address.
+//! `ureq` pools connections by host name, and decides by itself which address of the host it
+//! connects to. This client needs to choose the address, so each address gets its own `ureq` agent,
+//! whose resolver returns only that address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,16 +19,17 @@ use ureq::unversioned::transport::{
     ConnectionDetails, Connector, NextTimeout, RustlsConnector, TcpConnector, Transport,
 };
 
-/// How many idle connections are kept for each address. Up to this many threads can share a client without having to
-/// reconnect for their requests.
+/// How many idle connections are kept for each address. Up to this many threads can share a client
+/// without having to reconnect for their requests.
 const MAX_IDLE_CONNECTIONS: usize = 64;
 
-/// How long an idle connection is kept. Many load balancers close an idle connection after 60 s, so the client stops
-/// using it earlier. If a command were sent just as the load balancer closes the connection, the client could not tell
-/// whether the command arrived.
+/// How long an idle connection is kept. Many load balancers close an idle connection after 60 s, so
+/// the client stops using it earlier. If a command were sent just as the load balancer closes the
+/// connection, the client could not tell whether the command arrived.
 const MAX_IDLE_TIME: Duration = Duration::from_secs(50);
 
-/// The size of each connection's input buffer and output buffer. The HTTP headers must fit into these buffers.
+/// The size of each connection's input buffer and output buffer. The HTTP headers must fit into
+/// these buffers.
 const BUFFER_BYTES: usize = 32 << 10;
 
 pub(super) struct Pools {
@@ -44,8 +46,8 @@ struct Pool {
 #[derive(Debug)]
 struct FixedAddress(SocketAddr);
 
-/// Gives all connections one TLS configuration, so that the root certificates are parsed only once and TLS sessions can
-/// be resumed.
+/// Gives all connections one TLS configuration, so that the root certificates are parsed only once
+/// and TLS sessions can be resumed.
 #[derive(Clone, Debug, Default)]
 struct SharedTls(Arc<RustlsConnector>);
 
@@ -72,7 +74,8 @@ impl Pools {
         Self { config, tls: SharedTls::default(), pools: Mutex::default() }
     }
 
-    /// Returns the agent that connects to this address, and closes the pools that are no longer in use.
+    /// Returns the agent that connects to this address, and closes the pools that are no longer in
+    /// use.
     pub(super) fn agent(&self, address: SocketAddr) -> Agent {
         let now = Instant::now();
         let mut pools = self.pools.lock();
@@ -114,8 +117,9 @@ impl<In: Transport> Connector<In> for SharedTls {
         tcp: Option<In>,
     ) -> Result<Option<Self::Out>, ureq::Error> {
         let details = ConnectionDetails {
-            // `ureq` does not cache the TLS configuration for a request that overrides any of the agent's settings. Our
-            // requests override only timeouts, which do not affect TLS, so clear this flag to enable the cache.
+            // `ureq` does not cache the TLS configuration for a request that overrides any of the
+            // agent's settings. Our requests override only timeouts, which do not affect TLS, so
+            // clear this flag to enable the cache.
             request_level: false,
             addrs: details.addrs.clone(),
             current_time: Arc::clone(&details.current_time),

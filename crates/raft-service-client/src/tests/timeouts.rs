@@ -20,7 +20,8 @@ fn failover_time(world: &World, client: &Caller<World>, bytes: usize) -> Duratio
     world.time(|| attempts_for(world, client, bytes))
 }
 
-/// With 1,010 ms the retry succeeds after 10 ms, which must not count as the time of a command (Karn's problem).
+/// With 1,010 ms the retry succeeds after 10 ms, which must not count as the time of a command
+/// (Karn's problem).
 #[test]
 fn only_the_first_of_many_slow_commands_is_repeated() {
     for milliseconds in [1_010, 1_500, 3_000, 5_000] {

@@ -1,4 +1,5 @@
-//! A network, a service and clocks in virtual time. The service stores one counter, and each command adds 1.
+//! A network, a service and clocks in virtual time. The service stores one counter, and each
+//! command adds 1.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{HashMap, VecDeque};
@@ -34,13 +35,15 @@ pub enum Behaviour {
     Works,
     /// Works, but needs this time for each request.
     Slow(Duration),
-    /// Needs this time for a command, counted from its first attempt at any server. Other requests are fast.
+    /// Needs this time for a command, counted from its first attempt at any server. Other requests
+    /// are fast.
     SlowCommands(Duration),
     /// Works, but needs this time to accept each connection.
     SlowToConnect(Duration),
     /// Begins to respond at once, and needs this time for the rest.
     SlowDownload(Duration),
-    /// Receives this many bytes per second. The client cannot see the progress, because buffers take the whole body.
+    /// Receives this many bytes per second. The client cannot see the progress, because buffers
+    /// take the whole body.
     SlowUpload(u32),
     /// Drops all packets.
     Unreachable,
@@ -132,7 +135,8 @@ impl World {
         self.0.borrow_mut()
     }
 
-    /// Returns a client with the urls of all servers. Server 2, for example, is at `http://10.0.0.2`.
+    /// Returns a client with the urls of all servers. Server 2, for example, is at
+    /// `http://10.0.0.2`.
     pub fn client(&self, timeout: Duration) -> Caller<Self> {
         let servers = 0..self.state().servers.len();
         self.client_of(servers.map(|server| address_of(server).ip()), timeout)

@@ -12,7 +12,8 @@ pub enum Command {
     Claim { team: String, worker: String, lease_seconds: u32 },
     /// Completes a job with the `lease` of its claim.
     Finish { team: String, job: String, lease: String, result: String },
-    /// The webhook accepted this notification. The servers send this, and the operator may send it to skip one.
+    /// The webhook accepted this notification. The servers send this, and the operator may send it
+    /// to skip one.
     #[schemars(skip)]
     Notified { through: EventId },
 }

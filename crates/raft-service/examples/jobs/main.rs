@@ -1,4 +1,5 @@
-//! A job queue for several teams, with delays, leases, a webhook, an audit feed and a live web page.
+//! A job queue for several teams, with delays, leases, a webhook, an audit feed and a live web
+//! page.
 //!
 //! ```sh
 //! cargo run -p raft-service --example jobs -- --local 3    # then open http://localhost:8081
@@ -11,9 +12,9 @@
 //! | `webhook.rs` | the worker that reports finished jobs |
 //! | `page.html` | the web page, which can also play a worker |
 //!
-//! With `--local`, anyone may act as any team. In production, name each token after its team, and add an `auditor`.
-//! If the webhook keeps refusing a notification, the log shows its id. A token with the name `operator` can then skip it
-//! with the command `{"Notified": {"through": "ID"}}`.
+//! With `--local`, anyone may act as any team. In production, name each token after its team, and
+//! add an `auditor`. If the webhook keeps refusing a notification, the log shows its id. A token
+//! with the name `operator` can then skip it with the command `{"Notified": {"through": "ID"}}`.
 
 mod api;
 mod queues;
@@ -33,7 +34,8 @@ use self::queues::Queues;
 
 #[derive(clap::Args)]
 struct Options {
-    /// The http:// url that gets a POST for each finished job. Without it, these notifications wait in the outbox
+    /// The http:// url that gets a POST for each finished job. Without it, these notifications wait
+    /// in the outbox
     #[arg(long, value_name = "URL", value_parser = webhook::parse_url)]
     webhook: Option<ureq::http::Uri>,
 }

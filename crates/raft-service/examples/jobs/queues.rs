@@ -31,7 +31,8 @@ pub struct Team {
     pub jobs: BTreeMap<String, Job>,
     /// The ids of the finished jobs, in order of completion.
     finished: VecDeque<String>,
-    /// How many entries of the outbox are this team's. With a shared limit, one team could block the others.
+    /// How many entries of the outbox are this team's. With a shared limit, one team could block
+    /// the others.
     pub notifications: usize,
 }
 
@@ -103,7 +104,8 @@ impl Service for Queues {
             Command::Enqueue { team, .. }
             | Command::Claim { team, .. }
             | Command::Finish { team, .. } => caller.may_act_as(team),
-            // A notification that the webhook always refuses holds up all later ones, until the operator skips it.
+            // A notification that the webhook always refuses holds up all later ones, until the
+            // operator skips it.
             Command::Notified { .. } => caller.name() == Some("operator"),
         }
     }
@@ -185,7 +187,8 @@ impl Queues {
         self.outbox.drop_through(through);
     }
 
-    /// Adds or replaces a job. Every change passes through here, so the timers and the audit feed miss none.
+    /// Adds or replaces a job. Every change passes through here, so the timers and the audit feed
+    /// miss none.
     fn store(&mut self, entry: &Entry, team: &str, job: Job) {
         let jobs = &mut self.teams.entry(team.to_owned()).or_default().jobs;
         let previous = jobs.insert(job.id.clone(), job.clone());
@@ -246,7 +249,8 @@ impl Timer {
     }
 }
 
-/// Returns the index of the entry as a string, because JavaScript rounds large numbers. The zeros keep the order.
+/// Returns the index of the entry as a string, because JavaScript rounds large numbers. The zeros
+/// keep the order.
 fn unique_id(entry: &Entry) -> String {
     format!("{:020}", entry.index)
 }

@@ -14,7 +14,8 @@ use super::queues::Queues;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Accepts only plain HTTP. For HTTPS, enable the feature `rustls` of `ureq`, which would otherwise panic on each leader.
+/// Accepts only plain HTTP. For HTTPS, enable the feature `rustls` of `ureq`, which would otherwise
+/// panic on each leader.
 pub fn parse_url(text: &str) -> Result<Uri, &'static str> {
     match text.parse::<Uri>() {
         Ok(url) if url.scheme_str() == Some("http") => Ok(url),
@@ -50,7 +51,8 @@ fn notify(agent: &Agent, url: &Uri, id: EventId, change: &Change) -> Result<(), 
     Ok(())
 }
 
-/// If the server stops before this succeeds, the next leader repeats the notification with the same key.
+/// If the server stops before this succeeds, the next leader repeats the notification with the same
+/// key.
 fn acknowledge(worker: &Worker<Queues>, id: EventId) {
     while let Err(error) = worker.replica().propose(&Command::Notified { through: id }) {
         tracing::warn!("cannot acknowledge the notification {id}: {error}");

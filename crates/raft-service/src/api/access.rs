@@ -12,17 +12,19 @@ use super::tokens::{Right, Token, Tokens};
 use crate::caller::Caller;
 use crate::failure::{Code, Failure};
 
-/// Decides who may call an [`Api`](crate::Api). The health checks `/ready` and `/live` are open to all.
+/// Decides who may call an [`Api`](crate::Api). The health checks `/ready` and `/live` are open to
+/// all.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Access {
-    /// Admits every program that can reach the port, without a token, but refuses web pages of other sites. Use this
-    /// when the server listens at a loopback address.
+    /// Admits every program that can reach the port, without a token, but refuses web pages of
+    /// other sites. Use this when the server listens at a loopback address.
     ///
-    /// A hostile web page can make its own host name resolve to this machine (DNS rebinding). To prevent that attack,
-    /// the `Host` header of a request must be `localhost`, an IP address, or the host of a `public_url` in the
-    /// configuration. An `Origin` header must be `localhost`, a loopback address, the host of a `public_url`, or an
-    /// origin that the program [allows](crate::Program::allow_origin).
+    /// A hostile web page can make its own host name resolve to this machine (DNS rebinding). To
+    /// prevent that attack, the `Host` header of a request must be `localhost`, an IP address, or
+    /// the host of a `public_url` in the configuration. An `Origin` header must be `localhost`, a
+    /// loopback address, the host of a `public_url`, or an origin that the program
+    /// [allows](crate::Program::allow_origin).
     Loopback,
     /// Admits only clients that send one of these bearer tokens.
     Tokens(Tokens),
@@ -76,8 +78,9 @@ impl Grant<'_> {
         }
     }
 
-    /// Awaits `read_body`, but fails as soon as the token is revoked. Otherwise a client could begin a request, send
-    /// the body slowly, and have the request executed well after its token was revoked.
+    /// Awaits `read_body`, but fails as soon as the token is revoked. Otherwise a client could
+    /// begin a request, send the body slowly, and have the request executed well after its token
+    /// was revoked.
     pub(super) async fn unless_revoked<T>(
         &self,
         read_body: impl Future<Output = Result<T, Failure>>,
@@ -99,19 +102,21 @@ impl Grant<'_> {
     }
 }
 
-/// Refuses requests from web pages of other sites. A missing header is accepted, because browsers send `Host` with
-/// every request and `Origin` with every POST.
+/// Refuses requests from web pages of other sites. A missing header is accepted, because browsers
+/// send `Host` with every request and `Origin` with every POST.
 fn check_site(headers: &HeaderMap, public_urls: &[Uri], origins: &Origins) -> Result<(), Failure> {
     if let Some(host) = headers.get(HOST) {
-        // This check prevents DNS rebinding, in which a hostile page makes its own host name resolve to this machine.
-        // That attack needs a name, so any IP address is accepted as the `Host`.
+        // This check prevents DNS rebinding, in which a hostile page makes its own host name
+        // resolve to this machine. That attack needs a name, so any IP address is accepted as the
+        // `Host`.
         if !is_socket_address(host) && !is_own(host, public_urls, |_| true) {
             let detail = "the Host must be localhost, an IP address, or that of a `public_url`";
             return Err(Failure::new(Code::Forbidden, detail));
         }
     }
-    // Check the origin too. Commands and queries require a content type that a browser sends to another site only with
-    // that site's consent. But `/v1/ids` requires no content type, so any web page could call it.
+    // Check the origin too. Commands and queries require a content type that a browser sends to
+    // another site only with that site's consent. But `/v1/ids` requires no content type, so any
+    // web page could call it.
     if let Some(origin) = headers.get(ORIGIN) {
         let is_allowed = origins.find(headers).is_some();
         if !is_allowed && !is_own(origin, public_urls, |address| address.is_loopback()) {
@@ -121,8 +126,8 @@ fn check_site(headers: &HeaderMap, public_urls: &[Uri], origins: &Origins) -> Re
     Ok(())
 }
 
-/// Returns whether the `Host` is an IP address with a port. This is a fast path for the most common case, which avoids
-/// parsing a URI.
+/// Returns whether the `Host` is an IP address with a port. This is a fast path for the most common
+/// case, which avoids parsing a URI.
 fn is_socket_address(host: &HeaderValue) -> bool {
     host.to_str().is_ok_and(|host| host.parse::<SocketAddr>().is_ok())
 }

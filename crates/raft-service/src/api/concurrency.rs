@@ -1,9 +1,10 @@
 //! Limits how many commands are in flight, which means proposed and not yet answered.
 //!
-//! A proposed command cannot be taken back, and neither its cost nor the size of its response is known in advance. The
-//! limit therefore adapts to the commands that finished most recently. It grows by one whenever a command finishes,
-//! like TCP's window in slow start (RFC 5681, §3.1). It falls if that command was slow or had a large response, or if
-//! most of the limit is unused. [`Measurement::next_limit`] has the details.
+//! A proposed command cannot be taken back, and neither its cost nor the size of its response is
+//! known in advance. The limit therefore adapts to the commands that finished most recently. It
+//! grows by one whenever a command finishes, like TCP's window in slow start (RFC 5681, §3.1). It
+//! falls if that command was slow or had a large response, or if most of the limit is unused.
+//! [`Measurement::next_limit`] has the details.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,18 +18,18 @@ use super::response_budget::BUDGET_BYTES;
 /// The limit at the start, and while few commands arrive.
 const INITIAL_LIMIT: usize = 32;
 
-/// The highest limit. If responses suddenly become large, the limit adapts only after the first of them, so this
-/// constant bounds how many large responses can arrive at once.
+/// The highest limit. If responses suddenly become large, the limit adapts only after the first of
+/// them, so this constant bounds how many large responses can arrive at once.
 const MAX_LIMIT: usize = 256;
 
-/// High latency never lowers the limit below this value. A few commands must be in flight together, so that the log can
-/// write them to disk in one batch.
+/// High latency never lowers the limit below this value. A few commands must be in flight together,
+/// so that the log can write them to disk in one batch.
 const MIN_LIMIT: usize = 4;
 
 /// The target for the total size of the responses to all commands in flight.
 ///
-/// The response budget can be exceeded by about this much. This is because a command starts as long as the budget has
-/// any space left, and its response is charged only when the command finishes.
+/// The response budget can be exceeded by about this much. This is because a command starts as long
+/// as the budget has any space left, and its response is charged only when the command finishes.
 const MAX_EXPECTED_BYTES: usize = BUDGET_BYTES / 4;
 
 /// The limit is lowered so that a command stays in flight for no longer than about this time.
@@ -44,11 +45,13 @@ pub(super) struct ConcurrencyLimit {
 #[derive(Debug)]
 struct State {
     limit: usize,
-    /// How many permits exist, whether they are free or held by a command. This can exceed `limit` after the limit has
-    /// fallen. The surplus permits are removed when their commands release them.
+    /// How many permits exist, whether they are free or held by a command. This can exceed `limit`
+    /// after the limit has fallen. The surplus permits are removed when their commands release
+    /// them.
     permits: usize,
     in_flight: usize,
-    /// The last time at which a command finished, or at which a command started while no other was in flight.
+    /// The last time at which a command finished, or at which a command started while no other was
+    /// in flight.
     last_progress: Instant,
 }
 
@@ -67,7 +70,8 @@ pub(super) struct InFlight {
 
 /// The measurements of a finished command.
 struct Measurement {
-    /// How many commands were in flight when this command started or when it finished, whichever number is higher.
+    /// How many commands were in flight when this command started or when it finished, whichever
+    /// number is higher.
     load: usize,
     latency: Duration,
     response_bytes: usize,
@@ -93,15 +97,15 @@ impl ConcurrencyLimit {
         Permit(Arc::clone(self))
     }
 
-    /// Returns for how long commands have been in flight without any of them finishing. Returns zero if no command is
-    /// in flight.
+    /// Returns for how long commands have been in flight without any of them finishing. Returns
+    /// zero if no command is in flight.
     pub(super) fn stall(&self) -> Duration {
         let state = self.state.lock();
         if state.in_flight == 0 { Duration::ZERO } else { state.last_progress.elapsed() }
     }
 
-    /// Brings the number of permits in line with the limit. Only free permits can be removed, so a surplus may remain
-    /// until more commands finish.
+    /// Brings the number of permits in line with the limit. Only free permits can be removed, so a
+    /// surplus may remain until more commands finish.
     fn adjust_permits(&self, state: &mut State) {
         if state.permits < state.limit {
             self.free_permits.add_permits(state.limit - state.permits);
@@ -117,8 +121,8 @@ impl Permit {
         let now = Instant::now();
         let mut state = self.0.state.lock();
         if state.in_flight == 0 {
-            // The server has been idle for a while. A high limit that suited the previous burst may not suit the next
-            // one, so fall back to the initial limit.
+            // The server has been idle for a while. A high limit that suited the previous burst may
+            // not suit the next one, so fall back to the initial limit.
             if now - state.last_progress > TARGET_LATENCY {
                 state.limit = state.limit.min(INITIAL_LIMIT);
                 self.0.adjust_permits(&mut state);
@@ -141,11 +145,11 @@ impl Drop for Permit {
 }
 
 impl InFlight {
-    /// Records that the command has finished successfully, and adjusts the limit to its latency and the size of its
-    /// response.
+    /// Records that the command has finished successfully, and adjusts the limit to its latency and
+    /// the size of its response.
     ///
-    /// If a command fails, the caller drops the guard without calling this, because a refusal does not show how much
-    /// load the cluster can handle.
+    /// If a command fails, the caller drops the guard without calling this, because a refusal does
+    /// not show how much load the cluster can handle.
     pub(super) fn finish(self, response_bytes: usize) {
         let now = Instant::now();
         let mut state = self.permit.0.state.lock();
@@ -164,17 +168,17 @@ impl Drop for InFlight {
 
 impl Measurement {
     fn next_limit(&self, limit: usize) -> usize {
-        // Estimate the load at which the latency would equal the target. By Little's law, the latency of a saturated
-        // cluster is proportional to its load. For example, if a command took 3 s with 100 in flight, it would take
-        // 1.5 s with 50.
+        // Estimate the load at which the latency would equal the target. By Little's law, the
+        // latency of a saturated cluster is proportional to its load. For example, if a command
+        // took 3 s with 100 in flight, it would take 1.5 s with 50.
         let scaled_load = self.load as u128 * TARGET_LATENCY.as_micros();
         let for_latency = scaled_load / self.latency.as_micros().max(1);
         let for_latency = usize::try_from(for_latency).unwrap_or(MAX_LIMIT).max(MIN_LIMIT);
         let for_memory = (MAX_EXPECTED_BYTES / self.response_bytes.max(1)).max(1);
-        // Raise the limit only while it is below the initial limit, or more than a quarter of it is in use. A limit far
-        // above the actual load has never been tested, and would let a sudden burst through (compare RFC 7661). An
-        // unused limit falls by just one per command, because even a busy server's load dips briefly whenever a batch
-        // finishes.
+        // Raise the limit only while it is below the initial limit, or more than a quarter of it is
+        // in use. A limit far above the actual load has never been tested, and would let a sudden
+        // burst through (compare RFC 7661). An unused limit falls by just one per command, because
+        // even a busy server's load dips briefly whenever a batch finishes.
         let is_needed = limit < INITIAL_LIMIT.max(4 * self.load);
         let for_demand = if is_needed { limit + 1 } else { INITIAL_LIMIT.max(limit - 1) };
         for_demand.min(for_latency).min(for_memory).min(MAX_LIMIT)
@@ -189,7 +193,8 @@ mod tests {
 
     const QUICK: Duration = Duration::from_millis(5);
 
-    /// Starts as many of the commands as the limit allows, and finishes them together. Returns their number.
+    /// Starts as many of the commands as the limit allows, and finishes them together. Returns
+    /// their number.
     async fn run_batch(
         limit: &Arc<ConcurrencyLimit>,
         commands: usize,

@@ -35,15 +35,15 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 
 pub(super) struct Handlers {
     pub leader: Leader,
-    /// Requested when the server begins to drain. The server keeps serving its clients, but asks them to move to other
-    /// servers.
+    /// Requested when the server begins to drain. The server keeps serving its clients, but asks
+    /// them to move to other servers.
     pub drain: Stop,
     /// Requested when the server stops listening. This ends all watches.
     pub stop: Stop,
     backend: Arc<dyn Backend>,
     commands: Commands,
-    /// Limits the requests for new ids. This is separate from the limit for queries, because clients need ids to send
-    /// commands, and a flood of queries must not block commands.
+    /// Limits the requests for new ids. This is separate from the limit for queries, because
+    /// clients need ids to send commands, and a flood of queries must not block commands.
     id_limiter: RequestLimiter,
     query_limiter: RequestLimiter,
     queries: Arc<Queries>,
@@ -128,8 +128,9 @@ impl Handlers {
         let format = query.format;
         let news = tokio::select! {
             () = self.stop.requested() => return Err(Failure::stopping()),
-            // End the watch if this server is cut off from the cluster. The other servers may keep changing the state,
-            // and the client can see those changes only if it moves to one of those servers.
+            // End the watch if this server is cut off from the cluster. The other servers may keep
+            // changing the state, and the client can see those changes only if it moves to one of
+            // those servers.
             () = self.leader.lost() => return Err(Failure::cut_off()),
             failure = grant.revoked() => return Err(failure),
             news = self.watches.watch(grant.caller(), query, watch) => news?,
@@ -145,8 +146,8 @@ impl Handlers {
         request: &mut Request,
         grant: &Grant<'_>,
     ) -> Result<Response, Failure> {
-        // This path needs no body, but some clients send `{}`. Read the body anyway, because the connection cannot be
-        // reused otherwise.
+        // This path needs no body, but some clients send `{}`. Read the body anyway, because the
+        // connection cannot be reused otherwise.
         grant.unless_revoked(request::take_body(request)).await?;
         self.check_contact()?;
         let _permit = self.id_limiter.reserve(0)?;
@@ -161,8 +162,8 @@ impl Handlers {
         self.backend.cluster_time()
     }
 
-    /// Starts asking clients to move to other servers, and announces to the cluster that this server will soon shut
-    /// down.
+    /// Starts asking clients to move to other servers, and announces to the cluster that this
+    /// server will soon shut down.
     pub(super) fn begin_drain(&self) {
         self.drain.request();
         self.backend.announce_shutdown();
@@ -173,8 +174,8 @@ impl Handlers {
             return Err(Failure::stopping());
         }
         if !self.readiness.is_ready(&*self.backend) || self.leader.is_cut_off() {
-            // Do not reveal the cause. It may contain file names and addresses, and anyone can call this path without a
-            // token.
+            // Do not reveal the cause. It may contain file names and addresses, and anyone can call
+            // this path without a token.
             let detail = "this server is not ready; `raftctl ready` says why";
             return Err(Failure::new(Code::Unavailable, detail));
         }
@@ -195,8 +196,8 @@ impl Handlers {
         Ok(response::ok(OPEN_METRICS, self.scrapes.scrape().await?))
     }
 
-    /// Fails if this server is cut off from the cluster. The request could only time out here, so the client is better
-    /// off trying another server at once.
+    /// Fails if this server is cut off from the cluster. The request could only time out here, so
+    /// the client is better off trying another server at once.
     fn check_contact(&self) -> Result<(), Failure> {
         if self.leader.is_cut_off() {
             return Err(Failure::cut_off());

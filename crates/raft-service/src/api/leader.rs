@@ -1,4 +1,5 @@
-//! Follows the replica's events to track which server is the leader, and whether the replica is still running.
+//! Follows the replica's events to track which server is the leader, and whether the replica is
+//! still running.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -12,8 +13,8 @@ use tokio::sync::watch;
 
 use crate::error::{Context, Error};
 
-/// A server that has known no leader for this long considers itself cut off from the cluster. For comparison, a
-/// failover usually takes less than a second.
+/// A server that has known no leader for this long considers itself cut off from the cluster. For
+/// comparison, a failover usually takes less than a second.
 const MAX_ELECTION_TIME: Duration = Duration::from_secs(3);
 
 /// The `public_url`s of a configuration.
@@ -48,15 +49,16 @@ impl PublicUrls {
     }
 }
 
-/// Tells which server this server currently knows as the leader. The channel inside closes when the replica stops.
+/// Tells which server this server currently knows as the leader. The channel inside closes when the
+/// replica stops.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader(watch::Receiver<Contact>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Contact {
     Leader(Pid),
-    /// No leader is known, but an ordinary election may still be under way. Requests are accepted, and wait for the new
-    /// leader.
+    /// No leader is known, but an ordinary election may still be under way. Requests are accepted,
+    /// and wait for the new leader.
     Election,
     /// There has been no leader for [`MAX_ELECTION_TIME`].
     CutOff,
@@ -83,8 +85,8 @@ impl Leader {
         self.0.borrow().leader()
     }
 
-    /// Waits until `is_wanted` returns true for the current leader, which is `None` while no leader is known. If the
-    /// replica stops first, this waits forever.
+    /// Waits until `is_wanted` returns true for the current leader, which is `None` while no leader
+    /// is known. If the replica stops first, this waits forever.
     pub(crate) async fn wait_until(&self, is_wanted: impl Fn(Option<Pid>) -> bool) {
         let has_stopped =
             self.0.clone().wait_for(|contact| is_wanted(contact.leader())).await.is_err();

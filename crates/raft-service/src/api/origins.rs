@@ -16,8 +16,9 @@ use crate::failure::{Code, Failure};
 pub(super) struct Origins(Vec<HeaderValue>);
 
 impl Origins {
-    /// Allows the `listed` origins, and the origins of the cluster's own servers. The latter are included so that a web
-    /// page that was loaded from one server can fail over to the other servers.
+    /// Allows the `listed` origins, and the origins of the cluster's own servers. The latter are
+    /// included so that a web page that was loaded from one server can fail over to the other
+    /// servers.
     pub(super) fn new(listed: &[String], public_urls: &[Uri]) -> Result<Self, Error> {
         let mut origins: Vec<_> = public_urls.iter().filter_map(origin_of).collect();
         for text in listed {
@@ -36,8 +37,8 @@ impl Origins {
         self.0.iter().find(|allowed| *allowed == origin)
     }
 
-    /// Answers a CORS preflight request, with which a browser asks whether a web page may call the API. Browsers never
-    /// send a token with a preflight, so only the origin is checked.
+    /// Answers a CORS preflight request, with which a browser asks whether a web page may call the
+    /// API. Browsers never send a token with a preflight, so only the origin is checked.
     pub(super) fn preflight(&self, headers: &HeaderMap) -> Result<Response, Failure> {
         if self.find(headers).is_none() {
             let detail = "web pages of this origin may not call; see `Program::allow_origin`";
@@ -56,8 +57,8 @@ pub(super) fn is_preflight(request: &Request) -> bool {
         && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
 }
 
-/// Adds the CORS headers that let a web page of this origin read the response. The page may also read `ETag`, which it
-/// needs for watches, and `Raft-Leader` and `Raft-Time`.
+/// Adds the CORS headers that let a web page of this origin read the response. The page may also
+/// read `ETag`, which it needs for watches, and `Raft-Leader` and `Raft-Time`.
 pub(super) fn share(response: &mut Response, origin: &HeaderValue) {
     let exposed = HeaderValue::from_static("etag, raft-leader, raft-time");
     let headers = response.headers_mut();

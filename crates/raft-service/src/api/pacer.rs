@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// A token bucket that admits tasks in the order of their arrival. A task that is cancelled while it waits does not use
-/// up a token.
+/// A token bucket that admits tasks in the order of their arrival. A task that is cancelled while
+/// it waits does not use up a token.
 pub(super) struct Pacer {
     interval: Duration,
     burst: u32,
@@ -15,8 +15,8 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// Creates a pacer that admits one task per `interval` on average. After an idle period, up to `burst` additional
-    /// tasks pass without waiting.
+    /// Creates a pacer that admits one task per `interval` on average. After an idle period, up to
+    /// `burst` additional tasks pass without waiting.
     pub(super) fn new(interval: Duration, burst: u32) -> Self {
         Self { interval, burst, full_at: Mutex::new(Instant::now()) }
     }

@@ -42,8 +42,8 @@ impl Queries {
         timeout(REQUEST_TIMEOUT, answer).await.map_err(|_| Failure::timed_out())?
     }
 
-    /// Checks that the caller may ask this query. A watch needs this separate step, because all watchers of a query
-    /// share one evaluation, which does not check permissions.
+    /// Checks that the caller may ask this query. A watch needs this separate step, because all
+    /// watchers of a query share one evaluation, which does not check permissions.
     pub(super) async fn authorize(
         &self,
         caller: Caller,
@@ -54,8 +54,8 @@ impl Queries {
         timeout(MAX_QUEUE_TIME, check).await.map_err(|_| Failure::overloaded())?
     }
 
-    /// Waits until this server has applied every command that any server answered before this call. A read of the local
-    /// state is linearizable afterwards.
+    /// Waits until this server has applied every command that any server answered before this call.
+    /// A read of the local state is linearizable afterwards.
     pub(super) async fn catch_up(&self) -> Result<(), Failure> {
         self.backend.barrier().await.map_err(|_| {
             Failure::new(Code::Unavailable, "this server has stopped or diverged; try another one")

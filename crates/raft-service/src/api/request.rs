@@ -20,18 +20,20 @@ const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 const MAX_BODY_BYTES: usize = 1 << 20;
 
-/// How long a client may take to send a body. This is enough for 1 MiB at the minimum rate of 16 KiB/s.
+/// How long a client may take to send a body. This is enough for 1 MiB at the minimum rate of
+/// 16 KiB/s.
 ///
-/// This crate's listener disconnects a stalled client much earlier. The timeout is still needed, because an application
-/// can serve the API with an HTTP server of its own.
+/// This crate's listener disconnects a stalled client much earlier. The timeout is still needed,
+/// because an application can serve the API with an HTTP server of its own.
 const BODY_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How long a watch waits if the request has no `wait` parameter.
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
-/// Returns the request id from the `Idempotency-Key` header, if there is one. The id may be in quotes, because the IETF
-/// draft for this header specifies quotes, and `/v1/ids` returns the id as a JSON string.
+/// Returns the request id from the `Idempotency-Key` header, if there is one. The id may be in
+/// quotes, because the IETF draft for this header specifies quotes, and `/v1/ids` returns the id as
+/// a JSON string.
 pub(super) fn request_id(headers: &HeaderMap) -> Result<Option<RequestId>, Failure> {
     let mut keys = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(key) = keys.next() else {
@@ -55,7 +57,8 @@ pub(super) fn watch(uri: &Uri) -> Result<Option<Watch>, Failure> {
     let mut wait = DEFAULT_WAIT;
     for parameter in parameters.split_terminator('&') {
         match parameter.split_once('=') {
-            // A client has no digest to send before its first answer, so an empty `unless` means a plain query.
+            // A client has no digest to send before its first answer, so an empty `unless` means a
+            // plain query.
             Some(("unless", "")) => {}
             Some(("unless", tag)) => unless = Some(parse_digest(tag)?),
             Some(("wait", seconds)) => wait = parse_wait(seconds)?,
@@ -65,8 +68,9 @@ pub(super) fn watch(uri: &Uri) -> Result<Option<Watch>, Failure> {
     Ok(unless.map(|unless| Watch { unless, wait }))
 }
 
-/// Parses an `ETag`, with or without its quotes. This also accepts the changes that a proxy makes to the tag when it
-/// compresses an answer: nginx marks the tag as weak with `W/` (RFC 9110, §8.8.3), and Apache appends `-gzip`.
+/// Parses an `ETag`, with or without its quotes. This also accepts the changes that a proxy makes
+/// to the tag when it compresses an answer: nginx marks the tag as weak with `W/` (RFC 9110,
+/// §8.8.3), and Apache appends `-gzip`.
 fn parse_digest(tag: &str) -> Result<Digest, Failure> {
     let tag = percent_decode_str(tag).decode_utf8_lossy();
     let tag = tag.trim_start_matches("W/").trim_matches('"');
@@ -88,8 +92,9 @@ pub(super) async fn body(request: &mut Request) -> Result<RequestBody, Failure> 
     Ok(RequestBody { format, bytes: bytes.into_boxed_slice().into() })
 }
 
-/// Reads the whole body, and then replaces `request` with an empty request in order to drop the headers. The headers
-/// point into a read buffer of the connection, and would keep that buffer allocated for as long as the request waits.
+/// Reads the whole body, and then replaces `request` with an empty request in order to drop the
+/// headers. The headers point into a read buffer of the connection, and would keep that buffer
+/// allocated for as long as the request waits.
 pub(super) async fn take_body(request: &mut Request) -> Result<Vec<u8>, Failure> {
     let Ok(bytes) = timeout(BODY_TIMEOUT, read_body(request.body_mut())).await else {
         return Err(Failure::new(
@@ -104,8 +109,8 @@ pub(super) async fn take_body(request: &mut Request) -> Result<Vec<u8>, Failure>
 
 /// Returns the format that the `Content-Type` header names, which must be JSON or MessagePack.
 ///
-/// Requiring one of these types also prevents cross-site request forgery, because a browser sends them to another
-/// origin only if that origin consents in a CORS preflight.
+/// Requiring one of these types also prevents cross-site request forgery, because a browser sends
+/// them to another origin only if that origin consents in a CORS preflight.
 fn format(headers: &HeaderMap) -> Result<Format, Failure> {
     let header = headers.get(CONTENT_TYPE).map_or(&[][..], |header| header.as_bytes());
     let media_type = header.split(|&byte| byte == b';').next().unwrap_or_default().trim_ascii();
@@ -117,9 +122,9 @@ fn format(headers: &HeaderMap) -> Result<Format, Failure> {
     })
 }
 
-/// Reads a body of up to `MAX_BODY_BYTES`. Each piece is copied and dropped as soon as it arrives, because a piece
-/// points into a read buffer of the connection. If the pieces were kept, even a single byte would keep a whole buffer
-/// allocated.
+/// Reads a body of up to `MAX_BODY_BYTES`. Each piece is copied and dropped as soon as it arrives,
+/// because a piece points into a read buffer of the connection. If the pieces were kept, even a
+/// single byte would keep a whole buffer allocated.
 async fn read_body(body: &mut Body) -> Result<Vec<u8>, Failure> {
     if body.size_hint().lower() > MAX_BODY_BYTES as u64 {
         return Err(too_large());

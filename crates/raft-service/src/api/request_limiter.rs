@@ -11,18 +11,21 @@ use crate::format::RequestBody;
 /// How long a request waits for the cluster and for the user's code.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How much of `REQUEST_TIMEOUT` a request may spend in a queue. A request that waits longer is refused. Otherwise an
-/// overloaded server would work only on requests whose clients are about to give up.
+/// How much of `REQUEST_TIMEOUT` a request may spend in a queue. A request that waits longer is
+/// refused. Otherwise an overloaded server would work only on requests whose clients are about to
+/// give up.
 pub(super) const MAX_QUEUE_TIME: Duration = Duration::from_secs(2);
 
-/// The limits for commands, for plain queries, and for requests for ids. Each of the three kinds is counted separately.
+/// The limits for commands, for plain queries, and for requests for ids. Each of the three kinds is
+/// counted separately.
 pub(super) const REQUEST_LIMITS: Limits = Limits { small_requests: 8_192, large_bytes: 32 << 20 };
 
 /// The largest body of a small request.
 const SMALL_BYTES: usize = 4 << 10;
 
-/// Limits the requests that wait in the server. Small requests are limited by their number, and large requests by their
-/// total size. With a single limit, a few large requests could use it up and keep out all other requests.
+/// Limits the requests that wait in the server. Small requests are limited by their number, and
+/// large requests by their total size. With a single limit, a few large requests could use it up
+/// and keep out all other requests.
 #[derive(Debug)]
 pub(super) struct RequestLimiter {
     small_requests: Arc<Semaphore>,
@@ -37,7 +40,8 @@ pub(super) struct Limits {
     pub large_bytes: usize,
 }
 
-/// The body of an admitted request. It counts towards the limits of its `RequestLimiter` until it is dropped.
+/// The body of an admitted request. It counts towards the limits of its `RequestLimiter` until it
+/// is dropped.
 #[derive(Debug)]
 pub(super) struct Admitted {
     pub body: RequestBody,

@@ -18,16 +18,16 @@ use crate::listener::ClientAddress;
 
 const TARGET: &str = "raft_service::requests";
 
-/// How many denied requests are logged as warnings in each [`WINDOW`]. Anyone can send a request with a wrong token, so
-/// without this limit an attacker could fill the disk with warnings.
+/// How many denied requests are logged as warnings in each [`WINDOW`]. Anyone can send a request
+/// with a wrong token, so without this limit an attacker could fill the disk with warnings.
 const MAX_WARNINGS: u32 = 10;
 const WINDOW: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct RequestLog(Mutex<WarningLimit>);
 
-/// Collects the fields of the log line for one request. The line is written when this value is dropped, so a request is
-/// logged even if its client disconnects and the handler is cancelled.
+/// Collects the fields of the log line for one request. The line is written when this value is
+/// dropped, so a request is logged even if its client disconnects and the handler is cancelled.
 pub(super) struct LogLine<'a> {
     log: &'a RequestLog,
     endpoint: Endpoint,
@@ -35,9 +35,9 @@ pub(super) struct LogLine<'a> {
     pub arrival: Instant,
     pub caller: Option<Caller>,
     pub request_id: Option<RequestId>,
-    /// For a successful command, the index in the Raft log of the entry that this request proposed. This is the
-    /// `Entry::index` with which the command was applied, unless the request is a retry of a command that was applied
-    /// earlier.
+    /// For a successful command, the index in the Raft log of the entry that this request proposed.
+    /// This is the `Entry::index` with which the command was applied, unless the request is a retry
+    /// of a command that was applied earlier.
     pub index: Option<u64>,
     pub status: Option<StatusCode>,
     pub failure: Option<Code>,
@@ -79,7 +79,8 @@ impl LogLine<'_> {
 
 impl Drop for LogLine<'_> {
     fn drop(&mut self) {
-        // Do not log the health checks. Anyone may call them, and their lines would drown out the other requests.
+        // Do not log the health checks. Anyone may call them, and their lines would drown out the
+        // other requests.
         if self.endpoint.needed_right().is_none() {
             return;
         }
@@ -110,8 +111,9 @@ impl Drop for LogLine<'_> {
 }
 
 impl WarningLimit {
-    /// Counts a denied request. Returns `None` if the limit of warnings is reached. Otherwise the caller should log a
-    /// warning, and the result is the number of warnings that were suppressed since the previous one.
+    /// Counts a denied request. Returns `None` if the limit of warnings is reached. Otherwise the
+    /// caller should log a warning, and the result is the number of warnings that were suppressed
+    /// since the previous one.
     fn admit(&mut self, now: Instant) -> Option<u64> {
         if self.window_start.is_none_or(|start| now >= start + WINDOW) {
             self.window_start = Some(now);

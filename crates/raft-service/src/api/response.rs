@@ -39,8 +39,9 @@ pub(super) fn failed_command(failure: &Failure) -> Response {
     problem(failure.code, &details)
 }
 
-/// Returns the body of an error response, in the "problem details" format of RFC 9457. The body has no `type` member,
-/// and in that case §4.2.1 recommends the standard phrase of the HTTP status as the `title`.
+/// Returns the body of an error response, in the "problem details" format of RFC 9457. The body has
+/// no `type` member, and in that case §4.2.1 recommends the standard phrase of the HTTP status as
+/// the `title`.
 fn details(failure: &Failure) -> Value {
     let status = failure.code.status();
     json!({

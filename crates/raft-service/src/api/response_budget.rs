@@ -1,14 +1,15 @@
 //! Bounds the memory of the responses that clients have not read yet.
 //!
-//! When the budget is exhausted, the server refuses requests that would add another large response, and lets the
-//! transfers in progress finish. It discards a stored response if it needs the memory and the client has fallen behind
-//! the [minimum rate](min_rate).
+//! When the budget is exhausted, the server refuses requests that would add another large response,
+//! and lets the transfers in progress finish. It discards a stored response if it needs the memory
+//! and the client has fallen behind the [minimum rate](min_rate).
 //!
-//! Commands need a stricter rule. The size of a command's response is unknown in advance, so every command has to wait
-//! for space in the budget before it is proposed, even if its response turns out to be small. Waiting makes sense if
-//! the network is the bottleneck, but a few slow readers must not hold up all commands. Commands therefore wait only
-//! while the clients together read at least [`BUSY_BYTES_PER_SECOND`]. If the clients read more slowly, the server
-//! discards the oldest responses to make space.
+//! Commands need a stricter rule. The size of a command's response is unknown in advance, so every
+//! command has to wait for space in the budget before it is proposed, even if its response turns
+//! out to be small. Waiting makes sense if the network is the bottleneck, but a few slow readers
+//! must not hold up all commands. Commands therefore wait only while the clients together read at
+//! least [`BUSY_BYTES_PER_SECOND`]. If the clients read more slowly, the server discards the oldest
+//! responses to make space.
 
 use std::io;
 use std::pin::{Pin, pin};
@@ -31,20 +32,21 @@ use crate::min_rate::{self, MAX_LAG, MAX_PAUSE};
 /// The budget is exhausted when the undelivered responses add up to this many bytes.
 pub(super) const BUDGET_BYTES: usize = 32 << 20;
 
-/// A single response is charged to the budget with at most this many bytes, even if it is larger. Otherwise one client
-/// that slowly reads a huge response could exhaust the budget and keep out all other clients.
+/// A single response is charged to the budget with at most this many bytes, even if it is larger.
+/// Otherwise one client that slowly reads a huge response could exhaust the budget and keep out all
+/// other clients.
 const MAX_CHARGE_BYTES: usize = BUDGET_BYTES / 4;
 
-/// Large responses are passed to the connection in chunks of this size. A response that fits into one chunk is not
-/// charged to the budget, because every connection may buffer that much anyway.
+/// Large responses are passed to the connection in chunks of this size. A response that fits into
+/// one chunk is not charged to the budget, because every connection may buffer that much anyway.
 const CHUNK_BYTES: usize = 8 << 10;
 
-/// The network counts as busy while all clients together read at this rate or faster. It is a third of a 100 Mbit/s
-/// link.
+/// The network counts as busy while all clients together read at this rate or faster. It is a third
+/// of a 100 Mbit/s link.
 const BUSY_BYTES_PER_SECOND: u32 = 4 << 20;
 
-/// How far the clients together may fall behind `BUSY_BYTES_PER_SECOND` before commands stop waiting for space, and old
-/// responses are discarded instead.
+/// How far the clients together may fall behind `BUSY_BYTES_PER_SECOND` before commands stop
+/// waiting for space, and old responses are discarded instead.
 const MAX_TOTAL_LAG: Duration = Duration::from_secs(2);
 
 /// Holds the large responses of one path until their clients read them.
@@ -57,8 +59,8 @@ pub(super) struct ResponseBudget {
 #[derive(Debug)]
 struct Usage {
     bytes: AtomicUsize,
-    /// The network counts as busy until this time, so commands wait for space until then. Every chunk that a client
-    /// reads moves this time forward.
+    /// The network counts as busy until this time, so commands wait for space until then. Every
+    /// chunk that a client reads moves this time forward.
     busy_until: Mutex<Instant>,
     released: Notify,
     gauge: Gauge,
@@ -68,27 +70,29 @@ struct Usage {
 struct Transfers {
     /// The stored responses, oldest first.
     buffers: Vec<Weak<Buffer>>,
-    /// No stored response reaches its deadline before this time, so `drop_stalled` can skip its scan until then. The
-    /// value stays valid between scans, because deadlines are only ever postponed.
+    /// No stored response reaches its deadline before this time, so `drop_stalled` can skip its
+    /// scan until then. The value stays valid between scans, because deadlines are only ever
+    /// postponed.
     next_deadline: Instant,
 }
 
-/// The body of a response. Clones share the bytes, so an answer that goes to many watchers is stored only once.
+/// The body of a response. Clones share the bytes, so an answer that goes to many watchers is
+/// stored only once.
 #[derive(Clone, Debug)]
 pub(super) enum Content {
     Small(Bytes),
     Large { buffer: Arc<Buffer>, length: usize },
 }
 
-/// Holds a large response. It becomes `None` if the response is discarded to free memory, which makes the transfer
-/// fail.
+/// Holds a large response. It becomes `None` if the response is discarded to free memory, which
+/// makes the transfer fail.
 type Buffer = Mutex<Option<Stored>>;
 
 #[derive(Debug)]
 pub(super) struct Stored {
     bytes: Box<[u8]>,
-    /// From this time on, the client counts as stalled, and the response may be discarded to free memory. Every chunk
-    /// that the client reads postpones the deadline.
+    /// From this time on, the client counts as stalled, and the response may be discarded to free
+    /// memory. Every chunk that the client reads postpones the deadline.
     deadline: Instant,
     usage: Arc<Usage>,
 }
@@ -106,17 +110,18 @@ impl ResponseBudget {
         Self { usage: Arc::new(usage), transfers: Mutex::new(transfers) }
     }
 
-    /// Stores a response even if the budget is exhausted. Use this for a response that cannot be computed again, such
-    /// as the response to a command. The caller must await [`wait_for_space`](Self::wait_for_space) before it starts
-    /// the work that produces the response.
+    /// Stores a response even if the budget is exhausted. Use this for a response that cannot be
+    /// computed again, such as the response to a command. The caller must await
+    /// [`wait_for_space`](Self::wait_for_space) before it starts the work that produces the
+    /// response.
     pub(super) fn store(&self, bytes: Vec<u8>) -> Content {
         let length = bytes.len();
         if length <= CHUNK_BYTES {
             return Content::Small(bytes.into());
         }
         if self.usage.bytes.load(Ordering::Acquire) < BUDGET_BYTES / 2 {
-            // Less than half of the budget is in use, so the clients have kept up so far. Give them the full
-            // `MAX_TOTAL_LAG` before they can count as slow.
+            // Less than half of the budget is in use, so the clients have kept up so far. Give them
+            // the full `MAX_TOTAL_LAG` before they can count as slow.
             self.usage.credit(MAX_TOTAL_LAG);
         }
         let stored = Stored::new(bytes, Arc::clone(&self.usage));
@@ -137,12 +142,12 @@ impl ResponseBudget {
         Ok(self.store(bytes))
     }
 
-    /// Waits until the budget has space. The wait lasts only as long as the network counts as busy. If there is still
-    /// no space after that, this makes space by discarding the oldest responses.
+    /// Waits until the budget has space. The wait lasts only as long as the network counts as busy.
+    /// If there is still no space after that, this makes space by discarding the oldest responses.
     pub(super) async fn wait_for_space(&self) {
         while self.usage.is_exhausted() {
-            // Create the notification future before checking for space. Otherwise a response could be released between
-            // the check and the wait, and this task would miss the wake-up.
+            // Create the notification future before checking for space. Otherwise a response could
+            // be released between the check and the wait, and this task would miss the wake-up.
             let released = pin!(self.usage.released.notified());
             if self.find_space() {
                 return;
@@ -169,7 +174,8 @@ impl ResponseBudget {
         }
     }
 
-    /// Drops the responses of stalled clients if the budget is exhausted. Returns whether there is space afterwards.
+    /// Drops the responses of stalled clients if the budget is exhausted. Returns whether there is
+    /// space afterwards.
     fn find_space(&self) -> bool {
         if self.usage.is_exhausted() {
             self.transfers.lock().drop_stalled(Instant::now());
@@ -222,12 +228,12 @@ impl Stored {
         self.bytes.len().min(MAX_CHARGE_BYTES)
     }
 
-    /// Returns a copy of the next chunk. The connection asks for a chunk when it has space to send more, which shows
-    /// that the client is reading. So this also postpones the response's deadline, and counts the network as busy for
-    /// longer.
+    /// Returns a copy of the next chunk. The connection asks for a chunk when it has space to send
+    /// more, which shows that the client is reading. So this also postpones the response's
+    /// deadline, and counts the network as busy for longer.
     ///
-    /// The chunk is a copy because a shared slice would keep the whole response in memory even after the response is
-    /// discarded.
+    /// The chunk is a copy because a shared slice would keep the whole response in memory even
+    /// after the response is discarded.
     fn read(&mut self, start: usize, end: usize) -> Bytes {
         let credited = self.deadline + min_rate::time_for(end - start);
         self.deadline = credited.min(Instant::now() + MAX_PAUSE);

@@ -1,5 +1,5 @@
-//! Serves the requests for `/metrics`, which Prometheus calls scrapes. A dedicated thread collects the metrics, and
-//! scrapes that wait at the same time share one result.
+//! Serves the requests for `/metrics`, which Prometheus calls scrapes. A dedicated thread collects
+//! the metrics, and scrapes that wait at the same time share one result.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use super::response_budget::{Content, ResponseBudget};
 use crate::failure::{Code, Failure};
 use crate::pool::Pool;
 
-/// Serves scrapes with a thread and a response budget that no other requests use, because the metrics matter most when
-/// the server is overloaded.
+/// Serves scrapes with a thread and a response budget that no other requests use, because the
+/// metrics matter most when the server is overloaded.
 pub(super) struct Scrapes {
     pool: Pool,
     collector: Arc<Mutex<Collector>>,
@@ -47,8 +47,8 @@ impl Scrapes {
 }
 
 impl Collector {
-    /// Returns the metrics for a request that arrived at `arrival`. Reuses the latest result if it was completed after
-    /// that time, and collects the metrics again otherwise.
+    /// Returns the metrics for a request that arrived at `arrival`. Reuses the latest result if it
+    /// was completed after that time, and collects the metrics again otherwise.
     fn collect(&mut self, arrival: Instant) -> Result<Content, Failure> {
         if let Some(latest) = self.latest.as_ref().filter(|latest| latest.finished > arrival) {
             return Ok(latest.content.clone());

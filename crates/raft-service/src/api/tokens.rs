@@ -24,8 +24,8 @@ pub struct Tokens {
     changes: watch::Sender<()>,
 }
 
-/// Reloads the token file. After a change it wakes the requests that are in progress, so that each of them can check
-/// whether its token was revoked.
+/// Reloads the token file. After a change it wakes the requests that are in progress, so that each
+/// of them can check whether its token was revoked.
 pub(crate) struct TokenWatcher {
     pub file: Watcher<TokenFile>,
     changes: watch::Sender<()>,
@@ -42,9 +42,9 @@ pub(crate) struct Token {
 
 /// The text of a token.
 ///
-/// Looking up a secret in the token table is safe against timing attacks: the duration does not reveal how close a
-/// guess was. This is because a `HashMap` hashes with a random key, and secrets of the same length are compared in
-/// constant time.
+/// Looking up a secret in the token table is safe against timing attacks: the duration does not
+/// reveal how close a guess was. This is because a `HashMap` hashes with a random key, and secrets
+/// of the same length are compared in constant time.
 #[derive(Clone)]
 pub(crate) struct Secret(Arc<str>);
 
@@ -74,16 +74,18 @@ enum ParseError {
 impl Tokens {
     /// Reads a file with one token per line. Empty lines and lines that begin with `#` are skipped.
     ///
-    /// A token consists of 16 to 512 visible ASCII characters, and `openssl rand -hex 32` creates a good one. It may be
-    /// followed by `read`, which allows only queries and metrics, and by `name=NAME`, which names its [`Caller`].
+    /// A token consists of 16 to 512 visible ASCII characters, and `openssl rand -hex 32` creates a
+    /// good one. It may be followed by `read`, which allows only queries and metrics, and by
+    /// `name=NAME`, which names its [`Caller`].
     ///
-    /// A [`Server`](crate::Server) reloads the file whenever it changes. If you run an [`Api`](crate::Api) in an HTTP
-    /// server of your own, the file is not reloaded, and the tokens stay as this function read them.
+    /// A [`Server`](crate::Server) reloads the file whenever it changes. If you run an
+    /// [`Api`](crate::Api) in an HTTP server of your own, the file is not reloaded, and the tokens
+    /// stay as this function read them.
     ///
     /// # Errors
     ///
-    /// If the file cannot be read, contains a line in any other format, or gives one token different rights or names. A
-    /// file without tokens is valid, and admits no caller.
+    /// If the file cannot be read, contains a line in any other format, or gives one token
+    /// different rights or names. A file without tokens is valid, and admits no caller.
     pub fn load(file: impl AsRef<Path>) -> Result<Self, Error> {
         let file = Reloadable::load(TokenFile(file.as_ref().to_owned()))?;
         warn_if_empty(&file.current());
@@ -161,8 +163,9 @@ fn warn_if_empty(tokens: &TokenTable) {
 
 fn parse(text: &str) -> Result<TokenTable, ParseError> {
     let lines = match secrets::lines(text) {
-        // Accept a file without tokens. If that were an error, a reload would keep the old table, so the operator could
-        // not revoke the last token. The next start of the server would also fail.
+        // Accept a file without tokens. If that were an error, a reload would keep the old table,
+        // so the operator could not revoke the last token. The next start of the server would also
+        // fail.
         Err(SecretError::Missing) => Vec::new(),
         lines => lines?,
     };
@@ -187,8 +190,9 @@ fn parse_line(line: Line<'_>) -> Result<Token, ParseError> {
         [secret, name] => (secret, Right::Write, Some(name)),
         _ => return Err(ParseError::Syntax(line.number)),
     };
-    // Reject a line that begins with a name. A script that runs `echo "$TOKEN name=quality-assurance"` writes such a
-    // line if the variable is unset, and the name would otherwise become a token that is easy to guess.
+    // Reject a line that begins with a name. A script that runs
+    // `echo "$TOKEN name=quality-assurance"` writes such a line if the variable is unset, and the
+    // name would otherwise become a token that is easy to guess.
     if secret.starts_with(NAME_PREFIX) {
         return Err(ParseError::Syntax(line.number));
     }

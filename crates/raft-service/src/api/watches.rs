@@ -1,14 +1,16 @@
 //! Lets requests wait until the answer to their query changes.
 //!
-//! A request that waits in this way is called a watcher. One task serves all watchers, in rounds. In each round, the
-//! task collects the new watchers, performs a linearizable read, and then evaluates each distinct query once. Every
-//! answer that a watcher receives is therefore computed after a linearizable read that began after the watcher arrived.
-//! As a result, a client never sees an older state than before, even if it fails over to a server that lags behind.
+//! A request that waits in this way is called a watcher. One task serves all watchers, in rounds.
+//! In each round, the task collects the new watchers, performs a linearizable read, and then
+//! evaluates each distinct query once. Every answer that a watcher receives is therefore computed
+//! after a linearizable read that began after the watcher arrived. As a result, a client never sees
+//! an older state than before, even if it fails over to a server that lags behind.
 //!
-//! Two rules bound the cost, however often the state changes. First, the task pauses after each round, which limits the
-//! time spent on evaluations. Second, the [`Pacer`] limits the rate at which watch requests are admitted, which limits
-//! the time spent on HTTP. The pacer never delays the answer to a watcher that is already waiting. It only delays the
-//! client's next request, so the client may skip some intermediate answers.
+//! Two rules bound the cost, however often the state changes. First, the task pauses after each
+//! round, which limits the time spent on evaluations. Second, the [`Pacer`] limits the rate at
+//! which watch requests are admitted, which limits the time spent on HTTP. The pacer never delays
+//! the answer to a watcher that is already waiting. It only delays the client's next request, so
+//! the client may skip some intermediate answers.
 
 use std::collections::HashMap;
 use std::mem;
@@ -31,20 +33,21 @@ use crate::metrics::Metrics;
 /// How many watchers with a small query may wait.
 const MAX_WATCHERS: u32 = 10_240;
 
-/// The limits for waiting watchers. The limit for large queries is low, because every round has to decode the queries
-/// again.
+/// The limits for waiting watchers. The limit for large queries is low, because every round has to
+/// decode the queries again.
 const LIMITS: Limits = Limits { small_requests: MAX_WATCHERS as usize, large_bytes: 4 << 20 };
 
 /// The average time between two admitted watchers.
 const ADMISSION_INTERVAL: Duration = Duration::from_micros(500);
 
-/// After a round, the task pauses for this many times as long as the evaluations took, but for at least `MIN_PAUSE` and
-/// at most `MAX_PAUSE`.
+/// After a round, the task pauses for this many times as long as the evaluations took, but for at
+/// least `MIN_PAUSE` and at most `MAX_PAUSE`.
 const PAUSE_FACTOR: u32 = 9;
 const MIN_PAUSE: Duration = Duration::from_millis(10);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// How often the task removes the watchers whose clients have disconnected, during times when no round runs.
+/// How often the task removes the watchers whose clients have disconnected, during times when no
+/// round runs.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Watches {
@@ -52,10 +55,11 @@ pub(super) struct Watches {
     metrics: Metrics,
     limiter: RequestLimiter,
     pacer: Pacer,
-    /// Sends new watchers to the task that runs the rounds. The first watch request spawns that task, because `new` may
-    /// be called outside an async runtime.
+    /// Sends new watchers to the task that runs the rounds. The first watch request spawns that
+    /// task, because `new` may be called outside an async runtime.
     ///
-    /// The channel needs no bound of its own, because every queued watcher holds a permit from `limiter`.
+    /// The channel needs no bound of its own, because every queued watcher holds a permit from
+    /// `limiter`.
     arrivals: OnceLock<mpsc::UnboundedSender<Watcher>>,
 }
 
@@ -68,8 +72,8 @@ pub(super) struct Watch {
 
 struct Watcher {
     query: Arc<Admitted>,
-    /// The digest of the answer that the client already has. The watcher waits for an answer with a different digest.
-    /// If this is `None`, the watcher accepts any answer.
+    /// The digest of the answer that the client already has. The watcher waits for an answer with a
+    /// different digest. If this is `None`, the watcher accepts any answer.
     unless: Option<Digest>,
     reply: oneshot::Sender<Result<EncodedAnswer, Failure>>,
 }
@@ -83,8 +87,8 @@ impl Watches {
 
     /// Waits for an answer whose digest differs from `watch.unless`, and returns that answer.
     ///
-    /// When `watch.wait` has passed, this checks the answer once more with a linearizable read, and returns `None` if
-    /// the digest is still the same.
+    /// When `watch.wait` has passed, this checks the answer once more with a linearizable read, and
+    /// returns `None` if the digest is still the same.
     pub(super) async fn watch(
         &self,
         caller: Caller,
@@ -99,8 +103,9 @@ impl Watches {
         if let Ok(answer) = timeout(wait, self.next_answer(&query, Some(watch.unless))).await {
             return answer.map(Some);
         }
-        // The wait has timed out. This server may have missed a change because it is cut off from the cluster, so
-        // confirm with a linearizable read before telling the client that nothing has changed.
+        // The wait has timed out. This server may have missed a change because it is cut off from
+        // the cluster, so confirm with a linearizable read before telling the client that nothing
+        // has changed.
         let last_answer = timeout(REQUEST_TIMEOUT, self.next_answer(&query, None)).await;
         let answer = last_answer.map_err(|_| Failure::timed_out())??;
         Ok((answer.digest != watch.unless).then_some(answer))
@@ -136,14 +141,14 @@ async fn run_rounds(
         let position = topics.position;
         let mut arrived = Vec::new();
         tokio::select! {
-            // Check for new watchers first. Otherwise, if the state changed constantly, the next branch could win every
-            // time and starve them.
+            // Check for new watchers first. Otherwise, if the state changed constantly, the next
+            // branch could win every time and starve them.
             biased;
             count = arrivals.recv_many(&mut arrived, 2 * MAX_WATCHERS as usize) => if count == 0 {
                 return;
             },
-            // Wait for the state to change. An error can be ignored here, because the linearizable read below will fail
-            // as well, and that failure is reported to the watchers.
+            // Wait for the state to change. An error can be ignored here, because the linearizable
+            // read below will fail as well, and that failure is reported to the watchers.
             _ = async { queries.backend.changed_since(position).await }, if has_watchers => {}
             () = sleep(SWEEP_INTERVAL), if has_watchers => {
                 topics.sweep();
@@ -177,8 +182,8 @@ async fn run_rounds(
 #[derive(Default)]
 struct Topics {
     by_query: HashMap<RequestBody, Topic>,
-    /// The applied position just before the last round evaluated its queries. If the replica has moved past this
-    /// position, the answers may have changed.
+    /// The applied position just before the last round evaluated its queries. If the replica has
+    /// moved past this position, the answers may have changed.
     position: LogPosition,
 }
 
@@ -195,8 +200,9 @@ impl Topics {
         topic.has_new_watchers = true;
     }
 
-    /// Evaluates all queries if the state has changed since the last round, and otherwise only the queries that have
-    /// new watchers. This runs the user's code, so it must be called on a thread of the query pool.
+    /// Evaluates all queries if the state has changed since the last round, and otherwise only the
+    /// queries that have new watchers. This runs the user's code, so it must be called on a thread
+    /// of the query pool.
     fn evaluate(&mut self, queries: &Queries, metrics: &Metrics) {
         self.sweep();
         let position = queries.backend.applied_position();

@@ -1,11 +1,12 @@
 //! Finds NaN and infinities in a value.
 //!
-//! Requests must not contain such numbers. Every comparison with NaN is false, so a validation that rejects
-//! `seconds < 1.0 || seconds > 60.0` lets NaN through, and `apply` may then panic on all servers. The search runs on
-//! the decoded value rather than on the body, because a large finite number becomes infinite when it is decoded as an
-//! `f32`.
+//! Requests must not contain such numbers. Every comparison with NaN is false, so a validation that
+//! rejects `seconds < 1.0 || seconds > 60.0` lets NaN through, and `apply` may then panic on all
+//! servers. The search runs on the decoded value rather than on the body, because a large finite
+//! number becomes infinite when it is decoded as an `f32`.
 //!
-//! Results are searched too if they are sent as JSON, because serde_json would silently encode such a number as `null`.
+//! Results are searched too if they are sent as JSON, because serde_json would silently encode such
+//! a number as `null`.
 
 use std::fmt::Display;
 
@@ -26,8 +27,8 @@ struct Search;
 enum Error {
     #[error("a number is not finite")]
     NotFinite,
-    /// The value's `Serialize` implementation has failed. The search ignores this error, because the JSON or
-    /// MessagePack encoder will run into the same error and report it.
+    /// The value's `Serialize` implementation has failed. The search ignores this error, because
+    /// the JSON or MessagePack encoder will run into the same error and report it.
     #[error("the value cannot be encoded")]
     Unencodable,
 }
@@ -81,8 +82,8 @@ impl Serializer for Search {
         if number.is_finite() { Ok(()) } else { Err(Error::NotFinite) }
     }
 
-    /// Skips values that serialize through `Display`, such as timestamps. The default implementation would format each
-    /// of them into a string, which the search would then ignore.
+    /// Skips values that serialize through `Display`, such as timestamps. The default
+    /// implementation would format each of them into a string, which the search would then ignore.
     fn collect_str<T: Display + ?Sized>(self, _: &T) -> Result<(), Error> {
         Ok(())
     }

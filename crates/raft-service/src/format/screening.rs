@@ -1,11 +1,12 @@
-//! Scans a request body before it is decoded into the user's type, and rejects two kinds of dangerous input.
+//! Scans a request body before it is decoded into the user's type, and rejects two kinds of
+//! dangerous input.
 //!
-//! The first is deep nesting, which could overflow the stack. The client would then retry at the other servers, and
-//! crash them too.
+//! The first is deep nesting, which could overflow the stack. The client would then retry at the
+//! other servers, and crash them too.
 //!
-//! The second is a [private key of serde_json](PRIVATE_KEY_PREFIX), which is a map key that serde_json reserves for
-//! itself. A `serde_json::Value` parses the string under such a key as JSON, so the service would receive a different
-//! value than the client sent.
+//! The second is a [private key of serde_json](PRIVATE_KEY_PREFIX), which is a map key that
+//! serde_json reserves for itself. A `serde_json::Value` parses the string under such a key as
+//! JSON, so the service would receive a different value than the client sent.
 
 use std::fmt;
 use std::io::Cursor;
@@ -19,15 +20,18 @@ use crate::failure::Failure;
 /// How deeply the arrays and maps of a request may nest.
 pub(super) const MAX_DEPTH: usize = 64;
 
-/// The only private key of serde_json that a MessagePack body may contain. A Rust client that enables serde_json's
-/// feature `arbitrary_precision` encodes each number in a `Value` as a map with this key. Allowing the key is safe,
-/// because the replica refuses a command in which such a map was decoded as anything but a number.
+/// The only private key of serde_json that a MessagePack body may contain. A Rust client that
+/// enables serde_json's feature `arbitrary_precision` encodes each number in a `Value` as a map
+/// with this key. Allowing the key is safe, because the replica refuses a command in which such a
+/// map was decoded as anything but a number.
 const NUMBER_KEY: &str = "$serde_json::private::Number";
 
-/// Rejects JSON that nests too deeply or contains a private key of serde_json. Syntax errors are left to the decoder.
+/// Rejects JSON that nests too deeply or contains a private key of serde_json. Syntax errors are
+/// left to the decoder.
 ///
-/// This scans the raw bytes instead of using a serde visitor. serde_json itself passes some numbers to a visitor as
-/// maps with a private key, and the visitor could not tell those from maps that the client sent.
+/// This scans the raw bytes instead of using a serde visitor. serde_json itself passes some numbers
+/// to a visitor as maps with a private key, and the visitor could not tell those from maps that the
+/// client sent.
 pub(super) fn check_json(json: &[u8]) -> Result<(), Failure> {
     // A body this short can neither contain a private key nor exceed the maximum depth.
     if json.len() <= PRIVATE_KEY_PREFIX.len().min(MAX_DEPTH) {
@@ -69,22 +73,26 @@ fn string_length(json: &[u8]) -> usize {
     json.len()
 }
 
-/// Returns whether a JSON string, given with its quotes, begins with `PRIVATE_KEY_PREFIX`. The string is decoded before
-/// the comparison, because a client could write any character as an escape, such as `\u0024` for `$`.
+/// Returns whether a JSON string, given with its quotes, begins with `PRIVATE_KEY_PREFIX`. The
+/// string is decoded before the comparison, because a client could write any character as an
+/// escape, such as `\u0024` for `$`.
 fn is_private_json_key(quoted: &[u8]) -> bool {
     matches!(quoted, [b'"', b'$' | b'\\', ..])
         && serde_json::from_slice::<String>(quoted)
             .is_ok_and(|key| key.starts_with(PRIVATE_KEY_PREFIX))
 }
 
-/// Rejects MessagePack that is malformed, nests too deeply, or contains a private key of serde_json.
+/// Rejects MessagePack that is malformed, nests too deeply, or contains a private key of
+/// serde_json.
 ///
-/// This needs a separate, untyped pass over the body, because rmp_serde does not count enums toward its depth limit
-/// when it decodes into the user's type. The pass also verifies that each array has as many elements as it declares, so
-/// a forged length cannot make the user's collection allocate a lot of memory.
+/// This needs a separate, untyped pass over the body, because rmp_serde does not count enums toward
+/// its depth limit when it decodes into the user's type. The pass also verifies that each array has
+/// as many elements as it declares, so a forged length cannot make the user's collection allocate a
+/// lot of memory.
 pub(super) fn check_message_pack(bytes: &[u8]) -> Result<(), Failure> {
     let mut from = rmp_serde::Deserializer::new(Cursor::new(bytes));
-    // rmp_serde fails as soon as the depth reaches its limit, so add 1 to allow exactly `MAX_DEPTH` levels.
+    // rmp_serde fails as soon as the depth reaches its limit, so add 1 to allow exactly `MAX_DEPTH`
+    // levels.
     from.set_max_depth(MAX_DEPTH + 1);
     match Part::deserialize(&mut from) {
         Err(rmp_serde::decode::Error::DepthLimitExceeded) => Err(too_deep()),
@@ -94,11 +102,12 @@ pub(super) fn check_message_pack(bytes: &[u8]) -> Result<(), Failure> {
     }
 }
 
-/// The result of scanning one MessagePack value of any type. Deserializing a `Part` fails if the value contains a map
-/// with a private key of serde_json.
+/// The result of scanning one MessagePack value of any type. Deserializing a `Part` fails if the
+/// value contains a map with a private key of serde_json.
 #[derive(PartialEq, Eq)]
 enum Part {
-    /// A string that serde_json reserves for itself. It is allowed as a value, but not as a map key.
+    /// A string that serde_json reserves for itself. It is allowed as a value, but not as a map
+    /// key.
     PrivateName,
     Other,
 }

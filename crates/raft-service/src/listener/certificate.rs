@@ -36,8 +36,9 @@ pub(crate) struct Chain {
 impl Certificate {
     /// Loads the certificate chain and its private key.
     ///
-    /// A certificate that is expired or not yet valid is accepted. All servers share the same certificate, so rejecting
-    /// it would prevent the whole cluster from starting. A wrong clock would also prevent a server from starting.
+    /// A certificate that is expired or not yet valid is accepted. All servers share the same
+    /// certificate, so rejecting it would prevent the whole cluster from starting. A wrong clock
+    /// would also prevent a server from starting.
     pub(crate) fn load(chain: &Path, key: &Path) -> Result<Self, Error> {
         let files = CertificateFiles { chain: chain.to_owned(), key: key.to_owned() };
         Reloadable::load(files).map(Self)
@@ -127,9 +128,9 @@ impl Chain {
         Ok(())
     }
 
-    /// Checks whether `new` may replace this chain. A chain that is currently valid must not be replaced by one that is
-    /// expired or not yet valid. If this chain is itself invalid, clients reject it anyway, so any replacement is
-    /// accepted, just as any chain is accepted at startup.
+    /// Checks whether `new` may replace this chain. A chain that is currently valid must not be
+    /// replaced by one that is expired or not yet valid. If this chain is itself invalid, clients
+    /// reject it anyway, so any replacement is accepted, just as any chain is accepted at startup.
     fn check_successor(&self, new: &Self, now: UnixTime) -> Result<(), Error> {
         if self.check_validity(now).is_err() {
             return Ok(());
@@ -138,8 +139,8 @@ impl Chain {
     }
 }
 
-/// Compares only the certificates. The keys need no comparison, because each key was checked to match the first
-/// certificate of its chain.
+/// Compares only the certificates. The keys need no comparison, because each key was checked to
+/// match the first certificate of its chain.
 impl PartialEq for Chain {
     fn eq(&self, other: &Self) -> bool {
         self.certified.cert == other.certified.cert
@@ -156,8 +157,8 @@ fn parse_chain(certificates: &[CertificateDer<'_>]) -> Result<Vec<CertificateFie
 }
 
 fn signing_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
-    // Discard the error of rustls, which is the same for every unusable key, and tell the operator what is wrong with
-    // this particular key.
+    // Discard the error of rustls, which is the same for every unusable key, and tell the operator
+    // what is wrong with this particular key.
     provider().key_provider.load_private_key(key.clone_key()).map_err(|_| {
         let found = x509::unsupported_kind(key);
         let found = found.as_deref().unwrap_or("corrupt, or of an unsupported kind");

@@ -1,9 +1,10 @@
 //! Serves one connection.
 //!
-//! hyper's buffers account for most of a connection's memory, so unauthenticated clients must not be able to make the
-//! server keep thousands of these buffers. Two rules prevent that. First, a connection is passed to hyper only after
-//! the complete head (request line and headers) of its first request has arrived. Second, a server with many open
-//! connections closes a connection after any response that the client could have obtained without a token.
+//! hyper's buffers account for most of a connection's memory, so unauthenticated clients must not
+//! be able to make the server keep thousands of these buffers. Two rules prevent that. First, a
+//! connection is passed to hyper only after the complete head (request line and headers) of its
+//! first request has arrived. Second, a server with many open connections closes a connection after
+//! any response that the client could have obtained without a token.
 
 use std::io::{self, Cursor};
 use std::pin::pin;
@@ -33,37 +34,40 @@ use super::tracked::{TrackedBody, TrackedSocket, Tracker};
 use crate::metrics::Metrics;
 use crate::stop::Stop;
 
-/// The path for commands. Large bodies for this path have their own upload queue, `Lane::Commands`. Read-only clients
-/// cannot fill that queue, because the API checks for write permission before it reads the body.
+/// The path for commands. Large bodies for this path have their own upload queue, `Lane::Commands`.
+/// Read-only clients cannot fill that queue, because the API checks for write permission before it
+/// reads the body.
 const COMMAND_PATH: &str = "/v1/command";
 
-/// The size of hyper's buffers for a connection, which also limits the total size of a request's headers. This is the
-/// smallest size that hyper allows.
+/// The size of hyper's buffers for a connection, which also limits the total size of a request's
+/// headers. This is the smallest size that hyper allows.
 const BUFFER_BYTES: usize = 8 << 10;
 
 /// The maximum number of headers in a request. This is also hyper's limit.
 const MAX_HEADERS: usize = 100;
 
-/// While more than this many connections are open, the server closes a connection after any response that the client
-/// could have obtained without a token.
+/// While more than this many connections are open, the server closes a connection after any
+/// response that the client could have obtained without a token.
 const CROWD: usize = 2_048;
 
-/// How long a connection may be silent before the kernel sends TCP keepalives. Idle connections have no timeout,
-/// so these are how the server notices a client that has vanished.
+/// How long a connection may be silent before the kernel sends TCP keepalives. Idle connections
+/// have no timeout, so these are how the server notices a client that has vanished.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(60);
 
-/// The maximum number of unsent bytes that the kernel buffers for a connection (`TCP_NOTSENT_LOWAT`). By default, the
-/// kernel buffers megabytes. That memory would escape this crate's limits, and writes would succeed immediately, so the
-/// server could not tell how fast the client reads.
+/// The maximum number of unsent bytes that the kernel buffers for a connection
+/// (`TCP_NOTSENT_LOWAT`). By default, the kernel buffers megabytes. That memory would escape this
+/// crate's limits, and writes would succeed immediately, so the server could not tell how fast the
+/// client reads.
 #[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 32 << 10;
 
-/// How long the server keeps reading and discarding a client's input before it closes the socket. This avoids a TCP
-/// reset, which could make the client lose the last response.
+/// How long the server keeps reading and discarding a client's input before it closes the socket.
+/// This avoids a TCP reset, which could make the client lose the last response.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// How long a stopping server waits for the first request on a new connection. The client may already have sent a
-/// request that the server has not read yet, or may be waiting for the TLS handshake to finish.
+/// How long a stopping server waits for the first request on a new connection. The client may
+/// already have sent a request that the server has not read yet, or may be waiting for the TLS
+/// handshake to finish.
 const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(500);
 
 /// The state that all connections of a listener share.
@@ -74,7 +78,8 @@ pub(super) struct Protocol {
     pub stop: Stop,
 }
 
-/// The unencrypted byte stream of a connection: either the socket itself, or a TLS session on top of the socket.
+/// The unencrypted byte stream of a connection: either the socket itself, or a TLS session on top
+/// of the socket.
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {
     fn into_socket(self: Box<Self>) -> TrackedSocket;
 }
@@ -95,7 +100,8 @@ impl Stream for TlsStream<TrackedSocket> {
 impl Protocol {
     pub(super) async fn serve(&self, socket: TrackedSocket, tracker: &Arc<Tracker>) {
         if let Err(error) = self.exchange(socket, tracker).await {
-            // Log at debug level, because any client can make its connection fail and could otherwise flood the log.
+            // Log at debug level, because any client can make its connection fail and could
+            // otherwise flood the log.
             tracing::debug!(%error, "a connection has failed");
         }
     }
@@ -105,8 +111,9 @@ impl Protocol {
             self.stop.requested().await;
             Box::pin(sleep(FIRST_REQUEST_GRACE)).await;
         };
-        // Box the future of each step, so that its memory is allocated only while that step runs. Otherwise the task of
-        // every connection would always be as large as the largest of these futures.
+        // Box the future of each step, so that its memory is allocated only while that step runs.
+        // Otherwise the task of every connection would always be as large as the largest of these
+        // futures.
         let (mut stream, head) = tokio::select! {
             biased;
             opened = Box::pin(self.open(socket)) => opened?,
@@ -117,9 +124,9 @@ impl Protocol {
             let replayed = Cursor::new(head).chain(reader);
             Box::pin(self.serve_requests(replayed, writer, tracker)).await
         };
-        // Discard the client's remaining input before closing, because closing a socket with unread bytes resets the
-        // connection. A client that is still sending the body of a rejected request would see the reset instead of the
-        // error response.
+        // Discard the client's remaining input before closing, because closing a socket with unread
+        // bytes resets the connection. A client that is still sending the body of a rejected
+        // request would see the reset instead of the error response.
         let mut socket = stream.into_socket();
         tokio::select! {
             () = self.stop.requested() => {}
@@ -128,8 +135,8 @@ impl Protocol {
         result.map_err(io::Error::other)
     }
 
-    /// Performs the TLS handshake, if TLS is enabled, and reads the head of the first request. Returns the unencrypted
-    /// stream, and the bytes that were already read from it.
+    /// Performs the TLS handshake, if TLS is enabled, and reads the head of the first request.
+    /// Returns the unencrypted stream, and the bytes that were already read from it.
     async fn open(&self, mut socket: TrackedSocket) -> io::Result<(Box<dyn Stream>, Vec<u8>)> {
         configure(socket.untracked())?;
         let mut stream: Box<dyn Stream> = match &self.tls {
@@ -158,8 +165,8 @@ impl Protocol {
                 .serve_connection(TokioIo::new(stream), service)
         );
         tokio::select! {
-            // Poll the connection first, so that hyper reads a request that has already arrived before the shutdown
-            // begins.
+            // Poll the connection first, so that hyper reads a request that has already arrived
+            // before the shutdown begins.
             biased;
             result = &mut connection => return result,
             () = self.stop.requested() => {}
@@ -183,10 +190,11 @@ async fn respond(
     request: Request<Incoming>,
     tracker: &Arc<Tracker>,
 ) -> io::Result<Response> {
-    // Do not handle this request until the socket has accepted all earlier responses. hyper may start on a pipelined
-    // request while earlier responses are still unsent, and it buffers any number of responses that have no body. A
-    // client that never reads could use that to exhaust the server's memory. While we wait here, hyper starts no
-    // further request, so each connection holds at most one unsent response.
+    // Do not handle this request until the socket has accepted all earlier responses. hyper may
+    // start on a pipelined request while earlier responses are still unsent, and it buffers any
+    // number of responses that have no body. A client that never reads could use that to exhaust
+    // the server's memory. While we wait here, hyper starts no further request, so each connection
+    // holds at most one unsent response.
     tracker.wait_until_flushed().await;
 
     let is_post = request.method() == Method::POST;
@@ -199,16 +207,18 @@ async fn respond(
     tracker.record(Activity::Responded(recipient));
 
     let is_unwelcome = !is_caller && tracker.count_connections() > CROWD;
-    // If the handler left the request's body unread, hyper closes the connection without announcing that in the
-    // response. Add the header, or a proxy might reuse the closing connection for another client's request.
+    // If the handler left the request's body unread, hyper closes the connection without announcing
+    // that in the response. Add the header, or a proxy might reuse the closing connection for
+    // another client's request.
     if is_unwelcome || tracker.has_unread_body() {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     Ok(response)
 }
 
-/// Returns whether a POST to the API without a valid token can result in this status. Any other status shows that the
-/// client has passed the token check, or that the route requires no token, as is the case for user-defined routes.
+/// Returns whether a POST to the API without a valid token can result in this status. Any other
+/// status shows that the client has passed the token check, or that the route requires no token, as
+/// is the case for user-defined routes.
 fn is_turned_away(status: StatusCode) -> bool {
     matches!(
         status,
@@ -219,8 +229,9 @@ fn is_turned_away(status: StatusCode) -> bool {
     )
 }
 
-/// Reads until the head of the request is complete, is malformed, or exceeds hyper's buffer, or until the input ends.
-/// In each case, hyper can accept or reject the request without waiting for more bytes.
+/// Reads until the head of the request is complete, is malformed, or exceeds hyper's buffer, or
+/// until the input ends. In each case, hyper can accept or reject the request without waiting for
+/// more bytes.
 async fn read_head(stream: &mut Box<dyn Stream>) -> io::Result<Vec<u8>> {
     let mut head = Vec::with_capacity(512);
     while head.len() < BUFFER_BYTES && is_incomplete(&head) {

@@ -1,8 +1,9 @@
 //! Lets a health checker close its sending side before it reads the response.
 //!
-//! By default, hyper cancels the current request when the client closes its sending side. Watches, which are
-//! long-polling queries, rely on this to notice that their client has left. hyper's option `half_close` would disable
-//! the cancellation for all requests of a connection, so this module disables it only for individual requests.
+//! By default, hyper cancels the current request when the client closes its sending side. Watches,
+//! which are long-polling queries, rely on this to notice that their client has left. hyper's
+//! option `half_close` would disable the cancellation for all requests of a connection, so this
+//! module disables it only for individual requests.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -14,8 +15,8 @@ use hyper::body::{Body, Incoming};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Notify;
 
-/// Hides the end of a connection's input from hyper if the latest request has no body and a read-only method, such as
-/// `GET`. As a result, hyper still sends the response to that request.
+/// Hides the end of a connection's input from hyper if the latest request has no body and a
+/// read-only method, such as `GET`. As a result, hyper still sends the response to that request.
 #[derive(Default)]
 pub(super) struct HalfClose {
     is_allowed: AtomicBool,
@@ -37,8 +38,9 @@ impl HalfClose {
         self.is_allowed.store(is_allowed, Ordering::Relaxed);
     }
 
-    /// Waits until the client has closed its sending side and the `Reader` has hidden that from hyper. The caller must
-    /// then shut the connection down, because hyper would otherwise wait for more input forever.
+    /// Waits until the client has closed its sending side and the `Reader` has hidden that from
+    /// hyper. The caller must then shut the connection down, because hyper would otherwise wait for
+    /// more input forever.
     pub(super) async fn happened(&self) {
         self.happened.notified().await;
     }
@@ -54,7 +56,8 @@ impl<R: AsyncRead + Unpin> AsyncRead for Reader<'_, R> {
         let result = ready!(Pin::new(&mut self.input).poll_read(cx, buffer));
         let has_ended = match &result {
             Ok(()) => buffer.filled().len() == before,
-            // rustls returns this error if the client closes its side without sending the TLS `close_notify` alert.
+            // rustls returns this error if the client closes its side without sending the TLS
+            // `close_notify` alert.
             Err(error) => error.kind() == ErrorKind::UnexpectedEof,
         };
         if has_ended && self.half_close.is_allowed.load(Ordering::Relaxed) {

@@ -1,11 +1,12 @@
 //! Runs the TLS handshakes on threads of their own.
 //!
-//! Each handshake needs a signature, which takes milliseconds with a large RSA key, and after a failover thousands of
-//! clients connect at once. If those handshakes ran on the HTTP threads, they would delay all requests and health
-//! health checks.
+//! Each handshake needs a signature, which takes milliseconds with a large RSA key, and after a
+//! failover thousands of clients connect at once. If those handshakes ran on the HTTP threads, they
+//! would delay all requests and health health checks.
 //!
-//! A handshake that has waited too long for a thread is dropped. Otherwise the queue could grow so long that every
-//! client times out before its turn, and the server would compute only signatures that nobody waits for.
+//! A handshake that has waited too long for a thread is dropped. Otherwise the queue could grow so
+//! long that every client times out before its turn, and the server would compute only signatures
+//! that nobody waits for.
 
 use std::io;
 use std::num::NonZero;
@@ -22,14 +23,15 @@ use tokio_rustls::server::TlsStream;
 use crate::metrics::Metrics;
 use crate::pool::Pool;
 
-/// How long a handshake may wait for a thread. If it waits longer, the server closes the connection without computing a
-/// signature.
+/// How long a handshake may wait for a thread. If it waits longer, the server closes the connection
+/// without computing a signature.
 ///
-/// The limit applies only to the first step of a handshake. The client's next message goes through the same queue
-/// again, so a whole handshake can take more than twice this time.
+/// The limit applies only to the first step of a handshake. The client's next message goes through
+/// the same queue again, so a whole handshake can take more than twice this time.
 const MAX_QUEUE_TIME: Duration = Duration::from_secs(1);
 
-/// The maximum number of encrypted bytes that rustls buffers for a connection while the socket cannot accept more.
+/// The maximum number of encrypted bytes that rustls buffers for a connection while the socket
+/// cannot accept more.
 const SEND_BUFFER_BYTES: usize = 8 << 10;
 
 pub(super) struct Handshakes {
@@ -40,7 +42,8 @@ pub(super) struct Handshakes {
 
 impl Handshakes {
     pub(super) fn start(config: Arc<ServerConfig>) -> io::Result<Self> {
-        // Use only about half of the cores, so that the rest can keep serving the clients that are already connected.
+        // Use only about half of the cores, so that the rest can keep serving the clients that are
+        // already connected.
         let cores = thread::available_parallelism().map_or(1, NonZero::get);
         let pool = Pool::start("service-tls", cores.div_ceil(2).min(8))?;
         Ok(Self { config, pool, max_queue_time: MAX_QUEUE_TIME })
@@ -53,8 +56,8 @@ impl Handshakes {
         let hello = match LazyConfigAcceptor::new(Acceptor::default(), socket).await {
             Ok(hello) => hello,
             Err(error) => {
-                // Count only invalid data as a failed handshake. A TCP health check, which connects and then
-                // disconnects without sending anything, also ends up here.
+                // Count only invalid data as a failed handshake. A TCP health check, which connects
+                // and then disconnects without sending anything, also ends up here.
                 if error.kind() == io::ErrorKind::InvalidData {
                     metrics.handshake_failures.inc();
                 }

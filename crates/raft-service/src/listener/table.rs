@@ -1,18 +1,19 @@
-//! Decides which connections to close, and which uploads may proceed. This module does no I/O and never reads the
-//! clock.
+//! Decides which connections to close, and which uploads may proceed. This module does no I/O and
+//! never reads the clock.
 //!
-//! At its connection limit, the server closes an old connection to make room for each new one. If it refused new
-//! connections instead, an attacker could easily lock out all clients, including health checks. The server prefers to
-//! close the connections that have waited longest for their clients. This rarely hits a legitimate request, which
-//! normally arrives in full right away.
+//! At its connection limit, the server closes an old connection to make room for each new one. If
+//! it refused new connections instead, an attacker could easily lock out all clients, including
+//! health checks. The server prefers to close the connections that have waited longest for their
+//! clients. This rarely hits a legitimate request, which normally arrives in full right away.
 //!
-//! An *upload*, which is a large request body, is different, because it legitimately takes time. If many uploads share
-//! a slow network link, closing the oldest one would discard the one that is closest to completion. The server
-//! therefore reads only a few uploads at a time, and queues the others. Commands have a queue of their own, called a
-//! [`Lane`].
+//! An *upload*, which is a large request body, is different, because it legitimately takes time. If
+//! many uploads share a slow network link, closing the oldest one would discard the one that is
+//! closest to completion. The server therefore reads only a few uploads at a time, and queues the
+//! others. Commands have a queue of their own, called a [`Lane`].
 //!
-//! An idle connection never times out. Whatever timeout the server chose, some proxy would keep its idle connections
-//! for longer, and would occasionally send a request just as the server closes the connection.
+//! An idle connection never times out. Whatever timeout the server chose, some proxy would keep its
+//! idle connections for longer, and would occasionally send a request just as the server closes the
+//! connection.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -26,34 +27,38 @@ use tokio::sync::oneshot;
 use crate::metrics::Metrics;
 use crate::min_rate;
 
-/// The timeout for three situations: a client is sending a request that is not an upload, an upload is waiting in the
-/// queue, or a client that may be unauthenticated is not reading its response.
+/// The timeout for three situations: a client is sending a request that is not an upload, an upload
+/// is waiting in the queue, or a client that may be unauthenticated is not reading its response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How far an upload may fall behind the minimum transfer rate while other uploads are queued in its lane.
+/// How far an upload may fall behind the minimum transfer rate while other uploads are queued in
+/// its lane.
 const MAX_LAG_WHILE_OTHERS_WAIT: Duration = Duration::from_secs(2);
 
-/// The total number of bytes that the server buffers for incomplete requests and TLS handshakes. Uploads have a
-/// separate limit.
+/// The total number of bytes that the server buffers for incomplete requests and TLS handshakes.
+/// Uploads have a separate limit.
 const MAX_RECEIVING_BYTES: usize = 32 << 20;
 
-/// The memory budget for the active uploads of each lane. Further uploads stay queued while it is used up.
+/// The memory budget for the active uploads of each lane. Further uploads stay queued while it is
+/// used up.
 const MAX_UPLOADING_BYTES: usize = 16 << 20;
 
-/// The maximum number of bytes that one upload reserves from its lane's budget. A body of unknown length always
-/// reserves this much.
+/// The maximum number of bytes that one upload reserves from its lane's budget. A body of unknown
+/// length always reserves this much.
 pub(super) const MAX_RESERVATION_BYTES: usize = 1 << 20;
 
-/// At its connection limit, the server normally closes an [`EXPENDABLE`] connection. It closes a [`BUSY`] one instead
-/// if fewer than one in `RESERVE_RATIO` connections are expendable. Otherwise busy connections could occupy almost all
-/// slots, and each new connection would evict the previous one before its request had arrived.
+/// At its connection limit, the server normally closes an [`EXPENDABLE`] connection. It closes a
+/// [`BUSY`] one instead if fewer than one in `RESERVE_RATIO` connections are expendable. Otherwise
+/// busy connections could occupy almost all slots, and each new connection would evict the previous
+/// one before its request had arrived.
 const RESERVE_RATIO: usize = 16;
 
-/// When the server must evict an expendable connection, it chooses among this many of the oldest ones.
+/// When the server must evict an expendable connection, it chooses among this many of the oldest
+/// ones.
 const CANDIDATES: usize = 64;
 
-/// The phases in which closing a connection loses little, because the server has no work in progress for an
-/// authenticated client.
+/// The phases in which closing a connection loses little, because the server has no work in
+/// progress for an authenticated client.
 const EXPENDABLE: [Phase; 5] = [
     Phase::Receiving,
     Phase::Queued(Lane::Commands),
@@ -74,25 +79,29 @@ pub(super) struct ConnectionId(u64);
 /// What a connection is currently waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The server waits for the client to send a complete request. A new connection starts in this phase.
+    /// The server waits for the client to send a complete request. A new connection starts in this
+    /// phase.
     Receiving,
-    /// The request has a large body, which waits in the queue of uploads until the server has memory for it.
+    /// The request has a large body, which waits in the queue of uploads until the server has
+    /// memory for it.
     Queued(Lane),
-    /// The server is reading a large body, which the client must send at the minimum rate or faster.
+    /// The server is reading a large body, which the client must send at the minimum rate or
+    /// faster.
     Uploading(Lane),
-    /// The server is handling the request. The table sets no timeout here, because each handler enforces its own.
+    /// The server is handling the request. The table sets no timeout here, because each handler
+    /// enforces its own.
     Working,
     /// The socket is full, and the server waits for an authenticated client to read its response.
     Delivering,
-    /// The socket is full, and the server waits for a client that may be unauthenticated to read its response. The
-    /// timeout is shorter than in `Delivering`.
+    /// The socket is full, and the server waits for a client that may be unauthenticated to read
+    /// its response. The timeout is shorter than in `Delivering`.
     Sending,
     /// The server has responded, and the client may send another request.
     Idle,
 }
 
-/// A class of uploads with its own queue and memory budget. Commands have a separate lane, so that a client with
-/// read-only access cannot block them by uploading large queries.
+/// A class of uploads with its own queue and memory budget. Commands have a separate lane, so that
+/// a client with read-only access cannot block them by uploading large queries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lane {
     Commands,
@@ -109,12 +118,12 @@ pub(super) enum Activity {
     Flushed,
 }
 
-/// Whether a response goes to an authenticated client. This determines how long the server waits for the client to read
-/// the response.
+/// Whether a response goes to an authenticated client. This determines how long the server waits
+/// for the client to read the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipient {
-    /// The request was a POST, and it passed the token check if there is one. The response may report the result of an
-    /// applied command, so the server tries harder to deliver it.
+    /// The request was a POST, and it passed the token check if there is one. The response may
+    /// report the result of an applied command, so the server tries harder to deliver it.
     Caller,
     Anyone,
 }
@@ -136,13 +145,14 @@ pub(super) struct Table {
 struct Connection {
     client: IpAddr,
     phase: Phase,
-    /// The time at which the current phase began. During an upload, received bytes advance this time by as long as they
-    /// would take at the minimum rate, but never beyond the present. Its age is therefore how far the upload lags
-    /// behind that rate.
+    /// The time at which the current phase began. During an upload, received bytes advance this
+    /// time by as long as they would take at the minimum rate, but never beyond the present. Its
+    /// age is therefore how far the upload lags behind that rate.
     since: Instant,
     /// The number of bytes of the current request that have arrived in this phase.
     received_bytes: usize,
-    /// The number of bytes that the latest upload reserves from its lane's budget while it is active.
+    /// The number of bytes that the latest upload reserves from its lane's budget while it is
+    /// active.
     reserved_bytes: usize,
     /// The recipient of the latest response.
     recipient: Recipient,
@@ -270,11 +280,12 @@ impl Table {
         }
     }
 
-    /// Chooses an expendable connection to close. It takes the `CANDIDATES` oldest ones, finds the client address that
-    /// occurs most often among them, and returns the oldest connection from that address.
+    /// Chooses an expendable connection to close. It takes the `CANDIDATES` oldest ones, finds the
+    /// client address that occurs most often among them, and returns the oldest connection from
+    /// that address.
     ///
-    /// Age alone is not enough. The monitoring listener allows so few connections that a flood from one address would
-    /// evict a health check from another address within milliseconds.
+    /// Age alone is not enough. The monitoring listener allows so few connections that a flood from
+    /// one address would evict a health check from another address within milliseconds.
     fn least_valuable_expendable(&self) -> Option<(Instant, ConnectionId)> {
         let oldest_of = |phase: Phase| self.queues[phase.index()].iter().take(CANDIDATES).copied();
         let mut candidates: Vec<_> = EXPENDABLE.into_iter().flat_map(oldest_of).collect();
@@ -290,10 +301,11 @@ impl Table {
 
     /// Chooses a busy connection to close.
     ///
-    /// A request that has been handled for `REQUEST_TIMEOUT` or longer is presumably a watch. It is the first choice,
-    /// because its client can repeat it without losing anything. If there is no such request, the newest request is
-    /// chosen: it is probably still queued, whereas older requests may be commands that have already been proposed. If
-    /// no request is being handled at all, the oldest upload or delivery is chosen.
+    /// A request that has been handled for `REQUEST_TIMEOUT` or longer is presumably a watch. It is
+    /// the first choice, because its client can repeat it without losing anything. If there is no
+    /// such request, the newest request is chosen: it is probably still queued, whereas older
+    /// requests may be commands that have already been proposed. If no request is being handled at
+    /// all, the oldest upload or delivery is chosen.
     fn least_valuable_busy(&self, now: Instant) -> Option<(Instant, ConnectionId)> {
         let working = &self.queues[Phase::Working.index()];
         match working.first() {
@@ -305,9 +317,9 @@ impl Table {
 
     /// Starts queued uploads while their lane has memory left.
     ///
-    /// The newest upload starts first, for two reasons. Under overload, the clients of the oldest uploads are about to
-    /// give up. And in a first-in, first-out queue, an attacker could delay everyone by announcing many uploads and
-    /// never sending them.
+    /// The newest upload starts first, for two reasons. Under overload, the clients of the oldest
+    /// uploads are about to give up. And in a first-in, first-out queue, an attacker could delay
+    /// everyone by announcing many uploads and never sending them.
     fn start_uploads(&mut self, now: Instant) {
         for lane in Lane::ALL {
             while self.uploading_bytes[lane as usize] < MAX_UPLOADING_BYTES {
@@ -342,8 +354,9 @@ impl Table {
         self.metrics.count_disconnect(reason);
     }
 
-    /// Applies `change` to a connection, and updates `queues` and the byte counts to match. This must be fast, because
-    /// it runs several times per request under a lock that all connections share.
+    /// Applies `change` to a connection, and updates `queues` and the byte counts to match. This
+    /// must be fast, because it runs several times per request under a lock that all connections
+    /// share.
     fn update(&mut self, id: ConnectionId, change: impl FnOnce(&mut Connection)) {
         let Some(connection) = self.connections.get_mut(&id) else {
             return;
@@ -418,9 +431,10 @@ impl Connection {
     fn record_upload(&mut self, bytes: usize, now: Instant) {
         self.received_bytes += bytes;
         self.since = now.min(self.since + min_rate::time_for(bytes));
-        // If the body turns out to be much larger than its reservation, stop treating it as an upload. The timeout and
-        // the memory limit for ordinary incomplete requests then apply to it. This only happens on a user-defined
-        // route, because the API rejects such bodies. The factor 2 allows for the overhead of TLS and chunked encoding.
+        // If the body turns out to be much larger than its reservation, stop treating it as an
+        // upload. The timeout and the memory limit for ordinary incomplete requests then apply to
+        // it. This only happens on a user-defined route, because the API rejects such bodies. The
+        // factor 2 allows for the overhead of TLS and chunked encoding.
         if self.received_bytes > 2 * self.reserved_bytes {
             self.phase = Phase::Receiving;
         }

@@ -1,5 +1,5 @@
-//! Wrappers for sockets and request bodies that report a connection's activity to the `Table`, which enforces the
-//! timeouts and the memory limits.
+//! Wrappers for sockets and request bodies that report a connection's activity to the `Table`,
+//! which enforces the timeouts and the memory limits.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -18,12 +18,12 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 
 use super::table::{Activity, ConnectionId, Lane, MAX_RESERVATION_BYTES, Table};
 
-/// A request body that is larger than this counts as an *upload*. The server reads only a few uploads at a time, and
-/// the others wait in a queue.
+/// A request body that is larger than this counts as an *upload*. The server reads only a few
+/// uploads at a time, and the others wait in a queue.
 const MAX_SMALL_BODY_BYTES: usize = 16 << 10;
 
-/// A handle to one connection's entry in the `Table`. It also holds the flags that the connection's socket shares with
-/// the connection's requests.
+/// A handle to one connection's entry in the `Table`. It also holds the flags that the connection's
+/// socket shares with the connection's requests.
 #[derive(Debug)]
 pub(super) struct Tracker {
     pub address: SocketAddr,
@@ -74,7 +74,8 @@ impl Tracker {
         }
     }
 
-    /// Queues the upload of a large body. Returns a channel that disconnects once the server may read the body.
+    /// Queues the upload of a large body. Returns a channel that disconnects once the server may
+    /// read the body.
     fn queue_upload(&self, lane: Lane, bytes: usize) -> oneshot::Receiver<()> {
         let (hold, released) = oneshot::channel();
         self.table.lock().queue_upload(self.id, lane, bytes, hold, Instant::now());
@@ -88,13 +89,13 @@ impl Drop for Tracker {
     }
 }
 
-/// A socket that reports its traffic to the table. TLS runs on top of this socket, so the reported bytes include
-/// handshakes and incomplete TLS records.
+/// A socket that reports its traffic to the table. TLS runs on top of this socket, so the reported
+/// bytes include handshakes and incomplete TLS records.
 pub(super) struct TrackedSocket {
     socket: TcpStream,
     tracker: Arc<Tracker>,
-    /// Counts this socket against the connection limit until its file descriptor is really closed. That happens a
-    /// moment after the table has removed the connection.
+    /// Counts this socket against the connection limit until its file descriptor is really closed.
+    /// That happens a moment after the table has removed the connection.
     _permit: OwnedSemaphorePermit,
 }
 
@@ -164,11 +165,11 @@ impl AsyncWrite for TrackedSocket {
     }
 }
 
-/// The body of a request. It tells the table when it has been read to its end. If the body is large, reading it first
-/// waits for a turn in the queue of uploads.
+/// The body of a request. It tells the table when it has been read to its end. If the body is
+/// large, reading it first waits for a turn in the queue of uploads.
 ///
-/// The body joins that queue only when a handler starts to read it. A request that is rejected for a bad token is never
-/// read, so it cannot delay other uploads.
+/// The body joins that queue only when a handler starts to read it. A request that is rejected for
+/// a bad token is never read, so it cannot delay other uploads.
 pub(super) struct TrackedBody {
     body: Incoming,
     tracker: Arc<Tracker>,
@@ -189,9 +190,9 @@ impl TrackedBody {
     pub(super) fn new(body: Incoming, lane: Lane, tracker: Arc<Tracker>) -> Self {
         let is_empty = body.is_end_stream();
         tracker.has_unread_body.store(!is_empty, Ordering::Relaxed);
-        // If a body is still to come, report zero received bytes, which starts the timeout for receiving the request.
-        // This matters for a pipelined request: its first bytes arrived while the previous request was being handled,
-        // so they did not start the timeout.
+        // If a body is still to come, report zero received bytes, which starts the timeout for
+        // receiving the request. This matters for a pipelined request: its first bytes arrived
+        // while the previous request was being handled, so they did not start the timeout.
         let activity =
             if is_empty { Activity::RequestComplete } else { Activity::Received { bytes: 0 } };
         tracker.record(activity);
@@ -205,15 +206,17 @@ impl TrackedBody {
             }
         }
         if let Progress::Queued(released) = &mut self.progress {
-            // The table sends no message. It releases the upload by dropping the sender, so the error is expected.
+            // The table sends no message. It releases the upload by dropping the sender, so the
+            // error is expected.
             let _ = ready!(Pin::new(released).poll(cx));
             self.progress = Progress::Uploading;
         }
         Poll::Ready(())
     }
 
-    /// Returns the number of bytes to reserve for the body, or `None` if the body is not known to be large. A chunked
-    /// body declares no length, so it counts as large only once more than `MAX_SMALL_BODY_BYTES` have arrived.
+    /// Returns the number of bytes to reserve for the body, or `None` if the body is not known to
+    /// be large. A chunked body declares no length, so it counts as large only once more than
+    /// `MAX_SMALL_BODY_BYTES` have arrived.
     fn upload_size(&self, received_bytes: usize) -> Option<usize> {
         match self.body.size_hint().exact() {
             Some(length) => {
@@ -249,8 +252,9 @@ impl Body for TrackedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        // Return `false` until `poll_frame` has returned `None`. Otherwise the handler could stop polling after the
-        // last byte, and `poll_frame` would never tell the table that the request is complete.
+        // Return `false` until `poll_frame` has returned `None`. Otherwise the handler could stop
+        // polling after the last byte, and `poll_frame` would never tell the table that the request
+        // is complete.
         !self.tracker.has_unread_body()
     }
 

@@ -1,11 +1,11 @@
 //! Rewrites the schemas of enums into equivalent ones that tools can handle.
 //!
-//! - Each variant with fields gets a named schema. openapi-python-client derives the name of an inline object from its
-//!   position, and drops the variants whose derived names clash.
-//! - The variants without fields become one `enum`. If each were a separate `const`, openapi-python-client would
-//!   decode only the first one.
-//! - An alternative with several types becomes several alternatives, one per type, because the API fuzzer
-//!   Schemathesis crashes on a list of types.
+//! - Each variant with fields gets a named schema. openapi-python-client derives the name of an
+//!   inline object from its position, and drops the variants whose derived names clash.
+//! - The variants without fields become one `enum`. If each were a separate `const`,
+//!   openapi-python-client would decode only the first one.
+//! - An alternative with several types becomes several alternatives, one per type, because the API
+//!   fuzzer Schemathesis crashes on a list of types.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use serde_json::{Map, Value, json};
 
 use super::SCHEMAS;
 
-/// Rewrites the enums among these schemas. The variant `Book` of `Command` becomes the schema `CommandBook`, and the
-/// variants without fields become `CommandName`.
+/// Rewrites the enums among these schemas. The variant `Book` of `Command` becomes the schema
+/// `CommandBook`, and the variants without fields become `CommandName`.
 pub(super) fn name_all(schemas: Map<String, Value>) -> Map<String, Value> {
     let mut named = NamedSchemas { taken: schemas.keys().cloned().collect(), schemas: Map::new() };
     for (name, mut schema) in schemas {
@@ -51,7 +51,8 @@ impl NamedSchemas {
         alternatives
     }
 
-    /// Adds a named schema, and returns a `$ref` to it. If the name is already taken, a number is appended to the name.
+    /// Adds a named schema, and returns a `$ref` to it. If the name is already taken, a number is
+    /// appended to the name.
     fn add(&mut self, wanted_name: &str, schema: Value) -> Value {
         let mut name = wanted_name.to_owned();
         let mut number = 1;
@@ -65,9 +66,9 @@ impl NamedSchemas {
     }
 }
 
-/// Returns the names of the unit variants that one alternative of an enum's schema allows. There may be several,
-/// because schemars combines all undocumented unit variants into a single `enum`, whereas each documented one gets its
-/// own `const`.
+/// Returns the names of the unit variants that one alternative of an enum's schema allows. There
+/// may be several, because schemars combines all undocumented unit variants into a single `enum`,
+/// whereas each documented one gets its own `const`.
 fn unit_names(variant: &Value) -> Vec<&str> {
     match &variant["enum"] {
         Value::Array(names) if variant["type"] == "string" => {
@@ -98,8 +99,9 @@ fn split_types(variant: &Value) -> Vec<Value> {
     types.iter().map(with_type).collect()
 }
 
-/// Derives the name of a variant from its schema, in upper camel case. The name is the value of the tag field if the
-/// enum has one, and otherwise the first required property. If the schema has neither, the name is `Variant`.
+/// Derives the name of a variant from its schema, in upper camel case. The name is the value of the
+/// tag field if the enum has one, and otherwise the first required property. If the schema has
+/// neither, the name is `Variant`.
 fn tag(variant: &Value) -> String {
     let mut properties = variant["properties"].as_object().into_iter().flatten();
     let internal_tag = properties.find_map(|(_, property)| property["const"].as_str());

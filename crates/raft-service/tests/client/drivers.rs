@@ -1,4 +1,5 @@
-//! Gives the clients for Rust, Python and JavaScript one interface, so that a test can call any of them.
+//! Gives the clients for Rust, Python and JavaScript one interface, so that a test can call any of
+//! them.
 //!
 //! A call is a list of a name and its arguments. Its result is the returned value, or one of these:
 //!
@@ -18,7 +19,8 @@ use harness::{BOUND, Process, Site};
 use raft_service_client::{Error, ProposeError, Watch};
 use serde_json::{Value, json};
 
-/// Makes a test for each of these languages from each of these functions, which take a [`Language`].
+/// Makes a test for each of these languages from each of these functions, which take a
+/// [`Language`].
 macro_rules! tests {
     ($languages:tt: $($test:ident),+ $(,)?) => {
         $(mod $test { crate::drivers::tests!(@each $test $languages); })+
@@ -109,8 +111,8 @@ impl Driver {
 
     /// Replaces the client, and returns `null` if its settings are valid.
     ///
-    /// They are its `urls`, and optionally its `token`, the query to `watch`, and its timeout in `seconds`. A timeout of
-    /// `null` is the longest possible one.
+    /// They are its `urls`, and optionally its `token`, the query to `watch`, and its timeout in
+    /// `seconds`. A timeout of `null` is the longest possible one.
     pub fn create(&mut self, mut settings: Value) -> Value {
         let fields = settings.as_object_mut().unwrap();
         fields.entry("seconds").or_insert(json!(BOUND.as_secs() / 2));

@@ -1,4 +1,5 @@
-//! The clients in `clients/` and the service agree on the protocol. They call the example `bookings`.
+//! The clients in `clients/` and the service agree on the protocol. They call the example
+//! `bookings`.
 
 use harness::http::await_watchers;
 use harness::{Process, Site, example};

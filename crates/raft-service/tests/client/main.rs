@@ -1,4 +1,5 @@
-//! Tests `raft-service-client`, the example `bookings_client` and the files in `clients/`, with real and scripted servers.
+//! Tests `raft-service-client`, the example `bookings_client` and the files in `clients/`, with
+//! real and scripted servers.
 
 mod calls;
 mod cluster;

@@ -1,4 +1,5 @@
-//! One set of tests for the clients in Rust, Python and JavaScript, against servers that follow a script.
+//! One set of tests for the clients in Rust, Python and JavaScript, against servers that follow a
+//! script.
 
 mod server;
 
@@ -209,7 +210,8 @@ fn ids_take_their_time_from_the_cluster(language: Language) {
     assert!(id.starts_with("01234500-"), "{id}");
     assert_eq!(keys(&server), [id, id]);
 
-    // The client no longer trusts its estimate. It asks once, and counts on from the time of that id.
+    // The client no longer trusts its estimate. It asks once, and counts on from the time of that
+    // id.
     assert_eq!(client.call(&json!(["new_id"])), ID);
     let next_id = client.call(&json!(["new_id"]));
     assert_eq!(next_id.as_str().unwrap()[..8], ID[..8]);

@@ -1,4 +1,5 @@
-//! A reader who follows a page of the book ends with the files in `tests/programs`, which are compiled and tested.
+//! A reader who follows a page of the book ends with the files in `tests/programs`, which are
+//! compiled and tested.
 
 use std::collections::BTreeMap;
 use std::fs;

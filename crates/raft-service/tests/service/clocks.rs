@@ -1,4 +1,5 @@
-//! Servers whose wall clocks are a year ahead. The comment of each test quotes its statement from the guarantees.
+//! Servers whose wall clocks are a year ahead. The comment of each test quotes its statement from
+//! the guarantees.
 
 use std::path::Path;
 use std::process::Command;
@@ -45,8 +46,8 @@ fn stop_and_back_up(mut cluster: Cluster) -> (Vec<u8>, SystemTime) {
     (file, info.time)
 }
 
-/// "Clocks never affect which entries are committed", and "a wrong clock on a minority of the voters cannot move that
-/// time ahead by more than a second."
+/// "Clocks never affect which entries are committed", and "a wrong clock on a minority of the
+/// voters cannot move that time ahead by more than a second."
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the true date is what the log is compared with")]
 fn only_a_majority_of_wrong_clocks_moves_the_time() {

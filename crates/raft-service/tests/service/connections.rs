@@ -1,9 +1,11 @@
 //! Drives random connections against a process, and checks its responses and its memory.
 //!
-//! Each connection pipelines random requests, with and without a token, `Expect` and chunks. Its client either reads the
-//! responses, or misbehaves and keeps the connection open until the end of the test.
+//! Each connection pipelines random requests, with and without a token, `Expect` and chunks. Its
+//! client either reads the responses, or misbehaves and keeps the connection open until the end of
+//! the test.
 //!
-//! `CONNECTION_SEED` selects the first seed, and `CONNECTIONS` their number. `.ci/nightly` runs more of them than `cargo test`.
+//! `CONNECTION_SEED` selects the first seed, and `CONNECTIONS` their number. `.ci/nightly` runs
+//! more of them than `cargo test`.
 
 use std::time::Duration;
 use std::{env, thread};
@@ -17,7 +19,8 @@ use crate::tally::create_certificate;
 
 const TOKEN: &str = "a-token-that-may-write";
 
-/// The size of the stored document, and of the largest body. It is above each limit for small messages.
+/// The size of the stored document, and of the largest body. It is above each limit for small
+/// messages.
 const LARGE_BYTES: usize = 40_000;
 
 /// A flood ends after this many bytes, or when the server stops reading.
@@ -26,7 +29,8 @@ const FLOOD_PATIENCE: Duration = Duration::from_millis(200);
 
 const CLIENT_THREADS: u64 = 8;
 
-/// The growth that is allowed for one connection, and for the log, the caches and the allocator together.
+/// The growth that is allowed for one connection, and for the log, the caches and the allocator
+/// together.
 const KIBIBYTES_PER_CONNECTION: usize = 64;
 const SLACK_MEBIBYTES: usize = 12;
 
@@ -86,7 +90,8 @@ fn run_client(url: &str, seed: u64) -> Connection {
         (0..random.usize(1..=4)).map(|_| random_exchange(&mut random)).collect();
     let mut bytes: Vec<u8> = exchanges.iter().flat_map(|exchange| exchange.bytes.clone()).collect();
     let mut connection = connect(url, BOUND);
-    // The server may close the connection of a misbehaving client at any time, so its writes may fail.
+    // The server may close the connection of a misbehaving client at any time, so its writes may
+    // fail.
     match random.u8(..8) {
         0 => {
             let _ = connection.write(&bytes[..random.usize(..bytes.len())]);
@@ -124,13 +129,15 @@ fn flood(url: &str, exchange: &Exchange) -> Connection {
     connection
 }
 
-/// Sends requests in random pieces, and checks that they are answered in order until the server announces the end.
+/// Sends requests in random pieces, and checks that they are answered in order until the server
+/// announces the end.
 fn converse(connection: &mut Connection, exchanges: &[Exchange], random: &mut Rng, seed: u64) {
     // A client that wrote more without reading could block together with the server.
     for pipeline in exchanges.chunk_by(|_, next| next.bytes.len() < LARGE_BYTES) {
         for exchange in pipeline {
             let (first, second) = exchange.bytes.split_at(random.usize(..exchange.bytes.len()));
-            // A write fails only after the server has answered an earlier request and closed the connection.
+            // A write fails only after the server has answered an earlier request and closed the
+            // connection.
             let _ = connection.write(first).and_then(|()| connection.write(second));
         }
         for exchange in pipeline {

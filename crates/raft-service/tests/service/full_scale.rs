@@ -1,5 +1,5 @@
-//! Attacks a process at full scale, and checks its memory. Each test takes a minute or two, and needs Linux and
-//! 14,000 open files:
+//! Attacks a process at full scale, and checks its memory. Each test takes a minute or two, and
+//! needs Linux and 14,000 open files:
 //!
 //! ```sh
 //! cargo test --release -p raft-service -- --ignored --nocapture --test-threads 1 full_scale::
@@ -49,7 +49,8 @@ impl Target {
         self.survive_with_idle(attack, groups, 0);
     }
 
-    /// Works like `survive`, for an attack in which up to `idle` connections are answered completely, and stay open.
+    /// Works like `survive`, for an attack in which up to `idle` connections are answered
+    /// completely, and stay open.
     fn survive_with_idle(&self, attack: &str, groups: &[(usize, &[u8])], idle: u64) {
         let stalled: Vec<_> =
             groups.iter().map(|&(count, bytes)| stall(&self.url, count, bytes)).collect();

@@ -1,4 +1,5 @@
-//! Hostile clients get an error or are disconnected, while health checks and other clients are served.
+//! Hostile clients get an error or are disconnected, while health checks and other clients are
+//! served.
 
 use std::sync::Arc;
 

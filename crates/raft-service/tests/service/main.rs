@@ -1,6 +1,7 @@
 //! Real servers with real sockets: the parts work together.
 //!
-//! Some tests run the examples. `cargo test -p raft-service` builds them, but `--test service` alone does not.
+//! Some tests run the examples. `cargo test -p raft-service` builds them, but `--test service`
+//! alone does not.
 
 mod access;
 mod book;

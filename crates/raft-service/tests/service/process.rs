@@ -6,7 +6,8 @@ use harness::http::{command, get, query};
 use harness::{BlockedOutput, Process, Signal, Site, example, wait_until};
 use serde_json::json;
 
-/// Starts server 1 with a blocked stdout and stderr, and waits until it is ready. Also returns its url.
+/// Starts server 1 with a blocked stdout and stderr, and waits until it is ready. Also returns its
+/// url.
 fn start_blocked(site: &Site, program: &str, output: &BlockedOutput) -> (Process, String) {
     let mut server = site.server_command(example(program), 1, &["--drain", "0"]);
     server.env("RUST_LOG", "info,raft_service::requests=debug");

@@ -1,6 +1,7 @@
 //! The book's recipes for feeds and workers, through a full disk, a failover and a rewind.
 //!
-//! The tests with real servers are ignored, because they mount a small disk for each server. `.ci/nightly` runs them.
+//! The tests with real servers are ignored, because they mount a small disk for each server.
+//! `.ci/nightly` runs them.
 
 mod cluster;
 

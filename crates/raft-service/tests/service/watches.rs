@@ -58,7 +58,8 @@ fn an_outdated_watcher_gets_the_answer_even_if_it_does_not_wait() {
     let a = json!({"Get": "a"});
     let outdated = query(&a).send(url);
     command(&add("a", 2)).send(url).ok();
-    // The first request may get its answer before its time ends. The others arrive in the pause after a round.
+    // The first request may get its answer before its time ends. The others arrive in the pause
+    // after a round.
     for _ in 0..5 {
         let response = watch(&a, outdated.header("etag"), 0).send(url);
         assert_eq!(response.status, 200);

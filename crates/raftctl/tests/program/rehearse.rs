@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::support::Operate;
 
-/// Returns a site with a backup of the first release, which has no snapshot. Its clients have finished 20 jobs.
+/// Returns a site with a backup of the first release, which has no snapshot. Its clients have
+/// finished 20 jobs.
 fn site_with_backup() -> Site {
     let site = Site::with_clients(1);
     let [server] = site.start_service(example("work_queue"), [1], &[]);
@@ -28,7 +29,8 @@ fn rehearse(site: &Site, release: &str) -> String {
     for name in ["first", release] {
         let script = format!("#!/bin/sh\nRELEASE={name} exec '{}' \"$@\"\n", program.display());
         site.write("script", script);
-        // Another process writes the program, since Linux refuses to run a file that a forked test thread has open.
+        // Another process writes the program, since Linux refuses to run a file that a forked test
+        // thread has open.
         let mut install = Command::new("install");
         assert!(install.args([site.path("script"), site.path(name)]).status().unwrap().success());
     }

@@ -31,7 +31,8 @@ pub trait Operate {
     /// Returns `raftctl` with arguments that are separated by spaces.
     fn raftctl(&self, args: &str) -> Command;
 
-    /// Starts a command at a terminal, whose screen is the stdout of the process. This needs `script` of util-linux.
+    /// Starts a command at a terminal, whose screen is the stdout of the process. This needs
+    /// `script` of util-linux.
     #[cfg_attr(not(target_os = "linux"), expect(dead_code))]
     fn at_terminal(&self, args: &str) -> Process;
 
@@ -93,8 +94,8 @@ impl Operate for Site {
     }
 }
 
-/// Adds [`BOUND`] to a command for a server, unless it sets its own timeout. The default may be too short for a busy
-/// machine.
+/// Adds [`BOUND`] to a command for a server, unless it sets its own timeout. The default may be too
+/// short for a busy machine.
 fn with_timeout(args: &str) -> String {
     if args.starts_with("-d ") && !args.contains("--timeout") {
         format!("{args} --timeout {}s", BOUND.as_secs())

@@ -13,7 +13,8 @@ use raft_service::{Entry, Program, Service, StateMachine, Worker};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-/// The releases `forgetful`, `destructive` and `crashing` go wrong only at jobs from this number on, so they pass a rehearsal.
+/// The releases `forgetful`, `destructive` and `crashing` go wrong only at jobs from this number
+/// on, so they pass a rehearsal.
 const FIRST_RARE_JOB: u64 = 1_000_000;
 
 static RELEASE: LazyLock<String> = LazyLock::new(|| env::var("RELEASE").unwrap_or_default());
@@ -54,7 +55,8 @@ struct Lease {
     end: SystemTime,
 }
 
-/// Defines a release by its name, its version, its commands, the attributes of its field `finished`, and any further field.
+/// Defines a release by its name, its version, its commands, the attributes of its field
+/// `finished`, and any further field.
 macro_rules! release {
     ($name:ident, $version:literal, $command:ident, #[$attribute:meta] $(, $added:ident)?) => {
         #[derive(Clone, Default, Serialize, Deserialize)]

@@ -1,10 +1,11 @@
 //! message-io over TCP, through its module `network`.
 //!
-//! The usual API, `node`, adds a thread and a lock. Without it, the application's threads write to the sockets and poll
-//! them, so no message passes from one thread to another.
+//! The usual API, `node`, adds a thread and a lock. Without it, the application's threads write to
+//! the sockets and poll them, so no message passes from one thread to another.
 //!
-//! `Transport::FramedTcp` writes the length of a message and its bytes with two system calls. `Transport::Tcp` needs one,
-//! which makes it up to twice as fast. It delivers a stream of bytes, so this module cuts that into messages.
+//! `Transport::FramedTcp` writes the length of a message and its bytes with two system calls.
+//! `Transport::Tcp` needs one, which makes it up to twice as fast. It delivers a stream of bytes,
+//! so this module cuts that into messages.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Endpoint, Inbox, Layout, Received};
 
-/// message-io cannot turn off Nagle's algorithm, so a small message waits until TCP has acknowledged the previous one.
-/// How soon that happens depends on whether the connection also carries messages back.
+/// message-io cannot turn off Nagle's algorithm, so a small message waits until TCP has
+/// acknowledged the previous one. How soon that happens depends on whether the connection also
+/// carries messages back.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Connections {
     /// Each sender has a connection of its own to each peer.
@@ -112,7 +114,8 @@ impl Node {
     }
 }
 
-/// Cuts the next bytes of a stream into messages. Only a message that spans several reads is copied, into `partial`.
+/// Cuts the next bytes of a stream into messages. Only a message that spans several reads is
+/// copied, into `partial`.
 fn cut(
     mut bytes: &[u8],
     message_bytes: usize,

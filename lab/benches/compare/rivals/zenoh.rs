@@ -19,7 +19,8 @@ use crate::endpoint::{Callback, Endpoint, Inbox, Layout, Outbox, Received};
 
 const TOPIC: &str = "all";
 
-/// How many batches of 64 KiB can wait for each link. This is zenoh's maximum, and its default is 2.
+/// How many batches of 64 KiB can wait for each link. This is zenoh's maximum, and its default
+/// is 2.
 const QUEUED_BATCHES: usize = 16;
 
 /// zenoh recommends more than its default of 64 KiB for high throughput.
@@ -27,9 +28,11 @@ const RECEIVE_BUFFER_BYTES: usize = 2 << 20;
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Transport {
-    /// The default: a thread of zenoh writes to the sockets, and packs messages into batches when a link is busy.
+    /// The default: a thread of zenoh writes to the sockets, and packs messages into batches when a
+    /// link is busy.
     Batching,
-    /// The thread that publishes a message writes it to the socket. Messages must be smaller than 64 KiB.
+    /// The thread that publishes a message writes it to the socket. Messages must be smaller than
+    /// 64 KiB.
     LowLatency,
 }
 
@@ -64,7 +67,8 @@ fn open(url: &str, peers: &[String], transport: Transport) -> zenoh::Result<Sess
         "connect": { "endpoints": peers },
         "scouting": { "delay": 0, "multicast": { "enabled": false }, "gossip": { "enabled": false } },
         "transport": {
-            // Priorities (`qos`) are of no use with one topic, and the low-latency transport does not allow them.
+            // Priorities (`qos`) are of no use with one topic, and the low-latency transport does
+            // not allow them.
             "unicast": { "lowlatency": transport == Transport::LowLatency, "qos": { "enabled": false } },
             "link": {
                 "tx": { "queue": { "size": { "data": QUEUED_BATCHES } } },
@@ -91,10 +95,11 @@ fn describe(sample: &Sample) -> Received {
     Received { bytes: sample.payload().len(), ..Received::unnumbered(first) }
 }
 
-/// Waits until the session knows the subscribers of all servers, because zenoh sends nothing to unknown ones.
+/// Waits until the session knows the subscribers of all servers, because zenoh sends nothing to
+/// unknown ones.
 ///
-/// A publisher only tells whether it has any subscriber. So each server also subscribes to a marker of its own, after it
-/// has subscribed to the messages.
+/// A publisher only tells whether it has any subscriber. So each server also subscribes to a marker
+/// of its own, after it has subscribed to the messages.
 fn await_subscribers(session: &Session, layout: Layout) -> Result<()> {
     for at in 0..layout.servers {
         let marker = session.declare_publisher(marker_of(at)).wait().map_err(Error::from_boxed)?;
@@ -112,7 +117,8 @@ fn has_subscriber(publisher: &Publisher<'_>) -> Result<bool> {
     Ok(status.matching())
 }
 
-/// Publishers are reliable by default. This one also blocks when a queue is full, instead of dropping the message.
+/// Publishers are reliable by default. This one also blocks when a queue is full, instead of
+/// dropping the message.
 fn publish(session: &Session, message: Vec<u8>) -> Result<Outbox> {
     let publisher = session
         .declare_publisher(TOPIC)

@@ -22,7 +22,8 @@ use uuid::Uuid;
 
 use super::rows::{Kind, Workload};
 
-/// The first timeout of the clients in `clients/`. Here it includes the connection and both transfers.
+/// The first timeout of the clients in `clients/`. Here it includes the connection and both
+/// transfers.
 const PATIENCE: Duration = Duration::from_secs(6);
 
 #[derive(Clone)]
@@ -83,9 +84,11 @@ impl Clients {
         self.0.last_failure.lock().clone()
     }
 
-    /// Lets each connection send its next request as soon as it gets a response. Returns the served ones per second.
+    /// Lets each connection send its next request as soon as it gets a response. Returns the served
+    /// ones per second.
     ///
-    /// The time includes the requests that are in flight at its end, so a partial batch does not distort the rate.
+    /// The time includes the requests that are in flight at its end, so a partial batch does not
+    /// distort the rate.
     pub async fn closed_loop(&self, connections: usize, time: Duration) -> f64 {
         let started = Instant::now();
         let mut tasks = JoinSet::new();
@@ -105,7 +108,8 @@ impl Clients {
         f64::from(served) / started.elapsed().as_secs_f64()
     }
 
-    /// Starts requests at a fixed rate, however many are in flight. Counts those that end in `time`, after the warm-up.
+    /// Starts requests at a fixed rate, however many are in flight. Counts those that end in
+    /// `time`, after the warm-up.
     pub async fn open_loop(
         &self,
         per_second: f64,

@@ -31,7 +31,8 @@ pub enum Record {
         response: Added,
         ended: i64,
     },
-    /// The write must never take effect. A writer reports this and its responses in the order of its writes.
+    /// The write must never take effect. A writer reports this and its responses in the order of
+    /// its writes.
     Refused {
         add: Add,
     },
@@ -88,7 +89,8 @@ impl History {
         for (&add, &begun) in &unanswered {
             let previous = Add { number: add.number - 1, ..add };
             let after = unanswered.contains_key(&previous).then_some(previous);
-            // A write that never returns can take effect after all reads, which is the same as never.
+            // A write that never returns can take effect after all reads, which is the same as
+            // never.
             self.push(add.key, Step::Unanswered { add, after }, begun, i64::MAX);
         }
         // Porcupine's own partitioning would start a thread for each counter.

@@ -1,7 +1,8 @@
 //! The workload of `raft-replica`: all servers write and read while one or two of them fail.
 //!
-//! The history must be linearizable, and all servers must end with the same state. The workload also
-//! measures the gaps: for how long the healthy servers get no response after each kind of fault.
+//! The history must be linearizable, and all servers must end with the same state. The workload
+//! also measures the gaps: for how long the healthy servers get no response after each kind of
+//! fault.
 
 mod cluster;
 mod faults;
@@ -61,7 +62,8 @@ fn run_rounds(
     cluster.finish()
 }
 
-/// Chooses one or two faults, and their servers. The leader fails more often than all others together.
+/// Chooses one or two faults, and their servers. The leader fails more often than all others
+/// together.
 fn plan(
     mut servers: Vec<usize>,
     leader: usize,

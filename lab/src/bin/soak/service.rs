@@ -1,4 +1,5 @@
-//! The workload of `raft-service` and `raft-service-client`: clients write, read and watch while servers fail.
+//! The workload of `raft-service` and `raft-service-client`: clients write, read and watch while
+//! servers fail.
 //!
 //! Half of the clients go through proxies that drop responses. The history must be linearizable.
 

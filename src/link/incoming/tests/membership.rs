@@ -63,7 +63,8 @@ fn goodbye_that_is_read_after_the_peer_has_left_and_fallen_silent_causes_no_even
     assert_eq!(incoming.presence(), Presence::Gone);
 }
 
-/// The old connection delivers the frame late. The sending half would drop everything in its queues.
+/// The old connection delivers the frame late. The sending half would drop everything in its
+/// queues.
 #[test]
 fn final_frame_of_a_removal_is_ignored_once_the_peer_has_resumed() {
     let mut incoming = connected();

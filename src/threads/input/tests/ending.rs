@@ -25,8 +25,8 @@ fn a_shutdown_closes_the_inbox_before_further_envelopes_enter() {
     assert_eq!(bench.input.ended, ShutdownCause::Shutdown);
 }
 
-/// The thread waits until a peer that left knows that its goodbye arrived. It waits for one second at most, without
-/// pauses of the process.
+/// The thread waits until a peer that left knows that its goodbye arrived. It waits for one second
+/// at most, without pauses of the process.
 #[test]
 fn the_end_waits_briefly_for_parting_peers() {
     let parting = || {

@@ -7,13 +7,14 @@ use fastrand::Rng;
 
 use super::route::Route;
 
-/// The longest delay of a duplicated or reordered frame. It must be shorter than the peer timeout. Once a peer has been
-/// silent for the peer timeout, a server may accept frames even from an older process of that peer, so frames that were
-/// delayed for so long could make an older process take the place of the current one.
+/// The longest delay of a duplicated or reordered frame. It must be shorter than the peer timeout.
+/// Once a peer has been silent for the peer timeout, a server may accept frames even from an older
+/// process of that peer, so frames that were delayed for so long could make an older process take
+/// the place of the current one.
 const DETOUR: Duration = Duration::from_secs(3);
 
-/// The faults that are injected into the traffic from one server to another. Each share is a probability between 0.0
-/// and 1.0.
+/// The faults that are injected into the traffic from one server to another. Each share is a
+/// probability between 0.0 and 1.0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
     /// Until this time all frames are lost, and no attempt to connect is answered.
@@ -26,19 +27,20 @@ pub(crate) struct Faults {
     pub(crate) loss: f64,
     /// The share of frames that arrive twice.
     pub(crate) repeats: f64,
-    /// The share of frames that get a random delay of up to `DETOUR`, which lets later frames overtake them.
+    /// The share of frames that get a random delay of up to `DETOUR`, which lets later frames
+    /// overtake them.
     pub(crate) detours: f64,
     pub(crate) delay: Range<Duration>,
     /// The bandwidth in bytes per second. `None` if it is unlimited.
     pub(crate) rate: Option<u64>,
 }
 
-/// Simulates the network path from one server to another. Each line has its own random number generator, so traffic on
-/// other lines does not affect which frames this line loses or delays.
+/// Simulates the network path from one server to another. Each line has its own random number
+/// generator, so traffic on other lines does not affect which frames this line loses or delays.
 pub(crate) struct Line {
     pub(crate) faults: Faults,
-    /// The arrival time of the last frame that was sent in order, rather than on a detour. The next such frame cannot
-    /// arrive before this time.
+    /// The arrival time of the last frame that was sent in order, rather than on a detour. The next
+    /// such frame cannot arrive before this time.
     last_arrival: Duration,
     rng: Rng,
 }
@@ -46,8 +48,8 @@ pub(crate) struct Line {
 impl Line {
     pub(super) fn new(seed: u64, Route { from, to }: Route) -> Self {
         let route = u64::from(from.as_u32()) << 32 | u64::from(to.as_u32());
-        // The seeds of two routes may differ in only a few bits. `fork` scrambles the seed, so that the routes' random
-        // sequences are unrelated.
+        // The seeds of two routes may differ in only a few bits. `fork` scrambles the seed, so that
+        // the routes' random sequences are unrelated.
         let rng = Rng::with_seed(Rng::with_seed(seed).u64(..) ^ route).fork();
         Self { faults: Faults::default(), last_arrival: Duration::ZERO, rng }
     }
@@ -57,14 +59,15 @@ impl Line {
         self.forget_order();
     }
 
-    /// Allows the next frames to overtake those that are in flight. This is called when a connection is replaced,
-    /// because frames are ordered only within one connection.
+    /// Allows the next frames to overtake those that are in flight. This is called when a
+    /// connection is replaced, because frames are ordered only within one connection.
     pub(super) fn forget_order(&mut self) {
         self.last_arrival = Duration::ZERO;
     }
 
-    /// Decides what happens to a frame of this size that is sent at `now`, and returns the arrival times of its copies.
-    /// A lost frame has no arrival time, a normal frame has one, and a duplicated frame has two.
+    /// Decides what happens to a frame of this size that is sent at `now`, and returns the arrival
+    /// times of its copies. A lost frame has no arrival time, a normal frame has one, and a
+    /// duplicated frame has two.
     pub(super) fn transmit(&mut self, bytes: usize, now: Duration) -> [Option<Duration>; 2] {
         if now < self.faults.cut_until || self.happens(self.faults.loss) {
             return [None, None];

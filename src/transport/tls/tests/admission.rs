@@ -40,7 +40,8 @@ impl Bench {
         Some(id)
     }
 
-    /// Opens connections with these ids, and takes the time slices meanwhile. Returns the ids that were served.
+    /// Opens connections with these ids, and takes the time slices meanwhile. Returns the ids that
+    /// were served.
     fn flood(&mut self, ids: Range<usize>, address: AddressOf) -> Vec<usize> {
         let mut served = Vec::new();
         for id in ids {
@@ -53,8 +54,8 @@ impl Bench {
         served
     }
 
-    /// Connects the peer at a round trip of 200 ms, during a flood. Returns whether it is served at once, and still
-    /// holds its slot after the round trip.
+    /// Connects the peer at a round trip of 200 ms, during a flood. Returns whether it is served at
+    /// once, and still holds its slot after the round trip.
     fn admits_peer_during_flood(&mut self, address: AddressOf) -> bool {
         self.flood(100..2_000, address);
         self.arrive(PEER, PEER_ADDRESS);

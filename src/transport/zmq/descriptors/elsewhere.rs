@@ -1,5 +1,6 @@
-//! A stub of the `descriptors` module for systems other than Linux. On Linux, that module rejects new connections while
-//! the process is out of file descriptors. Other systems lack the necessary system calls.
+//! A stub of the `descriptors` module for systems other than Linux. On Linux, that module rejects
+//! new connections while the process is out of file descriptors. Other systems lack the necessary
+//! system calls.
 
 use std::io;
 use std::time::Duration;

@@ -101,7 +101,8 @@ fn finish(process: &mut Process) -> History {
 fn run_server(pid: Pid) -> History {
     let is_stopping = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&is_stopping)).unwrap();
-    // With these limits, a stop usually meets a half-entered batch, and the windows overflow during a restart.
+    // With these limits, a stop usually meets a half-entered batch, and the windows overflow during
+    // a restart.
     let config = Config::load("config.json").unwrap();
     let builder = builder(&config, pid).inbox_capacity(16).outbox_capacity(256).window(16 << 10);
     let (Mailbox { outbox, inbox, .. }, server) = builder.start().unwrap();

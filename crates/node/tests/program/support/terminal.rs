@@ -10,7 +10,8 @@ use pty_process::blocking::{self, Pty};
 
 use super::NODE;
 
-/// A program whose stdin is a terminal, and the keyboard of that terminal. Stdout and stderr are pipes.
+/// A program whose stdin is a terminal, and the keyboard of that terminal. Stdout and stderr are
+/// pipes.
 pub(crate) struct Terminal {
     keyboard: Pty,
     pub(crate) node: Process,

@@ -1,10 +1,10 @@
-//! Decides whether the cluster would keep working without certain servers: would a quorum still be connected, and would
-//! it accept the commands that the cluster accepts now? `can_stop`, the failure tolerance and the removal of a member
-//! all depend on this answer.
+//! Decides whether the cluster would keep working without certain servers: would a quorum still be
+//! connected, and would it accept the commands that the cluster accepts now? `can_stop`, the
+//! failure tolerance and the removal of a member all depend on this answer.
 //!
-//! Counting healthy voters is not enough. For example, if the link between servers 2 and 3 is broken, server 1 relays
-//! their packets, so stopping server 1 stops the cluster. And if the disk of server 3 is almost full, commands fail as
-//! soon as server 1 or 2 stops.
+//! Counting healthy voters is not enough. For example, if the link between servers 2 and 3 is
+//! broken, server 1 relays their packets, so stopping server 1 stops the cluster. And if the disk
+//! of server 3 is almost full, commands fail as soon as server 1 or 2 stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,44 +12,49 @@ use raft_cluster::Pid;
 
 use crate::id::MemberId;
 
-/// Limits the work of [`Availability::failure_tolerance`], which tries every way in which one member can fail, then
-/// every way in which two can fail, and so on. The search stops when a round has more combinations than this limit. The
-/// limit is enough for a cluster of nine, where there are 126 ways to choose four failed members.
+/// Limits the work of [`Availability::failure_tolerance`], which tries every way in which one
+/// member can fail, then every way in which two can fail, and so on. The search stops when a round
+/// has more combinations than this limit. The limit is enough for a cluster of nine, where there
+/// are 126 ways to choose four failed members.
 const MAX_COMBINATIONS: usize = 128;
 
 pub(in crate::engine) type Voters = BTreeMap<Pid, MemberId>;
 
-/// Describes which links in a cluster are broken, and which members are low on space. Either can reduce the number of
-/// failures that the cluster survives, even if every server is healthy. The default value describes a cluster in which
-/// all links work and all members have enough space.
+/// Describes which links in a cluster are broken, and which members are low on space. Either can
+/// reduce the number of failures that the cluster survives, even if every server is healthy. The
+/// default value describes a cluster in which all links work and all members have enough space.
 #[derive(Clone, Debug, Default)]
 pub(in crate::engine) struct Availability {
-    /// The broken links. A pair `(a, b)` means that member `a` has reported that it is not directly connected to member
-    /// `b`.
+    /// The broken links. A pair `(a, b)` means that member `a` has reported that it is not directly
+    /// connected to member `b`.
     pub broken_links: BTreeSet<(MemberId, MemberId)>,
-    /// The members whose `FreeSpace` level is worse than the level that a quorum of the voters reaches. The comparison
-    /// is relative so that a cluster-wide shortage does not block a rolling restart: if all servers are equally low on
-    /// space, this set is empty.
+    /// The members whose `FreeSpace` level is worse than the level that a quorum of the voters
+    /// reaches. The comparison is relative so that a cluster-wide shortage does not block a rolling
+    /// restart: if all servers are equally low on space, this set is empty.
     pub low_on_space: BTreeSet<MemberId>,
 }
 
-/// The reason why a cluster would stop working, or would begin to refuse commands, if it lost certain servers.
+/// The reason why a cluster would stop working, or would begin to refuse commands, if it lost
+/// certain servers.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Obstacle {
     /// Fewer than a quorum of the voters would work.
     Unhealthy,
     /// Enough voters would work, but they could not reach each other.
     Disconnected,
-    /// Every possible quorum would include one of these voters, which are low on space, so commands would be refused.
+    /// Every possible quorum would include one of these voters, which are low on space, so commands
+    /// would be refused.
     LowOnSpace(Vec<Pid>),
 }
 
 impl Availability {
-    /// Checks that a cluster with these voters would work if only the `present` members were running.
+    /// Checks that a cluster with these voters would work if only the `present` members were
+    /// running.
     ///
-    /// `voters` determines the size of the quorum. To test stopping a voter, leave it out of `present` only. To test
-    /// removing a voter, leave it out of `voters` as well. `works` says whether a present voter counts towards the
-    /// quorum. Any present member can relay packets, even a learner or a member for which `works` is false.
+    /// `voters` determines the size of the quorum. To test stopping a voter, leave it out of
+    /// `present` only. To test removing a voter, leave it out of `voters` as well. `works` says
+    /// whether a present voter counts towards the quorum. Any present member can relay packets,
+    /// even a learner or a member for which `works` is false.
     pub(in crate::engine) fn check(
         &self,
         voters: &Voters,
@@ -71,10 +76,11 @@ impl Availability {
         Ok(())
     }
 
-    /// Returns the greatest number of present members that can fail, in any combination, without stopping the cluster.
-    /// Returns `None` if the cluster has no working quorum even now.
+    /// Returns the greatest number of present members that can fail, in any combination, without
+    /// stopping the cluster. Returns `None` if the cluster has no working quorum even now.
     ///
-    /// In a large cluster with broken links, the result can be too low, because the search is bounded.
+    /// In a large cluster with broken links, the result can be too low, because the search is
+    /// bounded.
     pub(in crate::engine) fn failure_tolerance(
         &self,
         voters: &Voters,
@@ -110,8 +116,8 @@ impl Availability {
         !self.low_on_space.contains(&id)
     }
 
-    /// Splits `members` into connected components. The members of one component reach each other, either directly or
-    /// through other members of that component.
+    /// Splits `members` into connected components. The members of one component reach each other,
+    /// either directly or through other members of that component.
     fn connected_groups(&self, members: &BTreeSet<MemberId>) -> Vec<BTreeSet<MemberId>> {
         let mut groups: Vec<BTreeSet<MemberId>> = Vec::new();
         for &member in members {
@@ -131,8 +137,9 @@ impl Availability {
     }
 }
 
-/// Returns by how much the number of voters that satisfy `condition` exceeds a quorum. For example, if four of five
-/// voters satisfy it, the quorum is three and the result is 1. Returns `None` if fewer than a quorum satisfy it.
+/// Returns by how much the number of voters that satisfy `condition` exceeds a quorum. For example,
+/// if four of five voters satisfy it, the quorum is three and the result is 1. Returns `None` if
+/// fewer than a quorum satisfy it.
 pub(in crate::engine) fn surplus(
     voters: &Voters,
     condition: impl Fn(MemberId) -> bool,

@@ -1,10 +1,10 @@
-//! Emits an event whenever a condition appears in the server's status or disappears from it, and remembers incidents
-//! for a while.
+//! Emits an event whenever a condition appears in the server's status or disappears from it, and
+//! remembers incidents for a while.
 //!
-//! Most conditions are derived from the current state of some part of the engine, and [`status`](crate::engine::status)
-//! collects them on demand. An *incident* is a one-off failure, such as a failed file read, which leaves no such state
-//! behind. This module therefore stores each incident for long enough that an operator or an alert can see it in the
-//! status.
+//! Most conditions are derived from the current state of some part of the engine, and
+//! [`status`](crate::engine::status) collects them on demand. An *incident* is a one-off failure,
+//! such as a failed file read, which leaves no such state behind. This module therefore stores each
+//! incident for long enough that an operator or an alert can see it in the status.
 
 use std::time::Duration;
 
@@ -15,27 +15,29 @@ use crate::event::Event;
 use crate::id::MemberId;
 use crate::status::{Condition, ConditionKind, Severity};
 
-/// How long an incident (a one-off failure, such as a failed file read) stays in the status after its last occurrence,
-/// if its severity is `Notice` or `Warning`.
+/// How long an incident (a one-off failure, such as a failed file read) stays in the status after
+/// its last occurrence, if its severity is `Notice` or `Warning`.
 const WARNING_LIFETIME: Duration = Duration::from_secs(300);
 
-/// How long an incident (a one-off failure) with the severity `Problem` stays in the status. The time is short because
-/// a server fails its readiness check while it reports a problem. A single faulty member can make all other servers
-/// report a safety violation, and that must not keep all of them unready for minutes.
+/// How long an incident (a one-off failure) with the severity `Problem` stays in the status. The
+/// time is short because a server fails its readiness check while it reports a problem. A single
+/// faulty member can make all other servers report a safety violation, and that must not keep all
+/// of them unready for minutes.
 const PROBLEM_LIFETIME: Duration = Duration::from_secs(10);
 
-/// How often the engine checks which conditions have appeared or disappeared, in order to emit events for them. A
-/// condition that comes and goes between two checks causes no event.
+/// How often the engine checks which conditions have appeared or disappeared, in order to emit
+/// events for them. A condition that comes and goes between two checks causes no event.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(in crate::engine) struct Conditions {
     /// The recent incidents, at most one for each combination of kind and severity.
     incidents: Vec<Incident>,
-    /// The conditions reported by the runtime, that is, by the threads that run the engine and do its I/O. The engine
-    /// cannot observe these conditions itself.
+    /// The conditions reported by the runtime, that is, by the threads that run the engine and do
+    /// its I/O. The engine cannot observe these conditions itself.
     external: Vec<Condition>,
-    /// The conditions for which a `ConditionRaised` event has been emitted, but no `ConditionCleared` event yet.
+    /// The conditions for which a `ConditionRaised` event has been emitted, but no
+    /// `ConditionCleared` event yet.
     reported: Vec<Condition>,
     next_comparison: Timer,
 }
@@ -52,14 +54,15 @@ impl Conditions {
             incidents: Vec::new(),
             external: Vec::new(),
             reported: Vec::new(),
-            // Delay the first check for new conditions. Every server starts without a leader, and usually finds one
-            // within moments, so an immediate check would log a needless "no leader" problem at each start.
+            // Delay the first check for new conditions. Every server starts without a leader, and
+            // usually finds one within moments, so an immediate check would log a needless "no
+            // leader" problem at each start.
             next_comparison: Timer::after(INTERVAL),
         }
     }
 
-    /// Returns the conditions that are stored here and not derived from the engine's state: the recent incidents, and
-    /// the conditions that the runtime has reported.
+    /// Returns the conditions that are stored here and not derived from the engine's state: the
+    /// recent incidents, and the conditions that the runtime has reported.
     pub(in crate::engine) fn remembered(&self) -> impl Iterator<Item = &Condition> {
         self.incidents.iter().map(|incident| &incident.condition).chain(&self.external)
     }
@@ -72,9 +75,9 @@ impl Conditions {
         self.incidents.retain(|incident| !incident.lifetime.has_expired());
     }
 
-    /// Adds an incident (a one-off failure) to the status for a limited time. If an incident of the same kind and
-    /// severity is already listed, the listed one stays for longer and the new one is dropped. A repeating failure
-    /// therefore cannot flood the application's log with events.
+    /// Adds an incident (a one-off failure) to the status for a limited time. If an incident of the
+    /// same kind and severity is already listed, the listed one stays for longer and the new one is
+    /// dropped. A repeating failure therefore cannot flood the application's log with events.
     pub(in crate::engine) fn handle_incident(&mut self, condition: Condition) {
         let lifetime = Timer::after(match condition.severity {
             Severity::Notice | Severity::Warning => WARNING_LIFETIME,
@@ -87,14 +90,15 @@ impl Conditions {
             Some(known) => known.lifetime = lifetime,
             None => {
                 self.incidents.push(Incident { condition, lifetime });
-                // Make the next check for new conditions due at once, so that the incident is logged even if the
-                // process exits soon afterwards.
+                // Make the next check for new conditions due at once, so that the incident is
+                // logged even if the process exits soon afterwards.
                 self.next_comparison = Timer::default();
             }
         }
     }
 
-    /// Replaces all conditions of one kind that the runtime has reported. An empty list clears them.
+    /// Replaces all conditions of one kind that the runtime has reported. An empty list clears
+    /// them.
     pub(in crate::engine) fn handle_external(
         &mut self,
         kind: ConditionKind,
@@ -127,8 +131,9 @@ impl Conditions {
     }
 }
 
-/// Returns the status condition that reports a violation of Raft's safety. A server that detects a violation keeps
-/// running. If it stopped, a single faulty member could shut down all other servers by sending them bad packets.
+/// Returns the status condition that reports a violation of Raft's safety. A server that detects a
+/// violation keeps running. If it stopped, a single faulty member could shut down all other servers
+/// by sending them bad packets.
 pub(in crate::engine) fn condition_of_violation(
     violation: Violation,
     router: &Router,

@@ -1,5 +1,5 @@
-//! Tracks why this server cannot talk to certain peers, for example because a connection is refused or a key is
-//! rejected. The status reports each fault as a warning for as long as it lasts.
+//! Tracks why this server cannot talk to certain peers, for example because a connection is refused
+//! or a key is rejected. The status reports each fault as a warning for as long as it lasts.
 
 mod fault;
 
@@ -16,16 +16,17 @@ use crate::id::{ClusterId, MemberId};
 use crate::machine::{Sessions, TooOld};
 use crate::membership::Membership;
 
-/// The minimum time for which the status shows that this server has rejected a connection. A rejected peer tries again
-/// after about a second, regardless of the election timeout. The warning must last longer than that second, or it would
-/// disappear and reappear with every attempt.
+/// The minimum time for which the status shows that this server has rejected a connection. A
+/// rejected peer tries again after about a second, regardless of the election timeout. The warning
+/// must last longer than that second, or it would disappear and reappear with every attempt.
 const MIN_REJECTION_LIFETIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Faults {
     now: Duration,
     peers: BTreeMap<Pid, Peer>,
-    /// Each reason for which a connection was recently rejected, with the time at which the transport last reported it.
+    /// Each reason for which a connection was recently rejected, with the time at which the
+    /// transport last reported it.
     rejections: BTreeMap<ConnectivityFault, Duration>,
     rejection_lifetime: Duration,
 }
@@ -35,7 +36,8 @@ struct Peer {
     link: Link,
     /// Why the last connection attempt failed. Cleared when the link comes up.
     connection: Option<PeerFault>,
-    /// The fault that the peer's last packet revealed, such as a foreign cluster id. Cleared when the link goes down.
+    /// The fault that the peer's last packet revealed, such as a foreign cluster id. Cleared when
+    /// the link goes down.
     packet: Option<PeerFault>,
     /// The sender of the last packet.
     member: Option<MemberId>,
@@ -77,9 +79,9 @@ impl Faults {
             }
             TransportFault::ConnectionFailed(pid, fault) => {
                 let peer = self.peers.entry(pid).or_default();
-                // Ignore the failed connection attempt if the link is up, or if the peer has announced its shutdown. In
-                // both cases the attempt may have failed earlier and been reported late, so recording it could replace
-                // newer information.
+                // Ignore the failed connection attempt if the link is up, or if the peer has
+                // announced its shutdown. In both cases the attempt may have failed earlier and
+                // been reported late, so recording it could replace newer information.
                 let is_stale = peer.link == Link::Up || peer.connection == Some(PeerFault::Left);
                 if !is_stale {
                     peer.connection = Some(fault);
@@ -88,7 +90,8 @@ impl Faults {
         }
     }
 
-    /// Records a fault if the protocol versions that a peer's packet announces do not overlap with this server's.
+    /// Records a fault if the protocol versions that a peer's packet announces do not overlap with
+    /// this server's.
     pub(in crate::engine) fn handle_versions(&mut self, pid: Pid, peer: Versions) {
         let own = Versions::OWN;
         if own.overlaps(peer) {
@@ -103,8 +106,9 @@ impl Faults {
         self.peers.entry(pid).or_default().packet = Some(fault);
     }
 
-    /// Records that a packet has arrived from a peer, and whether the packet reveals a fault of that peer, such as
-    /// belonging to another cluster. `cluster` is the cluster that this server belongs to.
+    /// Records that a packet has arrived from a peer, and whether the packet reveals a fault of
+    /// that peer, such as belonging to another cluster. `cluster` is the cluster that this server
+    /// belongs to.
     pub(in crate::engine) fn handle_packet(
         &mut self,
         packet: &Packet,
@@ -124,13 +128,14 @@ impl Faults {
         peers.filter_map(|(pid, peer)| Some((*pid, self.now - peer.last_contact?))).collect()
     }
 
-    /// Returns the current faults. Faults of servers that were removed from the cluster are omitted, even if the
-    /// configuration file still lists those servers.
+    /// Returns the current faults. Faults of servers that were removed from the cluster are
+    /// omitted, even if the configuration file still lists those servers.
     pub(in crate::engine) fn current(&self, membership: &Membership) -> Vec<ConnectivityFault> {
         let of_peers = self.of_peers(membership);
-        // A listed peer might be using a key that this server does not know in two cases. Either the handshake with the
-        // peer fails, or the peer has announced its shutdown and may since have restarted with a new key. The second
-        // case causes no failed handshake, because the transport stops connecting to a peer that has left.
+        // A listed peer might be using a key that this server does not know in two cases. Either
+        // the handshake with the peer fails, or the peer has announced its shutdown and may since
+        // have restarted with a new key. The second case causes no failed handshake, because the
+        // transport stops connecting to a peer that has left.
         let may_have_other_keys = |fault: &ConnectivityFault| {
             matches!(fault, ConnectivityFault::Peer(_, PeerFault::Handshake | PeerFault::Left))
         };
@@ -140,8 +145,9 @@ impl Faults {
                 ConnectivityFault::Peer(pid, PeerFault::NotListed) => {
                     membership.address(pid).is_none()
                 }
-                // Any stranger who connects to this server, such as a port scanner, can cause these rejections. Report
-                // them only if one of the listed peers might be the one that uses the wrong key.
+                // Any stranger who connects to this server, such as a port scanner, can cause these
+                // rejections. Report them only if one of the listed peers might be the one that
+                // uses the wrong key.
                 ConnectivityFault::UnlistedKey | ConnectivityFault::MissingKey => {
                     of_peers.iter().any(may_have_other_keys)
                 }
@@ -171,12 +177,13 @@ impl Faults {
 }
 
 impl Peer {
-    /// Returns the fault to report for this peer. If there are several, the most specific one is chosen. `member` is
-    /// the member id that the log lists for this peer's pid.
+    /// Returns the fault to report for this peer. If there are several, the most specific one is
+    /// chosen. `member` is the member id that the log lists for this peer's pid.
     fn fault(&self, member: Option<MemberId>) -> Option<PeerFault> {
-        // A peer that has lost its data comes back with a new member id. Once the membership lists that id, the peer
-        // has rejoined and the `LostData` fault is outdated. The peer's next packet would clear the fault, but two
-        // followers rarely exchange packets, so check for this case here.
+        // A peer that has lost its data comes back with a new member id. Once the membership lists
+        // that id, the peer has rejoined and the `LostData` fault is outdated. The peer's next
+        // packet would clear the fault, but two followers rarely exchange packets, so check for
+        // this case here.
         let has_rejoined = self.packet == Some(PeerFault::LostData) && member == self.member;
         if self.packet.is_some() && !has_rejoined {
             return self.packet;
@@ -188,7 +195,8 @@ impl Peer {
     }
 }
 
-/// Returns why the sender of a packet cannot take part in this cluster, or `None` if the packet shows no such fault.
+/// Returns why the sender of a packet cannot take part in this cluster, or `None` if the packet
+/// shows no such fault.
 fn fault_of_sender(
     packet: &Packet,
     cluster: Option<ClusterId>,

@@ -1,7 +1,8 @@
 //! Answers the questions that concern the whole cluster: `cluster_status`, `ready` and `can_stop`.
 //!
-//! Each question begins an *inquiry*, which asks all members for their state. An inquiry uses only the responses to its
-//! own requests, so its answer never depends on information from before the question was asked.
+//! Each question begins an *inquiry*, which asks all members for their state. An inquiry uses only
+//! the responses to its own requests, so its answer never depends on information from before the
+//! question was asked.
 
 mod evidence;
 
@@ -21,7 +22,8 @@ use crate::machine::Sessions;
 use crate::membership::Servers;
 use crate::status::{Capability, CheckError, ClusterStatus, Status};
 
-/// The longest time that an inquiry waits for members to respond or to catch up, in election timeouts.
+/// The longest time that an inquiry waits for members to respond or to catch up, in election
+/// timeouts.
 const MAX_WAIT: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,11 +38,12 @@ pub(in crate::engine) struct Inquiries {
     settings: Settings,
     last_id: InquiryId,
     open: BTreeMap<InquiryId, Inquiry>,
-    /// Whether a response has arrived since the inquiries were last evaluated. Requests are repeated periodically, and
-    /// this server responds to its own requests, so the flag is set regularly even if all other members are silent.
+    /// Whether a response has arrived since the inquiries were last evaluated. Requests are
+    /// repeated periodically, and this server responds to its own requests, so the flag is set
+    /// regularly even if all other members are silent.
     has_news: bool,
-    /// The members from which a link test (a large test packet) has arrived recently. A member is removed from the map
-    /// when its timer expires.
+    /// The members from which a link test (a large test packet) has arrived recently. A member is
+    /// removed from the map when its timer expires.
     link_tests: BTreeMap<MemberId, Timer>,
 }
 
@@ -54,9 +57,9 @@ struct Inquiry {
 }
 
 impl Inquiries {
-    /// Creates an instance with no open inquiries. The inquiry ids start at `nonce`, which must be random. After a
-    /// restart, a late response to an inquiry of the previous process then cannot be mistaken for a response to a new
-    /// inquiry.
+    /// Creates an instance with no open inquiries. The inquiry ids start at `nonce`, which must be
+    /// random. After a restart, a late response to an inquiry of the previous process then cannot
+    /// be mistaken for a response to a new inquiry.
     pub(in crate::engine) fn new(settings: Settings, nonce: u64) -> Self {
         let last_id = InquiryId(nonce);
         Self {
@@ -92,8 +95,8 @@ impl Inquiries {
         });
     }
 
-    /// Records that a link test (a large test packet) has arrived directly from a member, and not through a relay.
-    /// This shows that the link from that member can carry large packets.
+    /// Records that a link test (a large test packet) has arrived directly from a member, and not
+    /// through a relay. This shows that the link from that member can carry large packets.
     pub(in crate::engine) fn handle_link_test(&mut self, from: MemberId) {
         self.link_tests.insert(from, Timer::after(self.settings.peer_timeout()));
     }
@@ -109,8 +112,8 @@ impl Inquiries {
         }
     }
 
-    /// Returns the status requests that are due. The caller sends each of them to all members, including this server
-    /// itself.
+    /// Returns the status requests that are due. The caller sends each of them to all members,
+    /// including this server itself.
     pub(in crate::engine) fn poll_requests(&mut self) -> Vec<StatusRequest> {
         let mut requests = Vec::new();
         for (&id, inquiry) in &mut self.open {
@@ -127,13 +130,15 @@ impl Inquiries {
     }
 
     /// Returns whether any inquiry could be complete. The engine checks this before it calls
-    /// [`poll_answers`](Self::poll_answers), whose arguments are too expensive to build in every turn.
+    /// [`poll_answers`](Self::poll_answers), whose arguments are too expensive to build in every
+    /// turn.
     pub(in crate::engine) fn may_have_answers(&self) -> bool {
         self.has_news || self.open.values().any(|inquiry| inquiry.age >= inquiry.timeout)
     }
 
-    /// Ends the inquiries that are finished, and returns their ids and results. An inquiry is finished when its answer
-    /// is yes, when it has timed out, or when it expects no further responses.
+    /// Ends the inquiries that are finished, and returns their ids and results. An inquiry is
+    /// finished when its answer is yes, when it has timed out, or when it expects no further
+    /// responses.
     pub(in crate::engine) fn poll_answers(
         &mut self,
         local: &Status,
@@ -151,16 +156,17 @@ impl Inquiries {
             let has_timed_out = *age >= *timeout;
             let verdict = match question {
                 Question::Status => Ok(()),
-                // Once the inquiry has timed out, require only that this server has written the leader's recent entry,
-                // even if it has not applied the entry yet. This does not hide a slow server: a server that lags behind
-                // the others reports a problem, and `ready` fails for that reason. So the relaxed check passes only if
-                // the other servers have a similar backlog.
+                // Once the inquiry has timed out, require only that this server has written the
+                // leader's recent entry, even if it has not applied the entry yet. This does not
+                // hide a slow server: a server that lags behind the others reports a problem, and
+                // `ready` fails for that reason. So the relaxed check passes only if the other
+                // servers have a similar backlog.
                 Question::Ready if has_timed_out => evidence.ready(Capability::Write, local, raft),
                 Question::Ready => evidence.ready(Capability::Serve, local, raft),
                 Question::CanStop => evidence.can_stop(local, raft.id(), availability),
             };
-            // During the first election timeout of an inquiry, wait even for members that seem unreachable, because
-            // their responses may still arrive through a relay.
+            // During the first election timeout of an inquiry, wait even for members that seem
+            // unreachable, because their responses may still arrive through a relay.
             let is_young = *age < self.settings.election_timeouts(1);
             let may_respond = |pid| router.reaches(pid) || is_young;
             let is_yes = *question != Question::Status && verdict.is_ok();
@@ -185,8 +191,9 @@ impl Inquiries {
 }
 
 impl Inquiry {
-    /// Returns what kind of entry to request from the leader as the inquiry's *baseline*. The baseline is the entry
-    /// that a member must have applied to count as healthy. Returns `None` if the leader has already named one.
+    /// Returns what kind of entry to request from the leader as the inquiry's *baseline*. The
+    /// baseline is the entry that a member must have applied to count as healthy. Returns `None` if
+    /// the leader has already named one.
     fn goal(&self) -> Option<Goal> {
         if self.evidence.has_baseline() {
             return None;

@@ -1,13 +1,14 @@
 //! Judges the health of this server.
 //!
-//! A server is healthy unless it reports a *problem*, the most severe kind of condition. The same rules apply to
-//! leaders, followers and learners. A server's problems determine whether it is fit to lead, whether the cluster status
-//! shows it as healthy, and whether it passes its readiness check.
+//! A server is healthy unless it reports a *problem*, the most severe kind of condition. The same
+//! rules apply to leaders, followers and learners. A server's problems determine whether it is fit
+//! to lead, whether the cluster status shows it as healthy, and whether it passes its readiness
+//! check.
 //!
-//! All servers apply the same commands, so a slow command delays all of them. If every backlog counted as a problem,
-//! all servers would become unhealthy at once. A state machine therefore counts as lagging only if it is behind the
-//! state machine of a healthy, reachable voter. The voter that is furthest ahead stays healthy as long as it makes
-//! progress.
+//! All servers apply the same commands, so a slow command delays all of them. If every backlog
+//! counted as a problem, all servers would become unhealthy at once. A state machine therefore
+//! counts as lagging only if it is behind the state machine of a healthy, reachable voter. The
+//! voter that is furthest ahead stays healthy as long as it makes progress.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,16 +27,17 @@ use crate::id::{Index, MemberId};
 use crate::membership::Membership;
 use crate::status::{Condition, ConditionKind, list};
 
-/// A server reports a problem if it applies entries this many election timeouts later than the fastest voter does.
+/// A server reports a problem if it applies entries this many election timeouts later than the
+/// fastest voter does.
 const MAX_LAG: u32 = 10;
 
-/// How long the state machine may spend on one command before this server reports a problem, in election timeouts. This
-/// limit detects a command that hangs on all servers. Comparing the servers with each other cannot detect such a
-/// command, because they are all stuck at the same entry.
+/// How long the state machine may spend on one command before this server reports a problem, in
+/// election timeouts. This limit detects a command that hangs on all servers. Comparing the servers
+/// with each other cannot detect such a command, because they are all stuck at the same entry.
 const MAX_COMMAND: u32 = 30;
 
-/// How long it may take to read a piece of a file for a follower before this server reports a stalled disk, in election
-/// timeouts.
+/// How long it may take to read a piece of a file for a follower before this server reports a
+/// stalled disk, in election timeouts.
 const MAX_READ: u32 = 120;
 
 #[derive(Debug, Default)]
@@ -47,16 +49,18 @@ pub(in crate::engine) struct Problems {
     read: Stall,
     /// The error of the last write to the log, or `None` if that write succeeded.
     write_error: Option<String>,
-    /// Whether this follower's log is so full that it has had to drop entries which the leader sent. The flag is
-    /// cleared when the log has space again.
+    /// Whether this follower's log is so full that it has had to drop entries which the leader
+    /// sent. The flag is cleared when the log has space again.
     lacks_entries: bool,
 }
 
-/// Measures how long one stage of processing has been stuck, meaning that it has work to do but makes no progress.
-/// There is one instance each for committing entries, applying entries and reading files.
+/// Measures how long one stage of processing has been stuck, meaning that it has work to do but
+/// makes no progress. There is one instance each for committing entries, applying entries and
+/// reading files.
 #[derive(Debug, Default)]
 struct Stall {
-    /// The position, such as a log index, at which the stage is waiting, or `None` if it has no work.
+    /// The position, such as a log index, at which the stage is waiting, or `None` if it has no
+    /// work.
     at: Option<u64>,
     time: Duration,
 }
@@ -77,27 +81,30 @@ impl Stall {
 struct Lag {
     /// The last entry that each other member is known to have applied.
     applied: BTreeMap<MemberId, Index>,
-    /// The index that this server is trying to catch up with. A measurement begins by setting `goal` to the highest
-    /// index that another voter has applied, and ends when this server has applied that index too. `current` is the
-    /// time since the measurement began.
+    /// The index that this server is trying to catch up with. A measurement begins by setting
+    /// `goal` to the highest index that another voter has applied, and ends when this server has
+    /// applied that index too. `current` is the time since the measurement began.
     goal: Index,
     current: Duration,
-    /// How long the previous measurement took. This keeps the reported lag from dropping to zero whenever a new
-    /// measurement begins. It is zero if this server was no longer behind when the previous measurement ended.
+    /// How long the previous measurement took. This keeps the reported lag from dropping to zero
+    /// whenever a new measurement begins. It is zero if this server was no longer behind when the
+    /// previous measurement ended.
     previous: Duration,
 }
 
 impl Lag {
     fn tick(&mut self, elapsed: Duration, progress: Index, commit: Index) {
         let furthest = self.applied.values().copied().max().unwrap_or(Index::ZERO);
-        // The goal is an index that another voter has applied, and that this server is trying to catch up with. If that
-        // voter has failed since, lower the goal to the highest index that a remaining voter has applied.
+        // The goal is an index that another voter has applied, and that this server is trying to
+        // catch up with. If that voter has failed since, lower the goal to the highest index that a
+        // remaining voter has applied.
         self.goal = self.goal.min(furthest);
         self.current += elapsed;
         if progress >= self.goal {
-            // This server has caught up with the goal, so begin the next measurement. The new goal must not exceed this
-            // server's commit index, because the state machine is not allowed to apply later entries yet. Waiting for
-            // them to be committed would wrongly count as a slow state machine.
+            // This server has caught up with the goal, so begin the next measurement. The new goal
+            // must not exceed this server's commit index, because the state machine is not allowed
+            // to apply later entries yet. Waiting for them to be committed would wrongly count as a
+            // slow state machine.
             self.goal = furthest.min(commit);
             self.previous = if progress < self.goal { self.current } else { Duration::ZERO };
             self.current = Duration::ZERO;
@@ -114,8 +121,8 @@ impl Problems {
         Self { settings, ..Self::default() }
     }
 
-    /// Advances the stall and lag measurements. `pending` is the number of this process's commands that are not
-    /// committed yet.
+    /// Advances the stall and lag measurements. `pending` is the number of this process's commands
+    /// that are not committed yet.
     pub(in crate::engine) fn tick(
         &mut self,
         elapsed: Duration,
@@ -142,12 +149,12 @@ impl Problems {
         self.lag.applied.insert(member, index);
     }
 
-    /// Forgets the applied indexes of learners and of unreachable members, so that this server measures its lag only
-    /// against reachable voters.
+    /// Forgets the applied indexes of learners and of unreachable members, so that this server
+    /// measures its lag only against reachable voters.
     ///
-    /// Otherwise a member that was ahead and then failed would make all remaining servers look slow. A learner could
-    /// also make them look slow: if the learner serves no clients, it stays ahead while long queries keep all voters
-    /// busy.
+    /// Otherwise a member that was ahead and then failed would make all remaining servers look
+    /// slow. A learner could also make them look slow: if the learner serves no clients, it stays
+    /// ahead while long queries keep all voters busy.
     pub(in crate::engine) fn keep_pace_setters(&mut self, raft: &Raft, router: &Router) {
         let membership = raft.log().membership();
         self.lag.applied.retain(|&id, _| membership.is_voter(id) && router.reaches_member(id));
@@ -214,9 +221,9 @@ impl Problems {
         None
     }
 
-    /// Returns a condition if the cluster cannot process this server's commands. There are three cases: this server
-    /// knows no leader, the cluster was restored from a backup and too few voters have joined it, or commits have
-    /// stalled.
+    /// Returns a condition if the cluster cannot process this server's commands. There are three
+    /// cases: this server knows no leader, the cluster was restored from a backup and too few
+    /// voters have joined it, or commits have stalled.
     pub(in crate::engine) fn cluster_condition(
         &self,
         raft: &Raft,
@@ -240,9 +247,10 @@ impl Problems {
         if !self.is_stalled(self.commit.time) {
             return None;
         }
-        // If commits have stalled because commands wait for a snapshot to shrink the log, report only a warning. Heavy
-        // load fills the logs of all servers at the same time, so a problem would make all of them fail their readiness
-        // checks at once. If the wait goes on for long, `Space` reports the full log separately.
+        // If commits have stalled because commands wait for a snapshot to shrink the log, report
+        // only a warning. Heavy load fills the logs of all servers at the same time, so a problem
+        // would make all of them fail their readiness checks at once. If the wait goes on for long,
+        // `Space` reports the full log separately.
         if space.awaits_snapshot() && !space.is_low_on_space() {
             let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
                            is too slow";
@@ -306,14 +314,15 @@ fn without_leader(
     without_quorum(unreachable, faults)
 }
 
-/// Returns the problem to report when there is no leader because this server cannot reach a quorum. `voters` are the
-/// unreachable voters.
+/// Returns the problem to report when there is no leader because this server cannot reach a quorum.
+/// `voters` are the unreachable voters.
 fn without_quorum(voters: Vec<Pid>, faults: &[ConnectivityFault]) -> Condition {
     let fails_handshake =
         |pid: &Pid| faults.contains(&ConnectivityFault::Peer(*pid, PeerFault::Handshake));
     let rejected: Vec<Pid> = voters.iter().copied().filter(fails_handshake).collect();
-    // A handshake can fail because this server rejects the peer's key, or because the peer rejects this server's key.
-    // Blame the peer's key only if this server has recently rejected a key that it does not know.
+    // A handshake can fail because this server rejects the peer's key, or because the peer rejects
+    // this server's key. Blame the peer's key only if this server has recently rejected a key that
+    // it does not know.
     if !rejected.is_empty() && faults.contains(&ConnectivityFault::UnlistedKey) {
         let message = format!(
             "no leader: this server does not know the keys of {}; if they have rotated their keys, restart this \

@@ -12,18 +12,19 @@ use crate::membership::{Address, Key, Membership, Servers};
 /// How many keys the transport accepts for one peer.
 const MAX_KEYS: usize = 2;
 
-/// How long this server tries one url of a peer before it switches to the other url, in election timeouts. A peer has
-/// two urls if the configuration file and the log disagree.
+/// How long this server tries one url of a peer before it switches to the other url, in election
+/// timeouts. A peer has two urls if the configuration file and the log disagree.
 ///
-/// `SILENT_TIMEOUT` applies while nothing arrives from the peer. `ONE_WAY_TIMEOUT` applies while the peer's messages
-/// arrive, but this server's messages do not reach the peer. In that case this server has the wrong url, and the peer
-/// has the right one. `ONE_WAY_TIMEOUT` is shorter so that this server switches first, before the peer abandons its
-/// correct url.
+/// `SILENT_TIMEOUT` applies while nothing arrives from the peer. `ONE_WAY_TIMEOUT` applies while
+/// the peer's messages arrive, but this server's messages do not reach the peer. In that case this
+/// server has the wrong url, and the peer has the right one. `ONE_WAY_TIMEOUT` is shorter so that
+/// this server switches first, before the peer abandons its correct url.
 const ONE_WAY_TIMEOUT: u32 = 3;
 const SILENT_TIMEOUT: u32 = 8;
 
-/// The maximum number of times that `ONE_WAY_TIMEOUT` and `SILENT_TIMEOUT` are doubled after failed attempts. They grow
-/// because connecting to a distant peer can take longer than the initial timeouts allow.
+/// The maximum number of times that `ONE_WAY_TIMEOUT` and `SILENT_TIMEOUT` are doubled after failed
+/// attempts. They grow because connecting to a distant peer can take longer than the initial
+/// timeouts allow.
 const MAX_BACKOFF: u32 = 2;
 
 /// The state of the connections with a peer.
@@ -36,19 +37,20 @@ pub(crate) enum Link {
     Down,
 }
 
-/// Combines the addresses in the configuration file with those in the log, because either source can be out of date.
+/// Combines the addresses in the configuration file with those in the log, because either source
+/// can be out of date.
 ///
-/// If the two sources give different urls for a peer, the server tries them in turn until one works. For keys, the log
-/// is the authority.
+/// If the two sources give different urls for a peer, the server tries them in turn until one
+/// works. For keys, the log is the authority.
 #[derive(Debug)]
 pub(in crate::engine) struct AddressBook {
     settings: Settings,
     me: Pid,
     file: Servers,
     log: Arc<Membership>,
-    /// Whether this process has caught up with the committed entries at least once. Until then, its log may lack a
-    /// peer's newest key, so the keys in the configuration file are accepted too. Afterwards, the file's keys are
-    /// accepted only for servers that the log lists without keys.
+    /// Whether this process has caught up with the committed entries at least once. Until then, its
+    /// log may lack a peer's newest key, so the keys in the configuration file are accepted too.
+    /// Afterwards, the file's keys are accepted only for servers that the log lists without keys.
     has_caught_up: bool,
     peers: BTreeMap<Pid, Peer>,
     /// The list that was last given to the transport, or `None` before the first one.
@@ -67,20 +69,22 @@ pub(in crate::engine) struct PeerChange {
 struct Peer {
     candidates: Vec<String>,
     keys: Vec<Key>,
-    /// The url that the transport uses for this peer. The transport does not allow two peers to share a url, so this is
-    /// `None` while every url in `candidates` is assigned to another peer.
+    /// The url that the transport uses for this peer. The transport does not allow two peers to
+    /// share a url, so this is `None` while every url in `candidates` is assigned to another peer.
     url: Option<String>,
     link: Link,
     /// The time since the url was chosen, or since the link went down.
     tried_for: Duration,
-    /// How long the link has been one-way with the current url, meaning that the peer's messages arrive here but this
-    /// server's messages do not reach the peer. This is measured separately from `tried_for`, which also counts the
-    /// time during which the peer was not running. When a distant peer starts, the link is briefly one-way even with a
-    /// correct url. `tried_for` could already exceed the timeout at that moment, and the url would be abandoned.
+    /// How long the link has been one-way with the current url, meaning that the peer's messages
+    /// arrive here but this server's messages do not reach the peer. This is measured separately
+    /// from `tried_for`, which also counts the time during which the peer was not running. When a
+    /// distant peer starts, the link is briefly one-way even with a correct url. `tried_for` could
+    /// already exceed the timeout at that moment, and the url would be abandoned.
     one_way_for: Duration,
-    /// How many times the timeouts for this peer have been doubled. The count grows when a url times out although
-    /// messages from the peer have arrived, and is reset when the link comes up. It does not grow while the peer is
-    /// down, so this server keeps alternating quickly between the urls, and finds the peer soon after it starts.
+    /// How many times the timeouts for this peer have been doubled. The count grows when a url
+    /// times out although messages from the peer have arrived, and is reset when the link comes up.
+    /// It does not grow while the peer is down, so this server keeps alternating quickly between
+    /// the urls, and finds the peer soon after it starts.
     backoff: u32,
 }
 
@@ -113,8 +117,8 @@ impl AddressBook {
         self.peers.get(&pid).filter(|peer| peer.url.is_some()).map(|peer| &peer.keys[..])
     }
 
-    /// Returns the servers on which the configuration file and the cluster's server list disagree. Either the server's
-    /// entries differ, or the server is missing from one of the two.
+    /// Returns the servers on which the configuration file and the cluster's server list disagree.
+    /// Either the server's entries differ, or the server is missing from one of the two.
     pub(in crate::engine) fn mismatches(&self) -> Vec<Pid> {
         let file = &self.file;
         let target = &self.log.target;
@@ -159,7 +163,8 @@ impl AddressBook {
         }
     }
 
-    /// Returns the peers that the transport should connect to, if that list has changed since the last call.
+    /// Returns the peers that the transport should connect to, if that list has changed since the
+    /// last call.
     pub(super) fn poll_peers(&mut self) -> Option<PeerChange> {
         self.try_other_urls();
         if self.published.as_ref().is_some_and(|published| self.matches(published)) {
@@ -201,8 +206,9 @@ impl AddressBook {
 
     fn urls_of(&self, pid: Pid, own: &Address) -> Vec<String> {
         let in_log = self.log.address(pid);
-        // Ignore the url in the configuration file if the log no longer lists this pid, and assigns the same url to
-        // another server. In that case the server has been replaced, and the file is outdated.
+        // Ignore the url in the configuration file if the log no longer lists this pid, and assigns
+        // the same url to another server. In that case the server has been replaced, and the file
+        // is outdated.
         let is_replaced = |file: &&Address| {
             let is_taken = self.log.addresses().any(|(_, other)| other.url == file.url);
             self.has_caught_up && in_log.is_none() && is_taken
@@ -230,8 +236,8 @@ impl AddressBook {
         keys.into_iter().collect()
     }
 
-    /// Switches to another url for each peer whose current url has timed out. A url is skipped if it is assigned to a
-    /// different peer, unless it has timed out for that peer too.
+    /// Switches to another url for each peer whose current url has timed out. A url is skipped if
+    /// it is assigned to a different peer, unless it has timed out for that peer too.
     fn try_other_urls(&mut self) {
         let mut due: Vec<(bool, Pid)> = (self.peers.iter())
             .filter(|(_, peer)| self.has_failed(peer))
@@ -249,7 +255,8 @@ impl AddressBook {
                         peer.backoff = MAX_BACKOFF.min(peer.backoff + 1);
                     }
                     peer.one_way_for = Duration::ZERO;
-                    // Move the chosen url to the end, so that the next switch tries the other candidate.
+                    // Move the chosen url to the end, so that the next switch tries the other
+                    // candidate.
                     peer.candidates.sort_by_key(|candidate| *candidate == url);
                 } else if peer.url.as_ref() == Some(&url) {
                     peer.url = None;

@@ -9,9 +9,9 @@ use raft_cluster::Pid;
 use crate::engine::packet::PeerIdentity;
 use crate::id::MemberId;
 
-/// Verifies that join requests are recent. Each server that asks to join gets a *challenge*, a random number that it
-/// must echo in its next request. A process that has exited cannot do that, so a delayed request from such a process is
-/// never accepted.
+/// Verifies that join requests are recent. Each server that asks to join gets a *challenge*, a
+/// random number that it must echo in its next request. A process that has exited cannot do that,
+/// so a delayed request from such a process is never accepted.
 #[derive(Debug)]
 pub(super) struct Applicants {
     by_pid: BTreeMap<Pid, Applicant>,
@@ -49,8 +49,8 @@ impl Applicants {
         });
     }
 
-    /// Handles a join request. `answer` is the challenge that the request echoes, if any. Returns the challenge to send
-    /// to the applicant, or `None` if nothing needs to be sent.
+    /// Handles a join request. `answer` is the challenge that the request echoes, if any. Returns
+    /// the challenge to send to the applicant, or `None` if nothing needs to be sent.
     pub(super) fn handle_request(
         &mut self,
         from: PeerIdentity,

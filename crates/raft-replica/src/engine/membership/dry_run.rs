@@ -13,8 +13,9 @@ use crate::machine::Sessions;
 use crate::membership::{Membership, Servers, listed_voters};
 use crate::status::{Capability, ClusterStatus, Plan, ReconfigureError, Step};
 
-/// Returns the steps that the leader would take to change the cluster's server list to `servers`. The prediction
-/// assumes that all new servers start, and that the health of the current members does not change.
+/// Returns the steps that the leader would take to change the cluster's server list to `servers`.
+/// The prediction assumes that all new servers start, and that the health of the current members
+/// does not change.
 pub(in crate::engine) fn dry_run(
     servers: Servers,
     status: &ClusterStatus,
@@ -31,8 +32,8 @@ pub(in crate::engine) fn dry_run(
     let leader = raft.leader().unwrap_or(raft.id());
     let mut survey = survey(&current, status, availability, leader);
     survey.distrust(sessions.diverged());
-    // Predict what the real leader does: it treats an unhealthy follower as if that follower had applied no entries,
-    // even if the follower is up to date.
+    // Predict what the real leader does: it treats an unhealthy follower as if that follower had
+    // applied no entries, even if the follower is up to date.
     survey.distrust(unhealthy.iter().copied().filter(|id| *id != leader));
     loop {
         match next_step(&current, &survey) {

@@ -1,5 +1,5 @@
-//! Gets a server into a cluster. A server without a leader asks the others to let it join their cluster, or to
-//! bootstrap a new one together.
+//! Gets a server into a cluster. A server without a leader asks the others to let it join their
+//! cluster, or to bootstrap a new one together.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,24 +21,25 @@ pub(in crate::engine) struct Joining {
     version: u32,
     /// The program version of each server that has agreed to bootstrap a cluster with this server.
     versions: BTreeMap<Pid, u32>,
-    /// The pids in the configuration file: first the voters, then the permanent learners. The server with the first pid
-    /// is the one that bootstraps the cluster. Servers that have equal lists therefore agree on which of them
-    /// bootstraps.
+    /// The pids in the configuration file: first the voters, then the permanent learners. The
+    /// server with the first pid is the one that bootstraps the cluster. Servers that have equal
+    /// lists therefore agree on which of them bootstraps.
     listed: Vec<Pid>,
     voters: Vec<Pid>,
     state: State,
     /// The state that this server starts in, and returns to whenever it belongs to no cluster.
     initial: State,
-    /// What the last join request or response of each listed server said. Cleared whenever this server has a leader.
+    /// What the last join request or response of each listed server said. Cleared whenever this
+    /// server has a leader.
     heard: BTreeMap<Pid, Heard>,
     timer: Timer,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The server has never stored data of a cluster, so it may take part in creating a new one. The voter with the
-    /// lowest pid bootstraps the cluster once all listed servers are in this state, have the same server list, and run
-    /// the same kind of state machine.
+    /// The server has never stored data of a cluster, so it may take part in creating a new one.
+    /// The voter with the lowest pid bootstraps the cluster once all listed servers are in this
+    /// state, have the same server list, and run the same kind of state machine.
     MayBootstrap,
     /// The server waits for an existing cluster.
     JoinOnly,
@@ -89,8 +90,9 @@ impl Joining {
         self.heard.remove(&pid);
     }
 
-    /// Handles the join request of a server that belongs to no cluster. Returns `true` if this server is responsible
-    /// for bootstrapping the cluster, and the sender has agreed to bootstrap with the same server list.
+    /// Handles the join request of a server that belongs to no cluster. Returns `true` if this
+    /// server is responsible for bootstrapping the cluster, and the sender has agreed to bootstrap
+    /// with the same server list.
     pub(super) fn handle_request(&mut self, from: Pid, request: &JoinRequest) -> bool {
         let heard = match &request.bootstrap {
             Some(listed) if *listed == self.listed => Heard::SameList,
@@ -105,7 +107,8 @@ impl Joining {
         agrees
     }
 
-    /// Handles the response to a join request. If the response is a challenge, returns the request that answers it.
+    /// Handles the response to a join request. If the response is a challenge, returns the request
+    /// that answers it.
     pub(super) fn handle_response(
         &mut self,
         from: Pid,
@@ -128,8 +131,8 @@ impl Joining {
         is_due.then(|| self.request(None))
     }
 
-    /// Returns the initial members of a new cluster, if this server is the one that bootstraps it, and all listed
-    /// servers have agreed.
+    /// Returns the initial members of a new cluster, if this server is the one that bootstraps it,
+    /// and all listed servers have agreed.
     pub(super) fn poll_bootstrap(
         &self,
         applicants: &Applicants,
@@ -149,14 +152,14 @@ impl Joining {
         self.listed.iter().map(member).collect()
     }
 
-    /// Returns the lowest program version among the bootstrapping servers, which becomes the version of the new
-    /// cluster.
+    /// Returns the lowest program version among the bootstrapping servers, which becomes the
+    /// version of the new cluster.
     pub(super) fn lowest_version(&self) -> u32 {
         self.versions.values().copied().fold(self.version, u32::min)
     }
 
-    /// Returns the problem that keeps this server from forming one cluster with the other listed servers, if there is
-    /// one.
+    /// Returns the problem that keeps this server from forming one cluster with the other listed
+    /// servers, if there is one.
     pub(in crate::engine) fn problem(&self) -> Option<Condition> {
         if self.state != State::Joined {
             return Some(self.refusal().unwrap_or_else(|| self.bootstrap_problem()));
@@ -173,8 +176,8 @@ impl Joining {
         Some(Condition::problem(ConditionKind::ForeignCluster, message).about(foreign))
     }
 
-    /// Returns a problem that explains why an existing cluster has not added this server yet, based on the responses of
-    /// that cluster's members. Returns `None` if no response gives a reason.
+    /// Returns a problem that explains why an existing cluster has not added this server yet, based
+    /// on the responses of that cluster's members. Returns `None` if no response gives a reason.
     fn refusal(&self) -> Option<Condition> {
         for heard in self.heard.values() {
             let Heard::Member(JoinResponse::TooOld(cluster)) = heard else { continue };
@@ -244,8 +247,9 @@ impl Joining {
         }
     }
 
-    /// Returns the other listed servers for which `condition` is true. `condition` receives what the server said in its
-    /// last join request or response, or `None` if nothing was heard from the server.
+    /// Returns the other listed servers for which `condition` is true. `condition` receives what
+    /// the server said in its last join request or response, or `None` if nothing was heard from
+    /// the server.
     fn others(&self, condition: impl Fn(Option<Heard>) -> bool) -> Vec<Pid> {
         let others = self.listed.iter().copied().filter(|pid| *pid != self.me.pid);
         others.filter(|pid| condition(self.heard.get(pid).copied())).collect()

@@ -1,5 +1,6 @@
-//! Chooses the next step of a membership change. The *target* is the list of servers that the cluster should have, and
-//! each step towards it adds, promotes, demotes or removes one server (Ongaro's thesis, §4.1).
+//! Chooses the next step of a membership change. The *target* is the list of servers that the
+//! cluster should have, and each step towards it adds, promotes, demotes or removes one server
+//! (Ongaro's thesis, §4.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,15 +15,18 @@ use crate::status::{Capability, Condition, ConditionKind, list};
 #[derive(Debug)]
 pub(super) struct Survey {
     pub leader: MemberId,
-    /// What each member has proved that it can do. The leader tests the members with a recent log entry, the *canary*.
-    /// A member has the capability `Write` once it has written the canary, and `Apply` once it has also applied the
-    /// canary. Members that have not written the canary, or that have stopped responding, are missing from the map.
+    /// What each member has proved that it can do. The leader tests the members with a recent log
+    /// entry, the *canary*. A member has the capability `Write` once it has written the canary, and
+    /// `Apply` once it has also applied the canary. Members that have not written the canary, or
+    /// that have stopped responding, are missing from the map.
     pub capabilities: BTreeMap<MemberId, Capability>,
-    /// The members that have stopped responding, or that did not write the leader's test entry (the canary) in time. A
-    /// member that still has time to write the canary is neither in this set nor in `capabilities`.
+    /// The members that have stopped responding, or that did not write the leader's test entry (the
+    /// canary) in time. A member that still has time to write the canary is neither in this set nor
+    /// in `capabilities`.
     pub unfit: BTreeSet<MemberId>,
-    /// The members that have lost data. Either the member's log lacks entries that the member had acknowledged, or its
-    /// server has come back with an empty data directory and asks to join as a new member.
+    /// The members that have lost data. Either the member's log lacks entries that the member had
+    /// acknowledged, or its server has come back with an empty data directory and asks to join as a
+    /// new member.
     pub lost: BTreeSet<MemberId>,
     /// The servers that ask to join.
     pub applicants: BTreeMap<Pid, MemberId>,
@@ -30,9 +34,9 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Treats the given members as able to write entries but not to apply them, for example because their state has
-    /// diverged. The planner will not promote these members, and will not count on them when it removes a working
-    /// voter.
+    /// Treats the given members as able to write entries but not to apply them, for example because
+    /// their state has diverged. The planner will not promote these members, and will not count on
+    /// them when it removes a working voter.
     pub(super) fn distrust(&mut self, members: impl Iterator<Item = MemberId>) {
         for id in members {
             if let Some(capability) = self.capabilities.get_mut(&id) {
@@ -57,15 +61,17 @@ pub(super) enum Waiting {
     ForDemotion(Vec<Pid>),
     /// The leader must remove these servers.
     ToLeave(Vec<Pid>),
-    /// The step would leave the cluster without a working majority, because these voters have not written the leader's
-    /// recent entries.
+    /// The step would leave the cluster without a working majority, because these voters have not
+    /// written the leader's recent entries.
     ForQuorum(Vec<Pid>),
-    /// The step would remove or demote a working voter. That must wait because these other voters, which would remain,
-    /// have diverged or have not applied a recent entry.
+    /// The step would remove or demote a working voter. That must wait because these other voters,
+    /// which would remain, have diverged or have not applied a recent entry.
     ToApply(Vec<Pid>),
-    /// The remaining voters reach each other only through these servers, which the step would remove.
+    /// The remaining voters reach each other only through these servers, which the step would
+    /// remove.
     ForLinks(Vec<Pid>),
-    /// After the step, every possible quorum would include one of these servers, which are low on space.
+    /// After the step, every possible quorum would include one of these servers, which are low on
+    /// space.
     ForSpace(Vec<Pid>),
 }
 
@@ -105,14 +111,14 @@ pub(super) fn next_step(
 /// Chooses the most urgent step, in this order:
 ///
 /// 1. Remove members that have lost their data.
-/// 2. Remove the members that the target no longer lists, if they do not work or are only learners, unless they are
-///    needed as relays.
+/// 2. Remove the members that the target no longer lists, if they do not work or are only learners,
+///    unless they are needed as relays.
 /// 3. Add new servers as learners, so that they can catch up without affecting the quorum (§4.2.1).
 /// 4. Promote the learners that have applied the canary, a recent entry of the leader.
 /// 5. Remove the other unlisted members, the leader and the relays last.
 ///
-/// A voter that the target lists as a permanent learner is demoted, at the point in this order where an unlisted member
-/// would be removed.
+/// A voter that the target lists as a permanent learner is demoted, at the point in this order
+/// where an unlisted member would be removed.
 fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membership>, Waiting> {
     if let Some(&id) = survey.lost.first() {
         return Ok(Some(without(current, id)));
@@ -136,9 +142,9 @@ fn choose_step(current: &Membership, survey: &Survey) -> Result<Option<Membershi
         return Ok(Some(with(current, id, learner)));
     }
 
-    // Promote a learner as soon as it applies entries (`Capability::Apply`). Requiring that it can serve clients
-    // (`Capability::Serve`) would deadlock a cluster that was restored from a backup, because no server there can serve
-    // clients until enough learners have been promoted.
+    // Promote a learner as soon as it applies entries (`Capability::Apply`). Requiring that it can
+    // serve clients (`Capability::Serve`) would deadlock a cluster that was restored from a backup,
+    // because no server there can serve clients until enough learners have been promoted.
     let caught_up = to_promote(current).filter(|id| survey.can(*id, Capability::Apply));
     if let Some(id) = caught_up.min_by_key(|id| !survey.availability.has_space(*id)) {
         let voter = Member { suffrage: Suffrage::Voter, ..current.members[&id] };
@@ -162,15 +168,16 @@ fn check_quorums(current: &Membership, next: &Membership, survey: &Survey) -> Re
     }
 
     let is_promoted = |id| !current.is_voter(id) && next.is_voter(id);
-    // Check that the cluster will still have a connected quorum with enough free space after a promotion. Skip this
-    // check if the cluster was restored from a backup and is still waiting for its voters. That cluster accepts no
-    // commands until the promotions are done, so no command could free the space that the check would wait for.
+    // Check that the cluster will still have a connected quorum with enough free space after a
+    // promotion. Skip this check if the cluster was restored from a backup and is still waiting for
+    // its voters. That cluster accepts no commands until the promotions are done, so no command
+    // could free the space that the check would wait for.
     if next.voters().any(is_promoted) && !current.awaits_voters {
         return match check_availability(next, survey, |_| true) {
             Err(Obstacle::LowOnSpace(voters)) => Err(Waiting::ForSpace(voters)),
-            // After the promotion, no quorum of the voters would be connected. The learner has received a recent entry,
-            // so it was reachable a moment ago, and must have lost its connection since. Report that the change is
-            // waiting for the learner to catch up.
+            // After the promotion, no quorum of the voters would be connected. The learner has
+            // received a recent entry, so it was reachable a moment ago, and must have lost its
+            // connection since. Report that the change is waiting for the learner to catch up.
             Err(_) => Err(Waiting::ToCatchUp(current.pids(to_promote(current)))),
             Ok(()) => Ok(()),
         };
@@ -190,17 +197,19 @@ fn check_removal(
     next: &Membership,
     survey: &Survey,
 ) -> Result<(), Waiting> {
-    // Always allow the removal of a member that has lost its data, even if other servers need it to relay their
-    // packets. The server cannot rejoin under its new member id until its old member id has been removed.
+    // Always allow the removal of a member that has lost its data, even if other servers need it to
+    // relay their packets. The server cannot rejoin under its new member id until its old member id
+    // has been removed.
     if survey.lost.contains(&taken) {
         return Ok(());
     }
     if is_needed_as_relay(current, taken, survey) {
         return Err(Waiting::ForLinks(current.pids([taken])));
     }
-    // An unfit member (one that is silent or does not write entries) does not help to commit anything, and the check
-    // above has shown that it is not needed as a relay. Removing it cannot make the cluster worse, so skip the health
-    // checks below. Otherwise a slow state machine on another server could block the removal.
+    // An unfit member (one that is silent or does not write entries) does not help to commit
+    // anything, and the check above has shown that it is not needed as a relay. Removing it cannot
+    // make the cluster worse, so skip the health checks below. Otherwise a slow state machine on
+    // another server could block the removal.
     if survey.unfit.contains(&taken) {
         return Ok(());
     }
@@ -215,9 +224,9 @@ fn check_removal(
     })
 }
 
-/// Returns whether the other voters depend on the member `id` to relay their packets, so that no quorum of them would
-/// be connected after its removal. This can be true even for a member that cannot write entries, because a server whose
-/// disk hangs still relays packets.
+/// Returns whether the other voters depend on the member `id` to relay their packets, so that no
+/// quorum of them would be connected after its removal. This can be true even for a member that
+/// cannot write entries, because a server whose disk hangs still relays packets.
 fn is_needed_as_relay(current: &Membership, id: MemberId, survey: &Survey) -> bool {
     let writes = |id| survey.can(id, Capability::Write);
     let next = demote_or_remove(current, id);
@@ -238,8 +247,9 @@ fn check_availability(
     survey.availability.check(&next.voters_by_pid(), &present, works)
 }
 
-/// Returns what a membership change is waiting for, such as a server that has yet to join. The answer is derived only
-/// from the differences between the members and the target, and ignores the health of the servers.
+/// Returns what a membership change is waiting for, such as a server that has yet to join. The
+/// answer is derived only from the differences between the members and the target, and ignores the
+/// health of the servers.
 pub(super) fn waiting(current: &Membership) -> Option<Waiting> {
     let any = |pids: Vec<Pid>| (!pids.is_empty()).then_some(pids);
     (any(current.joining().collect()).map(Waiting::ToJoin))
@@ -301,7 +311,8 @@ mod tests {
         ids.iter().copied().map(MemberId).collect()
     }
 
-    /// Returns the view of leader 1, while server 4 asks to join. The fit members applied the canary.
+    /// Returns the view of leader 1, while server 4 asks to join. The fit members applied the
+    /// canary.
     fn survey(fit: &[u64], unfit: &[u64]) -> Survey {
         Survey {
             leader: MemberId(1),
@@ -326,7 +337,8 @@ mod tests {
         with_target(&voters(&[1, 2, 3]), servers(target))
     }
 
-    /// Takes all possible steps. Returns the members after each one, with learners in parentheses, and the obstacle.
+    /// Takes all possible steps. Returns the members after each one, with learners in parentheses,
+    /// and the obstacle.
     fn plan(mut current: Membership, mut survey: Survey) -> (String, Option<Waiting>) {
         let mut steps = Vec::new();
         while let Ok(Some(next)) = next_step(&current, &survey) {

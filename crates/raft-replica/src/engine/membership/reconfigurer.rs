@@ -1,5 +1,5 @@
-//! Finds out which members work before each step of a membership change, so that the leader never takes a step that
-//! leaves the cluster without a working quorum.
+//! Finds out which members work before each step of a membership change, so that the leader never
+//! takes a step that leaves the cluster without a working quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,22 +14,25 @@ use crate::machine::Sessions;
 use crate::membership::Membership;
 use crate::status::Capability;
 
-/// The bounds of a canary's lifetime, in election timeouts. A canary is a log entry with which the leader tests whether
-/// the members can write and apply entries. The leader relies on the test's result only during the canary's lifetime.
+/// The bounds of a canary's lifetime, in election timeouts. A canary is a log entry with which the
+/// leader tests whether the members can write and apply entries. The leader relies on the test's
+/// result only during the canary's lifetime.
 const MIN_LIFETIME: u32 = 4;
 const MAX_LIFETIME: u32 = 128;
 
-/// Determines the [`Capability`] of each member with a *canary*, which is a recent log entry of this leader. A member
-/// proves that it works by writing and applying the canary. Responses to heartbeats are no such proof, because a server
-/// still sends them while its disk or its state machine hangs.
+/// Determines the [`Capability`] of each member with a *canary*, which is a recent log entry of
+/// this leader. A member proves that it works by writing and applying the canary. Responses to
+/// heartbeats are no such proof, because a server still sends them while its disk or its state
+/// machine hangs.
 #[derive(Debug)]
 pub(super) struct Reconfigurer {
     settings: Settings,
-    /// The entry with which the leader is currently testing the members. This field is set just before the engine
-    /// appends that entry to the log. A canary from an earlier term may remain here, but is ignored.
+    /// The entry with which the leader is currently testing the members. This field is set just
+    /// before the engine appends that entry to the log. A canary from an earlier term may remain
+    /// here, but is ignored.
     canary: Option<Canary>,
-    /// The applied index that each member last reported since the canary was appended. The index can decrease, because
-    /// a restarted member applies its log again.
+    /// The applied index that each member last reported since the canary was appended. The index
+    /// can decrease, because a restarted member applies its log again.
     applied: BTreeMap<MemberId, Index>,
 }
 
@@ -69,9 +72,9 @@ impl Reconfigurer {
         }
     }
 
-    /// Records a new canary, the entry that members must write and apply to show that they work. If the previous canary
-    /// expired recently, the new canary's lifetime is twice as long, so that even slow servers eventually pass the
-    /// test.
+    /// Records a new canary, the entry that members must write and apply to show that they work. If
+    /// the previous canary expired recently, the new canary's lifetime is twice as long, so that
+    /// even slow servers eventually pass the test.
     pub(super) fn handle_canary(&mut self, entry: LogId) {
         let min = self.settings.election_timeouts(MIN_LIFETIME);
         let max = self.settings.election_timeouts(MAX_LIFETIME);
@@ -82,9 +85,9 @@ impl Reconfigurer {
         self.applied.clear();
     }
 
-    /// Records that the leader is appending `entry`, a step of the membership change. This entry becomes the new canary
-    /// (the entry that members must write and apply to show that they work), so the next step needs no separate test
-    /// entry.
+    /// Records that the leader is appending `entry`, a step of the membership change. This entry
+    /// becomes the new canary (the entry that members must write and apply to show that they work),
+    /// so the next step needs no separate test entry.
     pub(super) fn handle_step(&mut self, entry: LogId) {
         self.canary = self.canary.map(|canary| Canary { entry, age: Duration::ZERO, ..canary });
     }
@@ -95,8 +98,9 @@ impl Reconfigurer {
         self.applied.clear();
     }
 
-    /// Returns whether the membership change is stuck: this leader's test entry (the canary) has expired without
-    /// leading to a step. The leader must then append a new canary before it can take any step.
+    /// Returns whether the membership change is stuck: this leader's test entry (the canary) has
+    /// expired without leading to a step. The leader must then append a new canary before it can
+    /// take any step.
     pub(super) fn is_stuck(&self, raft: &Raft) -> bool {
         self.canary.is_some_and(|it| it.entry.term == raft.term() && it.age >= it.lifetime)
     }
@@ -157,10 +161,11 @@ impl Reconfigurer {
         for (id, progress) in raft.progress() {
             let silent_for = progress.since_last_contact();
             let is_silent = silent_for >= self.settings.peer_timeout();
-            // A member counts as replaced if its server has come back with an empty data directory, and asks to join
-            // under a new member id. Believe such a request only if the member is silent, and the applicant has echoed
-            // a random challenge that was issued after the member's last response. Otherwise the request could be an
-            // old, delayed packet, and would evict a healthy member.
+            // A member counts as replaced if its server has come back with an empty data directory,
+            // and asks to join under a new member id. Believe such a request only if the member is
+            // silent, and the applicant has echoed a random challenge that was issued after the
+            // member's last response. Otherwise the request could be an old, delayed packet, and
+            // would evict a healthy member.
             let successor = current.members.get(&id).and_then(|member| applicant(member.pid));
             let is_replaced = is_silent && successor.is_some_and(|new| new.age <= silent_for);
             if is_replaced || progress.has_lost_entries() {

@@ -1,9 +1,10 @@
-//! Protects a cluster that was restored from a backup. Before that cluster adds or promotes a server, this module
-//! checks that none of the listed servers belongs to another cluster.
+//! Protects a cluster that was restored from a backup. Before that cluster adds or promotes a
+//! server, this module checks that none of the listed servers belongs to another cluster.
 //!
-//! An operator may restore a backup on one server of a working cluster by mistake, or begin a restore twice. Either
-//! mistake creates a second, stray cluster. If servers with empty data directories joined the stray cluster, it could
-//! gain a majority, and would then serve clients from an old state.
+//! An operator may restore a backup on one server of a working cluster by mistake, or begin a
+//! restore twice. Either mistake creates a second, stray cluster. If servers with empty data
+//! directories joined the stray cluster, it could gain a majority, and would then serve clients
+//! from an old state.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,20 +19,22 @@ use crate::membership::Membership;
 /// How long the roll call waits for silent servers, in election timeouts.
 const PATIENCE: u32 = 4;
 
-/// Asks all listed servers which cluster they belong to, for as long as a cluster that was restored from a backup is
-/// waiting for its voters to join. Every member asks, and not just the leader, so that each member can report a
-/// conflict and a newly elected leader already has the answers.
+/// Asks all listed servers which cluster they belong to, for as long as a cluster that was restored
+/// from a backup is waiting for its voters to join. Every member asks, and not just the leader, so
+/// that each member can report a conflict and a newly elected leader already has the answers.
 ///
-/// The question is sent as a join request. A server of another cluster answers with a rejection. A server without data
-/// sends no such answer, but it keeps sending join requests of its own, and those count as its answer.
+/// The question is sent as a join request. A server of another cluster answers with a rejection. A
+/// server without data sends no such answer, but it keeps sending join requests of its own, and
+/// those count as its answer.
 #[derive(Debug)]
 pub(super) struct RollCall {
     settings: Settings,
     /// The listed servers that answered recently.
     answers: BTreeMap<Pid, RollCallReply>,
-    /// Until this timer expires, the leader waits for silent servers to answer. The timer restarts whenever a server
-    /// starts or stops answering, because other links may be about to change too. For example, when a partition heals,
-    /// the first server to answer may be empty, and a server of another cluster may answer only a moment later.
+    /// Until this timer expires, the leader waits for silent servers to answer. The timer restarts
+    /// whenever a server starts or stops answering, because other links may be about to change too.
+    /// For example, when a partition heals, the first server to answer may be empty, and a server
+    /// of another cluster may answer only a moment later.
     wait: Timer,
     next_question: Timer,
 }
@@ -39,8 +42,9 @@ pub(super) struct RollCall {
 #[derive(Debug, Default)]
 struct RollCallReply {
     lifetime: Timer,
-    /// Until this timer expires, the server counts as part of another cluster. A packet that says otherwise does not
-    /// reset the timer, because it may be delayed, or come from a second process with the same pid.
+    /// Until this timer expires, the server counts as part of another cluster. A packet that says
+    /// otherwise does not reset the timer, because it may be delayed, or come from a second process
+    /// with the same pid.
     foreign: Timer,
 }
 
@@ -68,8 +72,8 @@ impl RollCall {
         }
     }
 
-    /// Records an answer to the roll call: a join request, a join response, or any packet from another cluster.
-    /// `cluster` is the cluster that the sender belongs to, if any.
+    /// Records an answer to the roll call: a join request, a join response, or any packet from
+    /// another cluster. `cluster` is the cluster that the sender belongs to, if any.
     pub(super) fn handle_answer(
         &mut self,
         from: Pid,
@@ -95,8 +99,8 @@ impl RollCall {
         own.awaits_voters && self.next_question.fire(self.settings.heartbeat_interval())
     }
 
-    /// Returns the listed servers that belong to another cluster. While there are any, the restored cluster admits no
-    /// server.
+    /// Returns the listed servers that belong to another cluster. While there are any, the restored
+    /// cluster admits no server.
     pub(super) fn foreign(&self, own: &Membership) -> Vec<Pid> {
         if !own.awaits_voters {
             return Vec::new();
@@ -106,17 +110,18 @@ impl RollCall {
         own.target.keys().copied().filter(is_foreign).collect()
     }
 
-    /// Returns whether the leader may take the step of a membership change that leads from `current` to `next`. The
-    /// roll call delays only steps that add or promote a member.
+    /// Returns whether the leader may take the step of a membership change that leads from
+    /// `current` to `next`. The roll call delays only steps that add or promote a member.
     pub(super) fn allows(&self, current: &Membership, next: &Membership) -> bool {
         if !current.awaits_voters {
             return true;
         }
         let Some(pid) = admitted(current, next) else { return true };
-        // Require a recent answer from the server that is about to be added or promoted. The server's join request is
-        // not enough, because the leader remembers join requests for longer than answers. A leader that has lost
-        // contact with all servers would forget any answer that named another cluster, and could then add the server on
-        // the basis of its old request.
+        // Require a recent answer from the server that is about to be added or promoted. The
+        // server's join request is not enough, because the leader remembers join requests for
+        // longer than answers. A leader that has lost contact with all servers would forget any
+        // answer that named another cluster, and could then add the server on the basis of its old
+        // request.
         if !self.answers.contains_key(&pid) {
             return false;
         }

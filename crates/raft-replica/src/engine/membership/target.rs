@@ -1,10 +1,10 @@
-//! Validates and sets the *target*, which is the list of servers that the cluster should have, and revokes the keys
-//! that a new target drops.
+//! Validates and sets the *target*, which is the list of servers that the cluster should have, and
+//! revokes the keys that a new target drops.
 //!
-//! A server stops accepting a revoked key as soon as the revoking entry is in its log, even if that entry is not
-//! committed. Keys are therefore retired in two steps. One entry drops the key from the server list, and only after
-//! that entry is committed does a second entry revoke the key. With a single step, an entry that is never committed
-//! could lock a server out.
+//! A server stops accepting a revoked key as soon as the revoking entry is in its log, even if that
+//! entry is not committed. Keys are therefore retired in two steps. One entry drops the key from
+//! the server list, and only after that entry is committed does a second entry revoke the key. With
+//! a single step, an entry that is never committed could lock a server out.
 
 use raft_cluster::Pid;
 
@@ -12,8 +12,9 @@ use crate::machine::Sessions;
 use crate::membership::{Address, Key, Membership, Servers, listed_voters};
 use crate::status::ReconfigureError;
 
-/// Validates a new target, the list of servers that the cluster should have. The server on which the operator called
-/// `reconfigure` runs this check before it contacts the leader, so a refused change has no effect.
+/// Validates a new target, the list of servers that the cluster should have. The server on which
+/// the operator called `reconfigure` runs this check before it contacts the leader, so a refused
+/// change has no effect.
 pub(in crate::engine) fn check(
     current: &Membership,
     sessions: &Sessions,
@@ -61,17 +62,18 @@ pub(in crate::engine) fn with_target(current: &Membership, target: Servers) -> M
     next
 }
 
-/// Returns the next membership, which revokes the keys that the last change dropped from the server list. Returns
-/// `None` if the last change dropped no keys.
+/// Returns the next membership, which revokes the keys that the last change dropped from the server
+/// list. Returns `None` if the last change dropped no keys.
 pub(super) fn with_revocations(current: &Membership) -> Option<Membership> {
     (!current.former_keys.is_empty()).then(|| successor(current))
 }
 
-/// Returns the next membership, which forgets the addresses of the servers that have been removed from the cluster, and
-/// revokes their keys. Returns `None` if there are no such servers.
+/// Returns the next membership, which forgets the addresses of the servers that have been removed
+/// from the cluster, and revokes their keys. Returns `None` if there are no such servers.
 ///
-/// This is a separate step after the removal, because the member that is being removed may be the leader. The other
-/// servers must keep accepting that member's packets until the removal is committed.
+/// This is a separate step after the removal, because the member that is being removed may be the
+/// leader. The other servers must keep accepting that member's packets until the removal is
+/// committed.
 pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
     departed(current).next()?;
     let mut next = successor(current);
@@ -82,8 +84,8 @@ pub(super) fn without_departed(current: &Membership) -> Option<Membership> {
     Some(next)
 }
 
-/// Returns the next membership, in which the servers without keys get their keys from the configuration file. Returns
-/// `None` if no server gets a key.
+/// Returns the next membership, in which the servers without keys get their keys from the
+/// configuration file. Returns `None` if no server gets a key.
 pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Membership> {
     let mut changed = Servers::new();
     for (&pid, address) in &current.target {
@@ -101,8 +103,9 @@ pub(super) fn with_first_keys(current: &Membership, file: &Servers) -> Option<Me
     Some(with_target(current, target))
 }
 
-/// Returns a copy of `current` as the starting point for the next membership. The copy has the next version number, and
-/// revokes the keys that `current` dropped from the server list. The caller must ensure that `current` is committed.
+/// Returns a copy of `current` as the starting point for the next membership. The copy has the next
+/// version number, and revokes the keys that `current` dropped from the server list. The caller
+/// must ensure that `current` is committed.
 fn successor(current: &Membership) -> Membership {
     let mut next = current.clone();
     next.version = current.version.wrapping_add(1);
@@ -115,14 +118,16 @@ fn dropped_keys(current: &Membership) -> impl Iterator<Item = &Key> {
     current.former_keys.values().flatten().filter(|key| current.owner(key).is_none())
 }
 
-/// Returns the servers that have been removed as members, but whose addresses are still in `leaving`.
+/// Returns the servers that have been removed as members, but whose addresses are still in
+/// `leaving`.
 fn departed(current: &Membership) -> impl Iterator<Item = (&Pid, &Address)> {
     current.leaving.iter().filter(|(pid, _)| current.member_at(**pid).is_none())
 }
 
-/// Returns whether a new target may list `key` for the server `pid`. The key must be neither revoked nor owned by
-/// another server. It is also refused if it is about to be revoked, because it was dropped from the server list or its
-/// server was removed. Some server may already have the uncommitted revocation in its log, and would reject the key.
+/// Returns whether a new target may list `key` for the server `pid`. The key must be neither
+/// revoked nor owned by another server. It is also refused if it is about to be revoked, because it
+/// was dropped from the server list or its server was removed. Some server may already have the
+/// uncommitted revocation in its log, and would reject the key.
 fn is_usable(current: &Membership, pid: Pid, key: &Key) -> bool {
     let is_dropped = dropped_keys(current).any(|dropped| dropped == key);
     let is_departed = departed(current).any(|(_, address)| address.keys.contains(key));
@@ -139,7 +144,8 @@ mod tests {
 
     const TWO: Pid = Pid::new(2);
 
-    /// Checks new keys for servers whose current keys are "a" and "bc". Server 2 uses `used`, and "r" is revoked.
+    /// Checks new keys for servers whose current keys are "a" and "bc". Server 2 uses `used`, and
+    /// "r" is revoked.
     fn check_keys(used: Option<&str>, next: &[&str]) -> Result<(), ReconfigureError> {
         let current = Membership { revoked: keys("r"), ..reached(keyed(&["a", "bc"])) };
         let session = SessionId { member: MemberId(2), nonce: 0 };

@@ -1,9 +1,10 @@
 //! Decides which proposals the leader appends to its log.
 //!
-//! To recognize duplicates, the filter keeps its own copy of the session table, and applies uncommitted entries to that
-//! copy as well as committed ones. The copy stays valid throughout a term, because a leader never removes entries from
-//! its log, and the engine appends each admitted entry at once. Between two terms, another leader may have replaced the
-//! uncommitted entries, so the filter rebuilds the copy in each new term.
+//! To recognize duplicates, the filter keeps its own copy of the session table, and applies
+//! uncommitted entries to that copy as well as committed ones. The copy stays valid throughout a
+//! term, because a leader never removes entries from its log, and the engine appends each admitted
+//! entry at once. Between two terms, another leader may have replaced the uncommitted entries, so
+//! the filter rebuilds the copy in each new term.
 
 use crate::consensus::Raft;
 use crate::engine::apply_queue::ApplyQueue;
@@ -12,8 +13,8 @@ use crate::entry::{Command, Payload};
 use crate::id::{Index, SessionId, Term};
 use crate::machine::Sessions;
 
-/// Filters the proposals that reach the leader, and drops those that would have no effect, such as duplicates.
-/// Proposers can therefore retransmit freely without filling the log.
+/// Filters the proposals that reach the leader, and drops those that would have no effect, such as
+/// duplicates. Proposers can therefore retransmit freely without filling the log.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct ProposalFilter {
     /// The term in which `sessions` was computed.
@@ -34,8 +35,8 @@ pub(in crate::engine) struct Admitted {
 }
 
 impl ProposalFilter {
-    /// Decides which parts of a proposal this leader appends. The caller must append the returned entries before any
-    /// other entry, because the filter already counts them as part of the log.
+    /// Decides which parts of a proposal this leader appends. The caller must append the returned
+    /// entries before any other entry, because the filter already counts them as part of the log.
     pub(in crate::engine) fn admit(
         &mut self,
         proposal: Proposal,
@@ -76,8 +77,9 @@ impl ProposalFilter {
         admitted
     }
 
-    /// Returns the entry that marks a session as diverged, or `None` if the entry would have no effect. The caller must
-    /// append the returned entry before any other entry, because the filter already counts it as part of the log.
+    /// Returns the entry that marks a session as diverged, or `None` if the entry would have no
+    /// effect. The caller must append the returned entry before any other entry, because the filter
+    /// already counts it as part of the log.
     pub(in crate::engine) fn admit_mark(
         &mut self,
         session: SessionId,
@@ -103,8 +105,8 @@ impl ProposalFilter {
         assert_eq!(self.index, raft.log().last().index, "the log has all admitted entries");
     }
 
-    /// Applies a proposed entry to the filter's session table. Returns `false` if the entry has no effect, for example
-    /// because it is a duplicate. Such an entry must not be appended.
+    /// Applies a proposed entry to the filter's session table. Returns `false` if the entry has no
+    /// effect, for example because it is a duplicate. Such an entry must not be appended.
     fn include(&mut self, payload: &Payload) -> bool {
         let takes_effect = self.sessions.apply(payload);
         if takes_effect {

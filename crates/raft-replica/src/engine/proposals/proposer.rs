@@ -1,8 +1,8 @@
 //! Opens the session of this process, and tracks its commands until they are committed.
 //!
-//! - The batch at position `n` of `pending` has the sequence number `committed + n + 1`. A batch is removed from the
-//!   front when it is committed, and from the back only if it was never sent. A sequence number that a leader has seen
-//!   therefore always refers to the same batch.
+//! - The batch at position `n` of `pending` has the sequence number `committed + n + 1`. A batch is
+//!   removed from the front when it is committed, and from the back only if it was never sent. A
+//!   sequence number that a leader has seen therefore always refers to the same batch.
 //! - `sent <= ever_sent <= pending.len()`, because a retransmission lowers only `sent`.
 //! - `answered <= committed`, because the state machine applies only committed batches.
 
@@ -17,9 +17,9 @@ use crate::entry::{CommandBatch, OpenSession};
 use crate::id::{SessionId, Term};
 use crate::machine::Sessions;
 
-/// Sends this process's commands to the leader, and limits the bytes in flight with a sliding window. The proposer
-/// retransmits only when the leader reports a missing batch, and then resends everything from that batch on
-/// (go-back-N).
+/// Sends this process's commands to the leader, and limits the bytes in flight with a sliding
+/// window. The proposer retransmits only when the leader reports a missing batch, and then resends
+/// everything from that batch on (go-back-N).
 #[derive(Debug)]
 pub(in crate::engine) struct Proposer {
     settings: Settings,
@@ -29,39 +29,42 @@ pub(in crate::engine) struct Proposer {
     state: State,
     /// The sequence number of the last committed batch.
     committed: u64,
-    /// The batches that are not committed yet, oldest first. `pending_commands` is the number of commands in them.
+    /// The batches that are not committed yet, oldest first. `pending_commands` is the number of
+    /// commands in them.
     pending: VecDeque<CommandBatch>,
     pending_commands: usize,
     /// How many of the pending batches are in flight. A retransmission lowers this number.
     sent: usize,
-    /// How many of the pending batches have been sent at least once. The batches after them cannot be in any server's
-    /// log, so it is still safe to reject their commands.
+    /// How many of the pending batches have been sent at least once. The batches after them cannot
+    /// be in any server's log, so it is still safe to reject their commands.
     ever_sent: usize,
-    /// The reason for rejecting new commands that `poll_gate` last reported to the application's command queue, or
-    /// `None` if commands are being accepted.
+    /// The reason for rejecting new commands that `poll_gate` last reported to the application's
+    /// command queue, or `None` if commands are being accepted.
     refusal: Option<Refusal>,
     in_flight_bytes: usize,
     attempt: u64,
     /// The sequence number of the last batch whose responses this process has received.
     answered: u64,
-    /// The leader's term at the last call of `poll_proposal`, which uses it to detect a leader change.
+    /// The leader's term at the last call of `poll_proposal`, which uses it to detect a leader
+    /// change.
     term: Term,
-    /// Expires when nothing has been sent or committed for a while. What the proposer sends then depends on its state.
-    /// If the session is not open yet, it repeats `OpenSession`. If batches are in flight, it asks the leader whether
-    /// any were lost. Otherwise it acknowledges the responses that it has received.
+    /// Expires when nothing has been sent or committed for a while. What the proposer sends then
+    /// depends on its state. If the session is not open yet, it repeats `OpenSession`. If batches
+    /// are in flight, it asks the leader whether any were lost. Otherwise it acknowledges the
+    /// responses that it has received.
     timer: Timer,
 }
 
 #[derive(Debug)]
 enum State {
     Opening(OpenSession),
-    /// The session is open. `acknowledged` is the sequence number of the last batch for which this process has
-    /// confirmed, in a committed entry, that it received the responses.
+    /// The session is open. `acknowledged` is the sequence number of the last batch for which this
+    /// process has confirmed, in a committed entry, that it received the responses.
     Open {
         acknowledged: u64,
     },
-    /// The session was replaced or removed. The pending commands cannot be retried in a new session, because they may
-    /// already have been applied.
+    /// The session was replaced or removed. The pending commands cannot be retried in a new
+    /// session, because they may already have been applied.
     Ended,
 }
 
@@ -112,10 +115,11 @@ impl Proposer {
         self.pending.push_back(batch);
     }
 
-    /// Returns an instruction for the application's command queue if `refusal`, the reason to reject commands, has
-    /// changed since the last call. The instruction tells the queue to start or stop rejecting commands. When the queue
-    /// must start, the proposer also removes the batches that it has never sent to a leader and includes them in the
-    /// result, so that the queue can reject those commands too.
+    /// Returns an instruction for the application's command queue if `refusal`, the reason to
+    /// reject commands, has changed since the last call. The instruction tells the queue to start
+    /// or stop rejecting commands. When the queue must start, the proposer also removes the batches
+    /// that it has never sent to a leader and includes them in the result, so that the queue can
+    /// reject those commands too.
     pub(in crate::engine) fn poll_gate(&mut self, refusal: Option<Refusal>) -> Option<GateChange> {
         if self.refusal == refusal {
             return None;
@@ -140,8 +144,8 @@ impl Proposer {
         self.answered = sequence;
     }
 
-    /// Drops the batches that are now committed, and notices when the session opens or ends. `sessions` is the session
-    /// table as of the last committed entry.
+    /// Drops the batches that are now committed, and notices when the session opens or ends.
+    /// `sessions` is the session table as of the last committed entry.
     pub(in crate::engine) fn handle_committed(&mut self, sessions: &Sessions) {
         let proposed = self.committed + self.pending.len() as u64;
         match (sessions.get(self.session), &mut self.state) {
@@ -171,9 +175,10 @@ impl Proposer {
             self.sent -= 1;
             self.in_flight_bytes -= batch.size();
         }
-        // If no more batches are in flight, the timer's only job is to trigger an `Acknowledge` entry for the
-        // responses. Use a longer timeout in that case, because the application's next command usually comes first and
-        // carries the acknowledgement, which saves a log entry.
+        // If no more batches are in flight, the timer's only job is to trigger an `Acknowledge`
+        // entry for the responses. Use a longer timeout in that case, because the application's
+        // next command usually comes first and carries the acknowledgement, which saves a log
+        // entry.
         self.timer = Timer::after(match self.sent {
             0 => self.settings.peer_timeout(),
             _ => self.settings.heartbeat_interval(),
@@ -190,9 +195,9 @@ impl Proposer {
         self.in_flight_bytes = self.pending.range(..self.sent).map(CommandBatch::size).sum();
     }
 
-    /// Returns the next proposal to send to the current leader, whose term is `term`. After a leader change, the
-    /// proposer does not wait for its retry timer, because the new leader may lack proposals that were sent to the old
-    /// one.
+    /// Returns the next proposal to send to the current leader, whose term is `term`. After a
+    /// leader change, the proposer does not wait for its retry timer, because the new leader may
+    /// lack proposals that were sent to the old one.
     pub(in crate::engine) fn poll_proposal(&mut self, term: Term) -> Option<Proposal> {
         let is_due = self.term != term || self.timer.has_expired();
         self.term = term;
@@ -214,9 +219,9 @@ impl Proposer {
         Some(proposal)
     }
 
-    /// Returns the next batches to send, and counts them as sent. It takes as many as fit into one packet without
-    /// exceeding the limit on bytes in flight. A single batch that is larger than one of these limits is sent on its
-    /// own.
+    /// Returns the next batches to send, and counts them as sent. It takes as many as fit into one
+    /// packet without exceeding the limit on bytes in flight. A single batch that is larger than
+    /// one of these limits is sent on its own.
     fn next_commands(&mut self) -> ProposedCommands {
         let previous = self.committed + self.sent as u64;
         let mut commands = Vec::new();
@@ -255,8 +260,9 @@ impl Proposer {
         }
     }
 
-    /// Checks that this proposer agrees with the session table as of the last committed entry. These checks are
-    /// separate from `check_invariants` because they hold only if no one forges proposals for this process's session.
+    /// Checks that this proposer agrees with the session table as of the last committed entry.
+    /// These checks are separate from `check_invariants` because they hold only if no one forges
+    /// proposals for this process's session.
     pub(in crate::engine) fn check_session(&self, sessions: &Sessions) {
         let last = sessions.get(self.session).map_or(0, |session| session.last);
         assert_eq!(self.committed, last, "the proposer and the log count different batches");
@@ -289,7 +295,8 @@ mod tests {
         sessions
     }
 
-    /// Returns an open session with commands. Two of them fit into a packet, and three into the window.
+    /// Returns an open session with commands. Two of them fit into a packet, and three into the
+    /// window.
     fn proposer(commands: usize) -> Proposer {
         let mut settings = Settings::default();
         settings.raft.max_append_bytes = 2 * (ENTRY_OVERHEAD + INDEX_OVERHEAD + 50);

@@ -1,7 +1,7 @@
 //! Chooses the next hop of a packet.
 //!
-//! If two servers cannot reach each other directly, other servers relay their packets. The cluster therefore keeps
-//! working as long as a majority is connected, either directly or through relays.
+//! If two servers cannot reach each other directly, other servers relay their packets. The cluster
+//! therefore keeps working as long as a majority is connected, either directly or through relays.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::engine::settings::Settings;
 #[derive(Debug)]
 pub(super) struct Routes {
     settings: Settings,
-    /// Whether the direct link to each peer works in both directions. Peers that were never connected have no entry.
+    /// Whether the direct link to each peer works in both directions. Peers that were never
+    /// connected have no entry.
     connected: BTreeMap<Pid, bool>,
     detours: BTreeMap<Pid, Detour>,
 }
@@ -22,8 +23,8 @@ pub(super) struct Routes {
 /// A route to a server through other servers.
 #[derive(Clone, Copy, Debug)]
 struct Detour {
-    /// The first relay on the route. The direct link to this relay is always up, because `disconnect` removes a detour
-    /// when the link to its first relay breaks.
+    /// The first relay on the route. The direct link to this relay is always up, because
+    /// `disconnect` removes a detour when the link to its first relay breaks.
     neighbor: Pid,
     /// The number of relays on the route.
     length: usize,
@@ -39,9 +40,9 @@ impl Routes {
 
     /// Records that the direct link to a peer is up.
     ///
-    /// After a reconnect, packets for the peer are sent over both the direct link and the detour for three peer
-    /// timeouts. This is because the new link may work in only one direction, and the transport takes one peer timeout
-    /// to notice such a fault.
+    /// After a reconnect, packets for the peer are sent over both the direct link and the detour
+    /// for three peer timeouts. This is because the new link may work in only one direction, and
+    /// the transport takes one peer timeout to notice such a fault.
     pub(super) fn connect(&mut self, pid: Pid) {
         let is_new = self.connected.insert(pid, true).is_none();
         if let Some(detour) = self.detours.get_mut(&pid) {
@@ -76,9 +77,9 @@ impl Routes {
         });
     }
 
-    /// Learns a route from a relayed packet. `neighbor` has delivered the packet, so the original sender can be reached
-    /// through `neighbor`. If a detour to that sender is already known, the new one replaces it unless the new one is
-    /// longer.
+    /// Learns a route from a relayed packet. `neighbor` has delivered the packet, so the original
+    /// sender can be reached through `neighbor`. If a detour to that sender is already known, the
+    /// new one replaces it unless the new one is longer.
     pub(super) fn learn(&mut self, packet: &Packet, neighbor: Pid) {
         let origin = packet.from.pid;
         let length = packet.relays.len();
@@ -94,12 +95,12 @@ impl Routes {
         }
     }
 
-    /// Returns the servers to send a packet to next. A packet is never forwarded to a server that it has already
-    /// visited.
+    /// Returns the servers to send a packet to next. A packet is never forwarded to a server that
+    /// it has already visited.
     ///
-    /// If there is neither a direct link nor a known detour, the packet is flooded to all connected servers. Bulk
-    /// packets are too large to flood. They get through only after a small packet has been flooded, and the response to
-    /// that small packet has revealed a detour.
+    /// If there is neither a direct link nor a known detour, the packet is flooded to all connected
+    /// servers. Bulk packets are too large to flood. They get through only after a small packet has
+    /// been flooded, and the response to that small packet has revealed a detour.
     pub(super) fn next_hops(&self, packet: &Packet) -> Vec<Pid> {
         let to = packet.to;
         let detour = self.detours.get(&to).map(|detour| detour.neighbor);
@@ -120,7 +121,8 @@ impl Routes {
             hops.clear();
         }
         if packet.relays.is_empty() {
-            // Also try the direct link. The link may already be up, even though the transport has not reported it yet.
+            // Also try the direct link. The link may already be up, even though the transport has
+            // not reported it yet.
             hops.push(to);
         }
         hops

@@ -13,11 +13,11 @@ const RETRY: u32 = 10;
 pub(in crate::engine) struct Compaction {
     settings: Settings,
     state: State,
-    /// The latest snapshot, which is the only one that the disk keeps. Its index never decreases, because the storage
-    /// only ever deletes the older of two snapshots.
+    /// The latest snapshot, which is the only one that the disk keeps. Its index never decreases,
+    /// because the storage only ever deletes the older of two snapshots.
     latest: Option<SnapshotId>,
-    /// Whether a snapshot was requested. A requested snapshot begins even if the log has not grown enough to make one
-    /// due.
+    /// Whether a snapshot was requested. A requested snapshot begins even if the log has not grown
+    /// enough to make one due.
     is_requested: bool,
     /// The size of the committed entries that the next snapshot would replace.
     committed_bytes: usize,
@@ -49,7 +49,8 @@ impl Compaction {
         self.latest
     }
 
-    /// Returns the index of the last entry that the latest snapshot includes, or 0 if there is no snapshot.
+    /// Returns the index of the last entry that the latest snapshot includes, or 0 if there is no
+    /// snapshot.
     pub(in crate::engine) fn latest_index(&self) -> Index {
         self.latest.map_or(Index::ZERO, |latest| latest.last.index)
     }
@@ -62,10 +63,12 @@ impl Compaction {
         self.is_requested = true;
     }
 
-    /// Requests an early snapshot, unless one is being written or no entry was committed since the latest snapshot.
+    /// Requests an early snapshot, unless one is being written or no entry was committed since the
+    /// latest snapshot.
     ///
-    /// After a failed snapshot, the server normally pauses before it retries. This method skips the pause if entries
-    /// were committed since the failed attempt, because one of those entries may have removed the cause of the failure.
+    /// After a failed snapshot, the server normally pauses before it retries. This method skips the
+    /// pause if entries were committed since the failed attempt, because one of those entries may
+    /// have removed the cause of the failure.
     pub(super) fn hurry(&mut self) {
         if self.is_writing() || self.committed_bytes == 0 {
             return;
@@ -95,7 +98,8 @@ impl Compaction {
         self.committed_bytes += bytes;
     }
 
-    /// Returns whether the caller must begin a snapshot now. If so, the snapshot counts as being written from here on.
+    /// Returns whether the caller must begin a snapshot now. If so, the snapshot counts as being
+    /// written from here on.
     pub(super) fn poll_capture(&mut self) -> bool {
         let is_ready = matches!(self.state, State::Idle(timer) if timer.has_expired());
         let begins = is_ready && (self.is_due() || self.is_requested);
@@ -107,23 +111,25 @@ impl Compaction {
         begins
     }
 
-    /// Records that this server has written a snapshot. `later_bytes` is the size of the committed entries that the
-    /// snapshot does not include.
+    /// Records that this server has written a snapshot. `later_bytes` is the size of the committed
+    /// entries that the snapshot does not include.
     pub(super) fn handle_written(&mut self, snapshot: SnapshotId, later_bytes: usize) {
         self.state = State::Idle(Timer::default());
         self.committed_bytes = later_bytes;
         self.handle_stored(snapshot);
     }
 
-    /// Schedules a retry after a failed snapshot. The retry happens even if the log is too small for a snapshot to be
-    /// due, because the status shows a warning about the failure until a snapshot succeeds.
+    /// Schedules a retry after a failed snapshot. The retry happens even if the log is too small
+    /// for a snapshot to be due, because the status shows a warning about the failure until a
+    /// snapshot succeeds.
     pub(super) fn handle_failed(&mut self) {
         self.is_requested = true;
         self.state = State::Idle(Timer::after(self.settings.election_timeouts(RETRY)));
     }
 
-    /// Records a durable snapshot as the latest one, unless a newer snapshot is already stored. A newer one can exist
-    /// if the leader's snapshot arrived while this server was still writing its own.
+    /// Records a durable snapshot as the latest one, unless a newer snapshot is already stored. A
+    /// newer one can exist if the leader's snapshot arrived while this server was still writing its
+    /// own.
     pub(super) fn handle_stored(&mut self, snapshot: SnapshotId) {
         if self.latest.is_none_or(|latest| latest.last.index <= snapshot.last.index) {
             self.latest = Some(snapshot);
@@ -134,9 +140,10 @@ impl Compaction {
         self.committed_bytes = 0;
     }
 
-    /// Returns the size limit of the log in memory. The limit leaves space for the entries that are kept after a
-    /// snapshot for lagging followers, plus two snapshot intervals. The first interval fills up before the next
-    /// snapshot is due. The second one lets the log accept commands while that snapshot is being written.
+    /// Returns the size limit of the log in memory. The limit leaves space for the entries that are
+    /// kept after a snapshot for lagging followers, plus two snapshot intervals. The first interval
+    /// fills up before the next snapshot is due. The second one lets the log accept commands while
+    /// that snapshot is being written.
     pub(in crate::engine) fn max_log_bytes(&self) -> usize {
         let intervals = self.interval_bytes().saturating_mul(2);
         intervals.saturating_add(self.settings.trailing_bytes)

@@ -1,9 +1,10 @@
-//! Reads entries for lagging followers from the *history*: the log segments that a snapshot has replaced, but that are
-//! still on disk.
+//! Reads entries for lagging followers from the *history*: the log segments that a snapshot has
+//! replaced, but that are still on disk.
 //!
-//! Without the history, a follower that is slightly behind the latest snapshot would need a copy of the whole state.
-//! Under load, that follower might never catch up: by the end of each transfer, the leader could have taken another
-//! snapshot and dropped the entries that the follower needs next.
+//! Without the history, a follower that is slightly behind the latest snapshot would need a copy of
+//! the whole state. Under load, that follower might never catch up: by the end of each transfer,
+//! the leader could have taken another snapshot and dropped the entries that the follower needs
+//! next.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,8 @@ use crate::consensus::Raft;
 use crate::engine::output::ReadJob;
 use crate::id::MemberId;
 
-/// Issues the disk reads of old entries for lagging followers, with at most one read in flight for each follower.
+/// Issues the disk reads of old entries for lagging followers, with at most one read in flight for
+/// each follower.
 #[derive(Debug, Default)]
 pub(super) struct HistoryReader {
     reading: BTreeSet<MemberId>,

@@ -1,11 +1,12 @@
-//! Limits the snapshot chunks that a follower queues when they arrive faster than its disk can write them.
+//! Limits the snapshot chunks that a follower queues when they arrive faster than its disk can
+//! write them.
 
 use std::time::Duration;
 
 use crate::engine::timer::Timer;
 
-/// Counts the snapshot chunks that are queued for writing, and rejects further chunks when there are too many. Dropping
-/// a chunk is safe, because the leader notices the gap and retransmits.
+/// Counts the snapshot chunks that are queued for writing, and rejects further chunks when there
+/// are too many. Dropping a chunk is safe, because the leader notices the gap and retransmits.
 #[derive(Debug)]
 pub(super) struct SnapshotReceiver {
     queued: usize,
@@ -22,8 +23,8 @@ impl SnapshotReceiver {
         self.pause.tick(elapsed);
     }
 
-    /// Returns whether another chunk may be queued for writing, and if so, counts it as queued. The caller must call
-    /// [`handle_written`](Self::handle_written) when that write has ended.
+    /// Returns whether another chunk may be queued for writing, and if so, counts it as queued. The
+    /// caller must call [`handle_written`](Self::handle_written) when that write has ended.
     pub(super) fn admit(&mut self) -> bool {
         let has_capacity = self.queued < self.max_queued && !self.is_paused();
         if has_capacity {
@@ -40,9 +41,9 @@ impl SnapshotReceiver {
         self.queued -= 1;
     }
 
-    /// Rejects all chunks for the given time. The caller uses this after a chunk could not be written. Without the
-    /// pause, the leader would keep retransmitting the snapshot at full speed to a follower whose disk is full, and
-    /// would saturate the link.
+    /// Rejects all chunks for the given time. The caller uses this after a chunk could not be
+    /// written. Without the pause, the leader would keep retransmitting the snapshot at full speed
+    /// to a follower whose disk is full, and would saturate the link.
     pub(super) fn pause(&mut self, time: Duration) {
         self.pause = Timer::after(time);
     }

@@ -1,4 +1,5 @@
-//! Verifies the latest snapshot in the background. Otherwise corruption would go unnoticed until the next start.
+//! Verifies the latest snapshot in the background. Otherwise corruption would go unnoticed until
+//! the next start.
 
 use std::time::Duration;
 
@@ -13,8 +14,8 @@ const INTERVAL: u32 = 10;
 
 /// Verifies the snapshot file piece by piece, and starts again when it reaches the end.
 ///
-/// Only the scrub can declare the file corrupt. When another reader of the file fails, such as a transfer or a backup,
-/// the file is merely marked as suspect, and the scrub checks it at once.
+/// Only the scrub can declare the file corrupt. When another reader of the file fails, such as a
+/// transfer or a backup, the file is merely marked as suspect, and the scrub checks it at once.
 #[derive(Debug)]
 pub(super) struct Scrub {
     interval: Duration,
@@ -28,8 +29,8 @@ pub(super) struct Scrub {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Integrity {
     Intact,
-    /// A transfer or a backup of the snapshot has failed. The file may still be intact, because the fault can be
-    /// elsewhere, for example on the disk of the follower that received the snapshot.
+    /// A transfer or a backup of the snapshot has failed. The file may still be intact, because the
+    /// fault can be elsewhere, for example on the disk of the follower that received the snapshot.
     Suspect,
     Corrupt(String),
 }
@@ -56,15 +57,16 @@ impl Scrub {
         self.pause.tick(elapsed);
     }
 
-    /// Marks the snapshot file as intact, and schedules the next pass, which begins at the start of the file after a
-    /// pause. The caller must have just verified the whole file.
+    /// Marks the snapshot file as intact, and schedules the next pass, which begins at the start of
+    /// the file after a pause. The caller must have just verified the whole file.
     pub(super) fn handle_replaced(&mut self) {
         self.integrity = Integrity::Intact;
         self.offset = 0;
         self.pause = Timer::after(self.interval);
     }
 
-    /// Marks the file as suspect, which makes the scrub verify all of it without pausing between the pieces.
+    /// Marks the file as suspect, which makes the scrub verify all of it without pausing between
+    /// the pieces.
     pub(super) fn suspect(&mut self) {
         if self.is_intact() {
             self.integrity = Integrity::Suspect;
@@ -82,8 +84,9 @@ impl Scrub {
         Some(SnapshotJob::Verify { snapshot, offset: self.offset })
     }
 
-    /// Handles the result of verifying the piece of `snapshot` at `offset`. The result is ignored if it is outdated,
-    /// which is the case if the file was replaced or a new pass began while the piece was being read.
+    /// Handles the result of verifying the piece of `snapshot` at `offset`. The result is ignored
+    /// if it is outdated, which is the case if the file was replaced or a new pass began while the
+    /// piece was being read.
     pub(super) fn handle_verified(
         &mut self,
         snapshot: SnapshotId,
@@ -104,8 +107,8 @@ impl Scrub {
                     self.pause = Timer::default();
                 }
             }
-            // A successful pass also clears an earlier report of corruption, which may have come from a transient read
-            // error.
+            // A successful pass also clears an earlier report of corruption, which may have come
+            // from a transient read error.
             Verified::ToEnd => self.handle_replaced(),
             Verified::Corrupt(cause) => self.integrity = Integrity::Corrupt(cause),
             Verified::Postponed => {}

@@ -1,10 +1,11 @@
 //! Sends snapshots to followers.
 //!
-//! - At the end of each turn of the engine, transfers exist only for followers that need a snapshot. A server that
-//!   stops being the leader has no followers, so all its transfers end.
-//! - A file stays open only while a transfer uses it, because an open file occupies disk space even after it is
-//!   deleted.
-//! - `received <= next.offset <= size` holds for each transfer, whatever the follower claims in its responses.
+//! - At the end of each turn of the engine, transfers exist only for followers that need a
+//!   snapshot. A server that stops being the leader has no followers, so all its transfers end.
+//! - A file stays open only while a transfer uses it, because an open file occupies disk space even
+//!   after it is deleted.
+//! - `received <= next.offset <= size` holds for each transfer, whatever the follower claims in its
+//!   responses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,27 +16,29 @@ use crate::engine::settings::Settings;
 use crate::engine::timer::Timer;
 use crate::id::{MemberId, SnapshotId};
 
-/// Determines how long the leader waits for a stalled transfer of an outdated snapshot before it gives up. The leader
-/// waits one election timeout for every `BYTES_PER_STALLED_TIMEOUT` bytes of the snapshot, but at least
-/// `MIN_STALLED_TIMEOUTS` and at most `MAX_STALLED_TIMEOUTS`.
+/// Determines how long the leader waits for a stalled transfer of an outdated snapshot before it
+/// gives up. The leader waits one election timeout for every `BYTES_PER_STALLED_TIMEOUT` bytes of
+/// the snapshot, but at least `MIN_STALLED_TIMEOUTS` and at most `MAX_STALLED_TIMEOUTS`.
 ///
-/// A large snapshot gets more time because it costs more to send again, and because the follower is silent for longer
-/// while it verifies the file.
+/// A large snapshot gets more time because it costs more to send again, and because the follower is
+/// silent for longer while it verifies the file.
 const BYTES_PER_STALLED_TIMEOUT: u64 = 1 << 20;
 const MIN_STALLED_TIMEOUTS: u32 = 60;
 const MAX_STALLED_TIMEOUTS: u32 = 1_200;
 
-/// Sends chunks with a sliding window. It retransmits only when the follower reports a gap (go-back-N).
+/// Sends chunks with a sliding window. It retransmits only when the follower reports a gap
+/// (go-back-N).
 ///
-/// If the leader takes a newer snapshot during a transfer, the transfer continues with the old snapshot. The old file
-/// is deleted, but stays readable for as long as it is open. Afterwards, the follower gets the entries between the two
-/// snapshots from the old log segments on the leader's disk.
+/// If the leader takes a newer snapshot during a transfer, the transfer continues with the old
+/// snapshot. The old file is deleted, but stays readable for as long as it is open. Afterwards, the
+/// follower gets the entries between the two snapshots from the old log segments on the leader's
+/// disk.
 #[derive(Debug)]
 pub(super) struct SnapshotSender {
     settings: Settings,
     transfers: BTreeMap<MemberId, SnapshotTransfer>,
-    /// The snapshots whose files the read worker has open. The first read of a chunk opens a file, and `ReadJob::Close`
-    /// closes it.
+    /// The snapshots whose files the read worker has open. The first read of a chunk opens a file,
+    /// and `ReadJob::Close` closes it.
     open: Vec<SnapshotId>,
     chunks_requested: u64,
     chunks_read: u64,
@@ -44,8 +47,9 @@ pub(super) struct SnapshotSender {
 #[derive(Debug)]
 struct SnapshotTransfer {
     next: Chunk,
-    /// How many bytes the follower has stored, or `None` before its first response. Each transfer begins with an offset request
-    /// that asks for this number, so an interrupted transfer resumes where it stopped.
+    /// How many bytes the follower has stored, or `None` before its first response. Each transfer
+    /// begins with an offset request that asks for this number, so an interrupted transfer resumes
+    /// where it stopped.
     received: Option<u64>,
     next_request: Timer,
     /// The time since the follower last stored further bytes, or `None` before its first response.
@@ -107,9 +111,9 @@ impl SnapshotSender {
         }
     }
 
-    /// Ends the transfers to all servers except `followers`. Also ends any stalled transfer of an outdated snapshot,
-    /// because the transfer keeps the deleted snapshot file open, and its disk space cannot be freed until the file is
-    /// closed.
+    /// Ends the transfers to all servers except `followers`. Also ends any stalled transfer of an
+    /// outdated snapshot, because the transfer keeps the deleted snapshot file open, and its disk
+    /// space cannot be freed until the file is closed.
     pub(super) fn retain(&mut self, followers: &[MemberId], latest: Option<SnapshotId>) {
         self.transfers.retain(|id, transfer| {
             let is_latest = Some(transfer.next.snapshot) == latest;
@@ -144,16 +148,17 @@ impl SnapshotSender {
         };
         self.transfers.remove(&from);
         if end == Transferred::Corrupt {
-            // End all other transfers of this snapshot too, so that the read worker closes the suspect file. A
-            // replacement for the file may have the same snapshot id. If the old file stayed open, the other followers
-            // would keep receiving chunks from it instead of from the replacement.
+            // End all other transfers of this snapshot too, so that the read worker closes the
+            // suspect file. A replacement for the file may have the same snapshot id. If the old
+            // file stayed open, the other followers would keep receiving chunks from it instead of
+            // from the replacement.
             self.transfers.retain(|_, transfer| transfer.next.snapshot != chunk.snapshot);
         }
         Some(end)
     }
 
-    /// Returns the jobs for the read worker: reading the chunks that can be sent next, and closing the snapshot files
-    /// that no transfer uses any more.
+    /// Returns the jobs for the read worker: reading the chunks that can be sent next, and closing
+    /// the snapshot files that no transfer uses any more.
     pub(super) fn poll_reads(&mut self) -> Vec<ReadJob> {
         let chunk_bytes = self.settings.chunk_bytes;
         let window_bytes = self.settings.chunks_in_flight * chunk_bytes;
@@ -182,10 +187,12 @@ impl SnapshotSender {
         jobs
     }
 
-    /// Returns the offset requests to send. Each is an empty chunk that asks the follower how many bytes it has stored.
+    /// Returns the offset requests to send. Each is an empty chunk that asks the follower how many
+    /// bytes it has stored.
     ///
-    /// They are held back while chunks are still being read from disk. Otherwise one could reach the follower
-    /// before those chunks, and the leader would conclude from the response that the chunks were lost.
+    /// They are held back while chunks are still being read from disk. Otherwise one could reach
+    /// the follower before those chunks, and the leader would conclude from the response that the
+    /// chunks were lost.
     pub(super) fn poll_offset_requests(&mut self) -> Vec<(MemberId, Chunk)> {
         let is_reading = self.is_reading();
         let mut requests = Vec::new();
@@ -226,8 +233,8 @@ impl SnapshotTransfer {
 
 #[cfg(test)]
 impl SnapshotSender {
-    /// Checks the transfers against the jobs in flight. `open_files` are the snapshots that the read worker was asked
-    /// to read, and has not been asked to close yet.
+    /// Checks the transfers against the jobs in flight. `open_files` are the snapshots that the
+    /// read worker was asked to read, and has not been asked to close yet.
     pub(super) fn check_invariants(
         &self,
         jobs: usize,

@@ -1,4 +1,5 @@
-//! Compares the size of the log with its limits, and decides which kinds of entries the log still accepts at each size:
+//! Compares the size of the log with its limits, and decides which kinds of entries the log still
+//! accepts at each size:
 //!
 //! ```text
 //! 0 ─────────── limit ─────────── limit + reserve ─────────── limit + 1.5 reserves
@@ -13,41 +14,47 @@ use crate::engine::snapshots::Compaction;
 /// How full the log of a server is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Pressure {
-    /// The log can accept commands. Normally that means that it is within its size limit. While this server is low on
-    /// space, the log may also exceed the limit by the size of the reserve, because the proposers then send only
-    /// commands that free space.
+    /// The log can accept commands. Normally that means that it is within its size limit. While
+    /// this server is low on space, the log may also exceed the limit by the size of the reserve,
+    /// because the proposers then send only commands that free space.
     Normal,
-    /// The log is full, but most of its entries are uncommitted, so no snapshot is due. A leader appends nothing in
-    /// this state, because new entries would only wait behind the uncommitted ones. A follower in this state may still
-    /// become the leader, because as the leader it might be able to commit those entries.
+    /// The log is full, but most of its entries are uncommitted, so no snapshot is due. A leader
+    /// appends nothing in this state, because new entries would only wait behind the uncommitted
+    /// ones. A follower in this state may still become the leader, because as the leader it might
+    /// be able to commit those entries.
     AwaitingCommit,
-    /// The log is too full for further commands until a snapshot compacts it. It still accepts the library's own
-    /// entries.
+    /// The log is too full for further commands until a snapshot compacts it. It still accepts the
+    /// library's own entries.
     AwaitingSnapshot,
-    /// The log is too full even for the library's own entries, which may use the last part of the reserve.
+    /// The log is too full even for the library's own entries, which may use the last part of the
+    /// reserve.
     Exhausted,
-    /// The committed entries alone exceed the limit and the whole reserve, so even a follower stops accepting entries.
+    /// The committed entries alone exceed the limit and the whole reserve, so even a follower stops
+    /// accepting entries.
     Overflowing,
 }
 
-/// An activity that adds entries to the log. `Pressure::admits` decides whether the log has space for it.
+/// An activity that adds entries to the log. `Pressure::admits` decides whether the log has space
+/// for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Work {
-    /// A leader appends commands, or the empty entry that makes the state machine handle a deadline.
+    /// A leader appends commands, or the empty entry that makes the state machine handle a
+    /// deadline.
     Commands,
     /// A follower takes over the leadership.
     Leadership,
-    /// A leader appends one of the library's own entries: to open a session, to mark a session as diverged, or to test
-    /// which members can write.
+    /// A leader appends one of the library's own entries: to open a session, to mark a session as
+    /// diverged, or to test which members can write.
     Bookkeeping,
-    /// A follower stores entries from the leader. Uncommitted entries never stop this, even if they exceed all limits,
-    /// because the leader may be unable to commit them until the follower has stored one more entry.
+    /// A follower stores entries from the leader. Uncommitted entries never stop this, even if they
+    /// exceed all limits, because the leader may be unable to commit them until the follower has
+    /// stored one more entry.
     Replication,
 }
 
 impl Pressure {
-    /// Returns how full the log is. `free_space` is this server's level of free space, which decides whether commands
-    /// may use the reserve.
+    /// Returns how full the log is. `free_space` is this server's level of free space, which
+    /// decides whether commands may use the reserve.
     pub(super) fn of(
         log: &Log,
         compaction: &Compaction,
@@ -56,9 +63,9 @@ impl Pressure {
     ) -> Self {
         let limit = compaction.max_log_bytes();
         let reserve = settings.reserve_bytes(log.membership());
-        // Compute the hard limit from the largest membership in the log, not from the current one. The reserve has one
-        // share per member. A member that was removed may have filled its share, and its entries stay in the log until
-        // the next snapshot.
+        // Compute the hard limit from the largest membership in the log, not from the current one.
+        // The reserve has one share per member. A member that was removed may have filled its
+        // share, and its entries stay in the log until the next snapshot.
         let largest_reserve = settings.reserve_bytes(log.largest_membership());
         let hard_limit = limit.saturating_add(largest_reserve + largest_reserve / 2);
         let has_shortage = free_space != FreeSpace::Enough;
@@ -96,7 +103,8 @@ mod tests {
     use crate::membership::tests::voters;
     use crate::timestamp::Timestamp;
 
-    /// A log of empty entries. A snapshot is due after 10 of them, the limit is 20, and each member adds 2 to the reserve.
+    /// A log of empty entries. A snapshot is due after 10 of them, the limit is 20, and each member
+    /// adds 2 to the reserve.
     struct Server {
         log: Log,
         compaction: Compaction,

@@ -1,8 +1,8 @@
 //! Checks the invariants of an engine after each turn of a simulated server.
 //!
-//! The audit keeps its own record of the jobs that leave the engine and the reports that come back. If a part of the
-//! engine miscounts, the test therefore fails in the same turn, rather than much later, when a snapshot is overdue or a
-//! client gets a wrong response.
+//! The audit keeps its own record of the jobs that leave the engine and the reports that come back.
+//! If a part of the engine miscounts, the test therefore fails in the same turn, rather than much
+//! later, when a snapshot is overdue or a client gets a wrong response.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::status::Condition;
 /// The history of one process, as far as its invariants depend on it.
 #[derive(Default)]
 pub(crate) struct Audit {
-    /// Packets or a backup may be forged, so only the invariants that no input can break are checked.
+    /// Packets or a backup may be forged, so only the invariants that no input can break are
+    /// checked.
     expects_forgeries: bool,
     /// Whether the engine was already retiring or stopped at the end of the previous turn.
     has_left: bool,
@@ -101,7 +102,8 @@ impl Audit {
             return applier.check_invariants();
         };
         assert!(applier.progress().get() <= applied.index, "the progress is ahead of the state");
-        // The command queue matches outcomes to callers only by their order, so each batch must get exactly one.
+        // The command queue matches outcomes to callers only by their order, so each batch must get
+        // exactly one.
         self.answered += outcomes.len() as u64;
         if applied.has_session {
             assert_eq!(self.answered, applied.answered, "callers get the outcomes of others");
@@ -210,7 +212,8 @@ impl Audit {
         if self.expects_forgeries {
             return;
         }
-        // Sessions make duplicates harmless, so no client would notice if a leader filled its log with them.
+        // Sessions make duplicates harmless, so no client would notice if a leader filled its log
+        // with them.
         assert!(takes_effect, "a leader admitted {entry:?}, which changes nothing");
     }
 
@@ -234,8 +237,8 @@ impl Audit {
         engine.space.check_invariants();
         engine.members.check_invariants(raft);
         engine.calls.check_invariants(self.replies.len());
-        // Skip the turn in which a leader steps down. That can happen in `flush_raft`, after `Leadership` was polled,
-        // so its state is reset only in the next turn.
+        // Skip the turn in which a leader steps down. That can happen in `flush_raft`, after
+        // `Leadership` was polled, so its state is reset only in the next turn.
         if !raft.is_leader() && !self.was_leader {
             engine.leadership.check_invariants_of_follower();
         }
@@ -298,7 +301,8 @@ fn end_of(entries: &[LogEntry], mut previous: Index) -> Index {
     previous
 }
 
-/// Checks that an engine that is retiring or stopped stays silent. The cluster may already rely on its absence.
+/// Checks that an engine that is retiring or stopped stays silent. The cluster may already rely on
+/// its absence.
 fn check_silence(engine: &Engine, output: &Output) {
     assert!(!engine.lifecycle.takes_part(), "a server takes part again");
     assert!(output.packets.is_empty(), "a server that left sends {:?}", output.packets);

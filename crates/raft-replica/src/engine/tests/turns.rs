@@ -73,7 +73,8 @@ fn a_snapshot_that_the_log_has_overtaken_does_not_roll_the_state_back() {
     assert!(engine.poll_output().apply.is_empty());
 }
 
-/// If a running virtual machine is cloned, both copies of the process propose commands in the same session.
+/// If a running virtual machine is cloned, both copies of the process propose commands in the same
+/// session.
 #[test]
 fn the_commands_of_a_cloned_process_answer_no_command_of_this_one() {
     let mut engine = engine();

@@ -1,8 +1,8 @@
 //! Computes a checksum for each top-level field of a state.
 //!
-//! The fields are found by running the state's `Serialize` implementation. Parsing a snapshot would not work, because
-//! MessagePack encodes a struct and a map in the same way. The keys of a map, which are user data, would then appear in
-//! a report as if they were field names.
+//! The fields are found by running the state's `Serialize` implementation. Parsing a snapshot would
+//! not work, because MessagePack encodes a struct and a map in the same way. The keys of a map,
+//! which are user data, would then appear in a report as if they were field names.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,15 @@ use serde::{Serialize, Serializer};
 /// The checksum of each part of a state, by a name such as `state.jobs`.
 pub(crate) type StateChecksums = BTreeMap<String, u64>;
 
-/// The name under which the checksum of the whole state is reported, if the state has no named fields.
+/// The name under which the checksum of the whole state is reported, if the state has no named
+/// fields.
 pub(crate) const WHOLE_STATE: &str = "state";
 
 /// Returns a checksum for each field of a struct, or a single one for any other value.
 pub(crate) fn checksums(state: &impl Serialize) -> Result<StateChecksums, Error> {
-    // First try to serialize the state as a struct. An error normally means that the state is not a struct, so it is
-    // ignored. If the error has another cause, it occurs again when the whole state is serialized below, and is
-    // returned from there.
+    // First try to serialize the state as a struct. An error normally means that the state is not a
+    // struct, so it is ignored. If the error has another cause, it occurs again when the whole
+    // state is serialized below, and is returned from there.
     if let Ok(fields) = state.serialize(Fields::default()) {
         return Ok(fields);
     }

@@ -1,5 +1,6 @@
-//! Wraps the serializer to make up for three properties of `rmp-serde`: it does not limit the nesting depth when it
-//! writes, it encodes `Some(x)` exactly like `x`, and it encodes even a small `u128` as bytes instead of as an integer.
+//! Wraps the serializer to make up for three properties of `rmp-serde`: it does not limit the
+//! nesting depth when it writes, it encodes `Some(x)` exactly like `x`, and it encodes even a small
+//! `u128` as bytes instead of as an integer.
 
 use std::cell::Cell;
 
@@ -14,16 +15,17 @@ use super::strict::PRIVATE_KEY_PREFIX;
 /// How deeply a state may nest. Each struct, enum, tuple, collection and `Some` is a level.
 pub(super) const MAX_STATE_DEPTH: usize = 1_024;
 
-/// The location of a value in the state that would change when it is encoded and decoded. For example, `Some(None)`
-/// would come back as `None`.
+/// The location of a value in the state that would change when it is encoded and decoded. For
+/// example, `Some(None)` would come back as `None`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ChangedValue {
-    /// The name of the innermost struct field that contains the value. If no named field contains it, this is the name
-    /// of the state's type.
+    /// The name of the innermost struct field that contains the value. If no named field contains
+    /// it, this is the name of the state's type.
     pub within: &'static str,
 }
 
-/// The problems that `serialize` found in a value: parts that may decode as something different from what was encoded.
+/// The problems that `serialize` found in a value: parts that may decode as something different
+/// from what was encoded.
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub changed: Cell<Option<ChangedValue>>,
@@ -48,8 +50,8 @@ pub(super) fn serialize<T: Serialize, S: Serializer>(
 struct Place<'a> {
     depth: usize,
     within: &'static str,
-    /// Whether the value is directly inside a `Some`. MessagePack encodes `Some(x)` like `x`, so if this value is
-    /// encoded as nil, the `Some` decodes as `None`.
+    /// Whether the value is directly inside a `Some`. MessagePack encodes `Some(x)` like `x`, so if
+    /// this value is encoded as nil, the `Some` decodes as `None`.
     is_in_some: bool,
     /// The value is the key of a map, or a part of one.
     is_key: bool,
@@ -61,7 +63,8 @@ impl<'a> Place<'a> {
         Guard { inner, place: self }
     }
 
-    /// Returns the place of the values nested directly in this one. Fails if they would exceed the depth limit.
+    /// Returns the place of the values nested directly in this one. Fails if they would exceed the
+    /// depth limit.
     fn descend<E: Error>(self) -> Result<Self, E> {
         if self.depth == MAX_STATE_DEPTH {
             let within = self.within;
@@ -72,8 +75,9 @@ impl<'a> Place<'a> {
         Ok(Self { depth: self.depth + 1, is_in_some: false, ..self })
     }
 
-    /// Handles a value that is encoded as nil, such as `None` or `()`. If the value is directly inside a `Some`, that
-    /// `Some` would decode as `None`, so this method records a `ChangedValue`.
+    /// Handles a value that is encoded as nil, such as `None` or `()`. If the value is directly
+    /// inside a `Some`, that `Some` would decode as `None`, so this method records a
+    /// `ChangedValue`.
     fn handle_nil(self) {
         if self.is_in_some {
             self.findings.changed.set(Some(ChangedValue { within: self.within }));
@@ -81,8 +85,9 @@ impl<'a> Place<'a> {
     }
 }
 
-/// Pairs a value or a serializer with its `Place`, which holds its nesting depth and location. During serialization, a
-/// `Guard` wraps each nested value in another `Guard`, so the place is known at every level.
+/// Pairs a value or a serializer with its `Place`, which holds its nesting depth and location.
+/// During serialization, a `Guard` wraps each nested value in another `Guard`, so the place is
+/// known at every level.
 struct Guard<'a, T> {
     inner: T,
     place: Place<'a>,
@@ -94,7 +99,8 @@ impl<T: Serialize + ?Sized> Serialize for Guard<'_, &T> {
     }
 }
 
-/// Generates the `Serializer` methods for values without nested values. Each method just calls the inner serializer.
+/// Generates the `Serializer` methods for values without nested values. Each method just calls the
+/// inner serializer.
 macro_rules! forward {
     ($($method:ident($($name:ident: $type:ty),*);)*) => {$(
         fn $method(self, $($name: $type),*) -> Result<S::Ok, S::Error> {
@@ -103,8 +109,8 @@ macro_rules! forward {
     )*};
 }
 
-/// Generates the `Serializer` methods that begin a compound value, such as a struct or a map. Each method adds one
-/// level of depth, and calls the inner serializer.
+/// Generates the `Serializer` methods that begin a compound value, such as a struct or a map. Each
+/// method adds one level of depth, and calls the inner serializer.
 macro_rules! begin {
     ($($method:ident($($name:ident: $type:ty),*) -> $compound:ident;)*) => {$(
         type $compound = Guard<'a, S::$compound>;
@@ -193,8 +199,8 @@ impl<'a, S: Serializer> Serializer for Guard<'a, S> {
         name: Name,
         value: &T,
     ) -> Result<S::Ok, S::Error> {
-        // A newtype is encoded exactly like its content, so a `Some` around the newtype is also directly around that
-        // content. Keep `is_in_some`, which `descend` would clear.
+        // A newtype is encoded exactly like its content, so a `Some` around the newtype is also
+        // directly around that content. Keep `is_in_some`, which `descend` would clear.
         let place = Place { is_in_some: self.place.is_in_some, ..self.place.descend()? };
         self.inner.serialize_newtype_struct(name, &place.guard(value))
     }

@@ -1,12 +1,12 @@
-//! Wraps a serde deserializer, and makes it refuse unknown fields. This module is public only so that `raft-service`
-//! can use it. Applications must not rely on it.
+//! Wraps a serde deserializer, and makes it refuse unknown fields. This module is public only so
+//! that `raft-service` can use it. Applications must not rely on it.
 //!
-//! Serde skips the value of an unknown field by calling `deserialize_ignored_any`, so the wrapper `Strict` does its
-//! check in that method. Almost all other methods in this file forward the call unchanged, and wrap the nested values
-//! so that they are checked too.
+//! Serde skips the value of an unknown field by calling `deserialize_ignored_any`, so the wrapper
+//! `Strict` does its check in that method. Almost all other methods in this file forward the call
+//! unchanged, and wrap the nested values so that they are checked too.
 //!
-//! The crate `serde_ignored` uses the same technique. It is not used here because it copies each key, and fails on keys
-//! such as tuples.
+//! The crate `serde_ignored` uses the same technique. It is not used here because it copies each
+//! key, and fails on keys such as tuples.
 
 use std::cell::Cell;
 use std::fmt;
@@ -18,10 +18,10 @@ use serde::de::{
 
 /// The beginning of the keys that serde_json uses for its own purposes.
 ///
-/// If serde_json's feature `raw_value` or `arbitrary_precision` is enabled, a `serde_json::Value` treats such a key as
-/// an instruction to parse the string that is stored under the key. An object with that key therefore decodes as a
-/// different value, or fails to decode. Any crate in a program can enable these features, so commands must never bring
-/// such a key into the state.
+/// If serde_json's feature `raw_value` or `arbitrary_precision` is enabled, a `serde_json::Value`
+/// treats such a key as an instruction to parse the string that is stored under the key. An object
+/// with that key therefore decodes as a different value, or fails to decode. Any crate in a program
+/// can enable these features, so commands must never bring such a key into the state.
 pub const PRIVATE_KEY_PREFIX: &str = "$serde_json::private::";
 
 /// What the decoder does with a field in the input that the target type does not have.
@@ -37,7 +37,8 @@ pub enum UnknownFields {
 ///
 /// # Errors
 ///
-/// Fails if `from` returns an error, or if the input has an unknown field that `unknown_fields` does not allow.
+/// Fails if `from` returns an error, or if the input has an unknown field that `unknown_fields`
+/// does not allow.
 pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
     unknown_fields: UnknownFields,
@@ -46,13 +47,14 @@ pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     T::deserialize(context.wrap(from))
 }
 
-/// The placeholder that an "unknown field" error shows when the field's name cannot be borrowed from the input. That is
-/// the case if the key is a number, for example, or a string with escapes.
+/// The placeholder that an "unknown field" error shows when the field's name cannot be borrowed
+/// from the input. That is the case if the key is a number, for example, or a string with escapes.
 const UNNAMED: &str = "?";
 
 struct Context<'de> {
     unknown_fields: UnknownFields,
-    /// The last string that was read. When the decoder reaches the value of a field, this is the field's name.
+    /// The last string that was read. When the decoder reaches the value of a field, this is the
+    /// field's name.
     last_text: Cell<&'de str>,
 }
 
@@ -62,7 +64,8 @@ impl<'de> Context<'de> {
     }
 }
 
-/// Wraps a deserializer, or one of the visitors, seeds and accessors through which serde reaches nested values.
+/// Wraps a deserializer, or one of the visitors, seeds and accessors through which serde reaches
+/// nested values.
 struct Strict<'a, 'de, T> {
     inner: T,
     context: &'a Context<'de>,

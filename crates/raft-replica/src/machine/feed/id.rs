@@ -9,13 +9,15 @@ use crate::machine::Entry;
 
 /// Identifies an event of a [`Feed`](super::Feed), and serves as a reader's cursor.
 ///
-/// An id consists of the [index](Entry::index) of its entry, the number of the event within that entry, and the entry's
-/// [tag](Entry::tag). The tag differs between clusters, so a cluster that is restored from a backup never gives an old
-/// id to a different event. Ids are unique only within one feed.
+/// An id consists of the [index](Entry::index) of its entry, the number of the event within that
+/// entry, and the entry's [tag](Entry::tag). The tag differs between clusters, so a cluster that is
+/// restored from a backup never gives an old id to a different event. Ids are unique only within
+/// one feed.
 ///
-/// Later events have greater ids. In every serde format, an id is encoded as a string of 42 characters, and these
-/// strings sort in the same order as the ids. The three parts are hexadecimal. For example, the following id has the
-/// index `5d`, so its event belongs to the entry that `raftctl log` lists as 93:
+/// Later events have greater ids. In every serde format, an id is encoded as a string of 42
+/// characters, and these strings sort in the same order as the ids. The three parts are
+/// hexadecimal. For example, the following id has the index `5d`, so its event belongs to the entry
+/// that `raftctl log` lists as 93:
 ///
 /// ```
 /// use raft_replica::EventId;
@@ -42,11 +44,11 @@ impl EventId {
     /// The cursor before the first event of every feed. It is the default.
     pub const START: Self = Self { index: 0, number: 0, tag: 0 };
 
-    /// Returns the id for a new event that is pushed while `entry` is applied. `self` is the id of the previous event
-    /// in the feed.
+    /// Returns the id for a new event that is pushed while `entry` is applied. `self` is the id of
+    /// the previous event in the feed.
     ///
-    /// The new id is always greater than `self`, even if `entry.index` is lower than `self.index`. That can happen in a
-    /// unit test, or in a feed that was copied to another cluster.
+    /// The new id is always greater than `self`, even if `entry.index` is lower than `self.index`.
+    /// That can happen in a unit test, or in a feed that was copied to another cluster.
     pub(crate) fn next(self, entry: &Entry) -> Self {
         let tag = entry.tag;
         if entry.index > self.index {

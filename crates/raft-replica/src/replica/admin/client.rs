@@ -27,7 +27,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// Operates the server that runs in a data directory. Each call makes a connection of its own.
 ///
-/// The methods work like those of [`Replica`](crate::Replica). [`AdminError`] lists the errors of all of them.
+/// The methods work like those of [`Replica`](crate::Replica). [`AdminError`] lists the errors of
+/// all of them.
 #[derive(Clone, Debug)]
 pub struct Client {
     directory: PathBuf,
@@ -50,7 +51,8 @@ pub enum AdminError {
     /// The connection failed. The operation may still take effect.
     #[error("the connection with the server has failed")]
     Connection(#[source] io::Error),
-    /// The operation failed on the server, or a check such as `ready` was negative. The text gives the reason.
+    /// The operation failed on the server, or a check such as `ready` was negative. The text gives
+    /// the reason.
     #[error("{0}")]
     Failed(String),
     /// The backup could not be written to the given writer.
@@ -68,7 +70,8 @@ impl Client {
         Self { directory: directory.into(), timeout: Duration::from_secs(10) }
     }
 
-    /// Sets how long the server waits for the cluster. The default is 10 s, and the server allows at most one hour.
+    /// Sets how long the server waits for the cluster. The default is 10 s, and the server allows
+    /// at most one hour.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -84,7 +87,8 @@ impl Client {
         self.call(Operation::ClusterStatus)
     }
 
-    /// Checks that the server is up to date, reports no problem, and has the role that the configuration gives it.
+    /// Checks that the server is up to date, reports no problem, and has the role that the
+    /// configuration gives it.
     pub fn ready(&self) -> Result<(), AdminError> {
         self.call(Operation::Ready)
     }
@@ -112,15 +116,18 @@ impl Client {
         self.call(Operation::Reconfigure(config.to_owned()))
     }
 
-    /// Returns the servers that the cluster lists, with every change that was committed before this call.
+    /// Returns the servers that the cluster lists, with every change that was committed before this
+    /// call.
     pub fn server_list(&self) -> Result<ServerList, AdminError> {
         self.call(Operation::ServerList)
     }
 
-    /// Works like [`reconfigure`](Self::reconfigure), but only if the cluster still lists the servers of `base`.
+    /// Works like [`reconfigure`](Self::reconfigure), but only if the cluster still lists the
+    /// servers of `base`.
     ///
-    /// This is a compare-and-swap, so it never undoes a change that came after [`server_list`](Self::server_list). It
-    /// also succeeds if the cluster already uses the new list, so you can repeat it after a timeout.
+    /// This is a compare-and-swap, so it never undoes a change that came after
+    /// [`server_list`](Self::server_list). It also succeeds if the cluster already uses the new
+    /// list, so you can repeat it after a timeout.
     pub fn reconfigure_from(
         &self,
         base: &ServerList,
@@ -162,8 +169,8 @@ impl Client {
         self.exchange(operation, io::empty(), io::sink())
     }
 
-    /// Runs an operation on the server. If the server asks for an earlier backup, it is read from `base`, and any data
-    /// that the server streams back is written to `data`.
+    /// Runs an operation on the server. If the server asks for an earlier backup, it is read from
+    /// `base`, and any data that the server streams back is written to `data`.
     fn exchange<T: DeserializeOwned>(
         &self,
         operation: Operation,
@@ -197,8 +204,8 @@ impl Client {
 /// Raises the timeout of reads to [`DATA_TIMEOUT`].
 fn allow_long_pauses(stream: &UnixStream) -> io::Result<()> {
     match stream.set_read_timeout(Some(DATA_TIMEOUT)) {
-        // macOS refuses all options once the server has closed the connection. The rest of the response is in the buffer of
-        // the socket then, so no read can block.
+        // macOS refuses all options once the server has closed the connection. The rest of the
+        // response is in the buffer of the socket then, so no read can block.
         Err(error) if error.kind() == ErrorKind::InvalidInput => Ok(()),
         result => result,
     }

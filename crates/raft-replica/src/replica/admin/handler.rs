@@ -108,7 +108,8 @@ impl Write for DataFrames<'_> {
     }
 }
 
-/// Asks the client for each read. Because the two sides take turns, neither can block the other with a full buffer.
+/// Asks the client for each read. Because the two sides take turns, neither can block the other
+/// with a full buffer.
 struct BaseReader<'a>(BufReader<&'a UnixStream>);
 
 impl Read for BaseReader<'_> {

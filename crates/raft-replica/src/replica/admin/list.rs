@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::membership::{Address, Key, Servers, Suffrage, servers_of};
 
-/// The servers that a cluster or a configuration lists. During a membership change, the actual members can differ from
-/// this list.
+/// The servers that a cluster or a configuration lists. During a membership change, the actual
+/// members can differ from this list.
 ///
 /// The log records neither `info` nor `listen`, so the list lacks these fields of a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

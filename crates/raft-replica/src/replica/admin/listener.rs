@@ -1,6 +1,7 @@
 //! Accepts the clients of the admin socket, and bounds their number, their requests and their time.
 //!
-//! One thread reads all requests without blocking. Only a complete request gets a thread of its own.
+//! One thread reads all requests without blocking. Only a complete request gets a thread of its
+//! own.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read};
@@ -26,8 +27,8 @@ const MAX_INCOMPLETE: usize = 32;
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How many requests run at a time. Slow operations have a lower limit, so that quick ones, such as health checks, can
-/// always run.
+/// How many requests run at a time. Slow operations have a lower limit, so that quick ones, such as
+/// health checks, can always run.
 const MAX_RUNNING: usize = 32;
 const MAX_RUNNING_SLOW: usize = 16;
 
@@ -89,8 +90,8 @@ struct Handlers<'scope, 'env> {
 impl Listener {
     fn run(&mut self, mut handlers: Handlers) {
         while !handlers.shared.stopped.is_set() {
-            // After an error, a connecting client stays in the listen backlog. It is accepted in a later iteration, or
-            // times out by itself.
+            // After an error, a connecting client stays in the listen backlog. It is accepted in a
+            // later iteration, or times out by itself.
             if self.wait().and_then(|()| self.accept()).is_err() {
                 thread::sleep(BACKOFF);
             }
@@ -173,7 +174,8 @@ impl Handlers<'_, '_> {
         }
     }
 
-    /// Disconnects the clients that do not take their results. All operations end when the server stops.
+    /// Disconnects the clients that do not take their results. All operations end when the server
+    /// stops.
     fn stop(mut self) {
         if !self.running.wait(DRAIN_TIMEOUT) {
             for client in self.clients.iter().filter_map(Weak::upgrade) {

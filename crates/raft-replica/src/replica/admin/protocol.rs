@@ -1,4 +1,5 @@
-//! A connection carries one [`Request`], and then [`ResponseLine`]s until the result. Each is one line of JSON.
+//! A connection carries one [`Request`], and then [`ResponseLine`]s until the result. Each is one
+//! line of JSON.
 
 use std::io::{self, BufRead, ErrorKind, Write};
 use std::time::Duration;
@@ -40,15 +41,16 @@ pub(super) enum Operation {
 pub(super) enum ResponseLine<T> {
     /// This many bytes of a backup follow the line.
     Data(u64),
-    /// Asks for at most this many further bytes of the base. The client sends a line with their number, which is 0 at
-    /// the end, and then the bytes.
+    /// Asks for at most this many further bytes of the base. The client sends a line with their
+    /// number, which is 0 at the end, and then the bytes.
     ReadBase(u64),
     Done(T),
     Failed(String),
 }
 
 impl Operation {
-    /// Returns whether the operation ends within a few election timeouts, whatever the cluster does.
+    /// Returns whether the operation ends within a few election timeouts, whatever the cluster
+    /// does.
     pub(super) fn is_quick(&self) -> bool {
         matches!(self, Self::Status | Self::ClusterStatus | Self::Ready | Self::CanStop)
     }

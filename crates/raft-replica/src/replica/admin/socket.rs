@@ -19,7 +19,8 @@ const BACKLOG: i32 = 128;
 #[derive(Debug)]
 pub(super) struct SocketFile {
     pub listener: UnixListener,
-    /// Keeps the data directory locked, so that the socket file that `drop` removes cannot belong to another process.
+    /// Keeps the data directory locked, so that the socket file that `drop` removes cannot belong
+    /// to another process.
     directory: Directory,
 }
 
@@ -32,8 +33,8 @@ impl SocketFile {
         }
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         with_address(&directory.path(""), |address| socket.bind(address))?;
-        // Restrict the permissions before calling `listen`. No client can connect until then, so a permissive umask
-        // opens no window.
+        // Restrict the permissions before calling `listen`. No client can connect until then, so a
+        // permissive umask opens no window.
         fs::set_permissions(directory.path(NAME), Permissions::from_mode(0o600))?;
         socket.listen(BACKLOG)?;
         socket.set_nonblocking(true)?;
@@ -43,7 +44,8 @@ impl SocketFile {
 
 impl Drop for SocketFile {
     fn drop(&mut self) {
-        // Ignore an error. A leftover socket file refuses all connections, and the next process replaces it.
+        // Ignore an error. A leftover socket file refuses all connections, and the next process
+        // replaces it.
         let _ = self.directory.remove(NAME);
     }
 }
@@ -57,8 +59,9 @@ pub(super) fn connect(directory: &Path, timeout: Duration) -> io::Result<UnixStr
     Ok(OwnedFd::from(socket).into())
 }
 
-/// Calls `act` with the address of the socket in `directory`. The path of a Unix socket is limited to about 100 bytes,
-/// so on Linux, a longer one is reached through a file descriptor of the directory, under `/proc/self/fd`.
+/// Calls `act` with the address of the socket in `directory`. The path of a Unix socket is limited
+/// to about 100 bytes, so on Linux, a longer one is reached through a file descriptor of the
+/// directory, under `/proc/self/fd`.
 fn with_address(directory: &Path, act: impl FnOnce(&SockAddr) -> io::Result<()>) -> io::Result<()> {
     match SockAddr::unix(directory.join(NAME)) {
         Err(_) if cfg!(target_os = "linux") => {

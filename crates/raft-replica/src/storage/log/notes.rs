@@ -1,12 +1,13 @@
-//! The *note* is a small file that records how far the log has been synced. It lets recovery detect losses that leave
-//! no other trace: a missing last segment, a missing snapshot, or final batches that have turned into zeros. Without
-//! the note, the log would simply look shorter.
+//! The *note* is a small file that records how far the log has been synced. It lets recovery detect
+//! losses that leave no other trace: a missing last segment, a missing snapshot, or final batches
+//! that have turned into zeros. Without the note, the log would simply look shorter.
 //!
 //! # Invariants
 //!
-//! - **The note never claims more than is on the disk.** A batch or a snapshot is recorded in the note only after it
-//!   has been synced.
-//! - **A power cut cannot tear the note.** The file is one [record] within one sector, and its size never changes.
+//! - **The note never claims more than is on the disk.** A batch or a snapshot is recorded in the
+//!   note only after it has been synced.
+//! - **A power cut cannot tear the note.** The file is one [record] within one sector, and its size
+//!   never changes.
 
 use std::io;
 
@@ -51,13 +52,15 @@ pub(crate) fn create(files: &MemberFiles<impl Files>, note: Note) -> io::Result<
     file.write_and_sync(&note.encode(files.member), 0)
 }
 
-/// The open notes file of a member. The log maintenance uses it to record how far the log has been synced.
+/// The open notes file of a member. The log maintenance uses it to record how far the log has been
+/// synced.
 #[derive(Debug)]
 pub(crate) struct Notes<F: Files> {
     file: F::File,
     member: MemberId,
-    /// The last note that this process synced, which lets `write` skip an unchanged note. It starts as `None` to force
-    /// the first write, because the note that the previous process wrote may have reached only the page cache.
+    /// The last note that this process synced, which lets `write` skip an unchanged note. It starts
+    /// as `None` to force the first write, because the note that the previous process wrote may
+    /// have reached only the page cache.
     synced: Option<Note>,
 }
 

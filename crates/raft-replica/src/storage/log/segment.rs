@@ -1,14 +1,15 @@
-//! The log is stored in files called *segments*. Their space is allocated in advance, so that writing a batch cannot
-//! fail for lack of space.
+//! The log is stored in files called *segments*. Their space is allocated in advance, so that
+//! writing a batch cannot fail for lack of space.
 //!
-//! A segment begins with a [record] that states its size. Its [batches](batch) follow from byte [`START`] on, and then
-//! zeros.
+//! A segment begins with a [record] that states its size. Its [batches](batch) follow from byte
+//! [`START`] on, and then zeros.
 //!
 //! # Invariant
 //!
-//! **The size of a segment file always equals the size that is recorded at its start.** The file gets its final name
-//! only after it has been allocated and the size record has been synced, and the log never extends the file. A
-//! different size therefore means corruption, and cannot be the result of a crash.
+//! **The size of a segment file always equals the size that is recorded at its start.** The file
+//! gets its final name only after it has been allocated and the size record has been synced, and
+//! the log never extends the file. A different size therefore means corruption, and cannot be the
+//! result of a crash.
 
 use std::io;
 use std::ops::Range;
@@ -20,7 +21,8 @@ use crate::storage::files::{File, Files};
 use crate::storage::names::{MemberFiles, Name};
 use crate::storage::record;
 
-/// The number of bytes at the start of a segment that are reserved for recording the segment's size.
+/// The number of bytes at the start of a segment that are reserved for recording the segment's
+/// size.
 const SIZE_RECORD: usize = 32;
 
 /// The offset of the first batch.
@@ -49,8 +51,8 @@ impl<F: Files> Segment<F> {
         new.write_and_sync(&record::to_vec(&size, files.member.0), 0)?;
         drop(new);
         files.rename(Name::NewSegment, Name::Segment(number))?;
-        // Reopen the file under its new name, because a handle remembers the path that it was opened with, and
-        // `is_in_place` checks that path.
+        // Reopen the file under its new name, because a handle remembers the path that it was
+        // opened with, and `is_in_place` checks that path.
         let file = files.open(Name::Segment(number))?;
         Ok(Self { number, file, size })
     }
@@ -62,10 +64,11 @@ pub(crate) struct SegmentContent {
     pub number: u64,
     /// The batches that precede the first torn or corrupt one.
     pub batches: Vec<(BatchInfo, Vec<LogEntry>)>,
-    /// The byte range that follows the last of `batches`. It covers all remaining data, and leaves out the sectors of
-    /// zeros at the end of the file.
+    /// The byte range that follows the last of `batches`. It covers all remaining data, and leaves
+    /// out the sectors of zeros at the end of the file.
     pub tail: Range<usize>,
-    /// The greatest batch number among the intact headers that were found in `tail`, if there are any.
+    /// The greatest batch number among the intact headers that were found in `tail`, if there are
+    /// any.
     pub last_in_tail: Option<u64>,
     /// Whether the tail contains data that a torn write cannot explain.
     pub is_tail_corrupt: bool,
@@ -106,7 +109,8 @@ impl<F: Files> Spare<F> {
         Self { files, number, segment: None }
     }
 
-    /// Hands the spare segment over to the log, after making sure that it can hold a batch of `batch` bytes.
+    /// Hands the spare segment over to the log, after making sure that it can hold a batch of
+    /// `batch` bytes.
     pub(crate) fn take(&mut self, batch: u64) -> io::Result<Segment<F>> {
         self.allocate(batch)?;
         match self.segment.take() {
@@ -125,8 +129,8 @@ impl<F: Files> Spare<F> {
             if segment.size >= size {
                 return Ok(());
             }
-            // The spare is too small. Delete it before allocating a larger one, since the disk may lack the space for
-            // both.
+            // The spare is too small. Delete it before allocating a larger one, since the disk may
+            // lack the space for both.
             self.segment = None;
             self.files.remove(Name::Segment(self.number))?;
         }
@@ -139,8 +143,9 @@ impl<F: Files> Spare<F> {
                 Err(self.files.displaced(&Name::Segment(self.number).of(self.files.member)))
             }
             Err(error) => {
-                // Remove the partly created file under both of its possible names. If the disk is full, the space is
-                // better used for a snapshot, which allows old segments to be deleted.
+                // Remove the partly created file under both of its possible names. If the disk is
+                // full, the space is better used for a snapshot, which allows old segments to be
+                // deleted.
                 self.files.remove(Name::NewSegment)?;
                 self.files.remove(Name::Segment(self.number))?;
                 Err(error)

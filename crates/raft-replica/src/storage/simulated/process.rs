@@ -1,5 +1,5 @@
-//! Implements the traits `Files` and `File` for the simulated disk. Each handle belongs to one simulated process, and
-//! stops working when that process ends.
+//! Implements the traits `Files` and `File` for the simulated disk. Each handle belongs to one
+//! simulated process, and stops working when that process ends.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -38,7 +38,8 @@ impl SimulatedFiles {
         if has_ended { Err(io::Error::other("the process has ended")) } else { Ok(state) }
     }
 
-    /// Counts a modifying operation, and fails if a fault was injected for it. Otherwise returns the state of the disk.
+    /// Counts a modifying operation, and fails if a fault was injected for it. Otherwise returns
+    /// the state of the disk.
     fn change(&self) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.state()?;
         let change = state.changes;
@@ -52,7 +53,8 @@ impl SimulatedFiles {
         Err(io::Error::other("the disk has failed"))
     }
 
-    /// Counts a read, and fails if an error was injected for it. Otherwise returns the state of the disk.
+    /// Counts a read, and fails if an error was injected for it. Otherwise returns the state of the
+    /// disk.
     fn read(&self) -> io::Result<MutexGuard<'_, State>> {
         let mut state = self.state()?;
         let read = state.reads;
@@ -169,14 +171,15 @@ impl File for SimulatedFile {
         let state = self.files.change()?;
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         let growth = (offset + bytes.len()).saturating_sub(self.content.lock().cached.len());
-        // On a copy-on-write file system, even an overwrite needs free space. A real system may report a full disk
-        // either during the write or only during the later sync. To cover both cases, check the space for an overwrite
-        // here in every third operation, and otherwise leave that check to `sync`.
+        // On a copy-on-write file system, even an overwrite needs free space. A real system may
+        // report a full disk either during the write or only during the later sync. To cover both
+        // cases, check the space for an overwrite here in every third operation, and otherwise
+        // leave that check to `sync`.
         let reserves_space = state.is_copy_on_write && state.changes % 3 == 0;
         state.check_space(if reserves_space { bytes.len() } else { growth })?;
         let mut content = self.content.lock();
-        // A sector that is overwritten completely becomes readable again, because the disk stores it in a new place, as
-        // btrfs does.
+        // A sector that is overwritten completely becomes readable again, because the disk stores
+        // it in a new place, as btrfs does.
         let replaced = offset.div_ceil(SECTOR)..(offset + bytes.len()) / SECTOR;
         content.unreadable.retain(|sector| !replaced.contains(sector));
         write(&mut content.cached, offset, bytes);
@@ -204,8 +207,8 @@ impl File for SimulatedFile {
         let content = &mut *self.content.lock();
         let has_lost_pages = content.writeback_error_for.take() == Some(self.files.process);
         for (offset, bytes) in content.unsynced.drain(..) {
-            // If the sync fails, discard the pending writes. Their bytes stay visible in the page cache but never reach
-            // the disk, as on Linux.
+            // If the sync fails, discard the pending writes. Their bytes stay visible in the page
+            // cache but never reach the disk, as on Linux.
             if change.is_ok() {
                 write(&mut content.synced, offset, &bytes);
             }

@@ -1,14 +1,16 @@
 //! The format of a snapshot file. Servers send the file to each other unchanged.
 //!
-//! The file consists of blocks of [`BLOCK`] bytes. The last block is shorter, and may be empty. Each block is followed
-//! by its XXH3-64 checksum, in little-endian. The checksums form a chain: each one is seeded with the checksum of the
-//! previous block, and the first one with a hash of the snapshot's [`LogId`].
+//! The file consists of blocks of [`BLOCK`] bytes. The last block is shorter, and may be empty.
+//! Each block is followed by its XXH3-64 checksum, in little-endian. The checksums form a chain:
+//! each one is seeded with the checksum of the previous block, and the first one with a hash of the
+//! snapshot's [`LogId`].
 //!
 //! # Invariant
 //!
-//! **A reader gets only bytes of this snapshot, and sees the end of the file only after it has read every byte.** The
-//! chain of checksums ties each block to its position and to the `LogId` in the file's name. Only a short block ends
-//! the file, so even a truncation exactly between two blocks is detected.
+//! **A reader gets only bytes of this snapshot, and sees the end of the file only after it has read
+//! every byte.** The chain of checksums ties each block to its position and to the `LogId` in the
+//! file's name. Only a short block ends the file, so even a truncation exactly between two blocks
+//! is detected.
 
 use std::io::{self, BufRead, Cursor, Read};
 use std::path::PathBuf;
@@ -23,14 +25,17 @@ use crate::storage::names::{MemberFiles, Name};
 pub(crate) const BLOCK: usize = 256 << 10;
 const CHECKSUM: usize = 8;
 
-/// How many blocks one call of `verify_part` checks. A running server verifies its snapshot in such small steps.
+/// How many blocks one call of `verify_part` checks. A running server verifies its snapshot in such
+/// small steps.
 const BLOCKS_PER_PART: usize = 4;
 
-/// A snapshot file is synced each time its size reaches a multiple of this many bytes. Otherwise unsynced data would
-/// pile up, and a sync of the Raft log could have to wait until the disk has written all that data.
+/// A snapshot file is synced each time its size reaches a multiple of this many bytes. Otherwise
+/// unsynced data would pile up, and a sync of the Raft log could have to wait until the disk has
+/// written all that data.
 pub(crate) const SYNC_INTERVAL: u64 = 4 << 20;
 
-/// Computes the checksums of a file's blocks in order. It holds the latest checksum, which seeds the next one.
+/// Computes the checksums of a file's blocks in order. It holds the latest checksum, which seeds
+/// the next one.
 #[derive(Debug)]
 pub(crate) struct ChecksumChain(u64);
 
@@ -46,8 +51,8 @@ impl ChecksumChain {
     }
 }
 
-/// Appends to a file, and syncs it every `SYNC_INTERVAL` bytes. After one write or sync has failed, all later ones fail
-/// too.
+/// Appends to a file, and syncs it every `SYNC_INTERVAL` bytes. After one write or sync has failed,
+/// all later ones fail too.
 #[derive(Debug)]
 pub(crate) struct Appender<T> {
     file: T,
@@ -58,9 +63,9 @@ pub(crate) struct Appender<T> {
 impl<T: File> Appender<T> {
     /// Creates an appender that continues at the end of `file`.
     ///
-    /// The bytes after the last multiple of `SYNC_INTERVAL` are first read and written again. This is because an
-    /// earlier attempt to sync them may have failed. They would then exist only in the page cache, and a later sync
-    /// would skip them unless they are rewritten.
+    /// The bytes after the last multiple of `SYNC_INTERVAL` are first read and written again. This
+    /// is because an earlier attempt to sync them may have failed. They would then exist only in
+    /// the page cache, and a later sync would skip them unless they are rewritten.
     pub(crate) fn new(file: T) -> io::Result<Self> {
         let end = file.size()?;
         let size = end.saturating_sub(1) / SYNC_INTERVAL * SYNC_INTERVAL;
@@ -146,11 +151,12 @@ impl<F: Files> SnapshotReader<F> {
         Err(Corruption { path: self.path.clone(), offset: self.size.min(expected) }.into())
     }
 
-    /// Verifies up to `BLOCKS_PER_PART` blocks, starting with the block at byte `offset`. Returns the offset at which
-    /// the next call should continue, or `None` if the end of the file was reached.
+    /// Verifies up to `BLOCKS_PER_PART` blocks, starting with the block at byte `offset`. Returns
+    /// the offset at which the next call should continue, or `None` if the end of the file was
+    /// reached.
     pub(crate) fn verify_part(mut self, offset: u64) -> io::Result<Option<u64>> {
-        // Evict the file from the page cache, so that the reads go to the disk. An intact cached copy would hide
-        // corruption on the disk.
+        // Evict the file from the page cache, so that the reads go to the disk. An intact cached
+        // copy would hide corruption on the disk.
         self.file.drop_cache(self.size);
         if let Some(before) = offset.checked_sub(CHECKSUM as u64) {
             let mut checksum = [0; CHECKSUM];

@@ -56,7 +56,8 @@ fn a_log_that_is_changed_or_cut_at_any_byte_is_corrupt_without_a_note() {
     }
 }
 
-/// The commands differ in length, so the last batch begins and ends at each possible place of a sector.
+/// The commands differ in length, so the last batch begins and ends at each possible place of a
+/// sector.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn zeros_in_a_command_do_not_hide_a_flipped_bit() {

@@ -31,7 +31,8 @@ fn actions() -> Vec<Action> {
     ]
 }
 
-/// Starts a server, lets it work until it fails, and returns the states that it may find afterwards.
+/// Starts a server, lets it work until it fails, and returns the states that it may find
+/// afterwards.
 fn work(disk: &SimulatedDisk, actions: &[Action]) -> Vec<Expected> {
     work_and(disk, actions, Server::run_maintenance)
 }

@@ -114,7 +114,8 @@ fn released_segments_are_deleted_although_the_note_finds_no_space() {
     create_snapshot(&server.snapshots, at(1, 15)).unwrap();
     disk.use_copy_on_write();
     disk.limit_space(Some(0));
-    // This batch begins a segment, but does not reach the disk, so the previous segment has to stay.
+    // This batch begins a segment, but does not reach the disk, so the previous segment has to
+    // stay.
     assert!(matches!(server.write(&entries(1, 16..22)), Err(WriteError::Retry(_))));
     server.wal.release(at(1, 15));
     assert!(matches!(server.run_maintenance(), Err(WriteError::Retry(_))));

@@ -1,4 +1,5 @@
-//! Recovery of randomly changed files: a member either keeps everything that it noted, or is replaced.
+//! Recovery of randomly changed files: a member either keeps everything that it noted, or is
+//! replaced.
 
 use fastrand::Rng;
 

@@ -53,7 +53,8 @@ fn each_read_continues_where_the_last_one_has_ended() {
     for (after, expected) in (1..).zip(committed[1..].chunks(1)) {
         assert_eq!(server.history.read(Index(after), &terms(&committed), 1).unwrap(), expected);
     }
-    // Each call reads the frames and contents of two batches. A search would also read a header of each segment.
+    // Each call reads the frames and contents of two batches. A search would also read a header of
+    // each segment.
     let reads = disk.reads() - reads_before;
     assert!(reads < 6 * 40, "{reads} reads");
 }

@@ -81,7 +81,8 @@ fn former_files_stay_until_the_promotion_in_their_cluster() {
     }
 }
 
-/// The former member had voted in another cluster while its log was empty. The votes fill more than a segment.
+/// The former member had voted in another cluster while its log was empty. The votes fill more than
+/// a segment.
 #[test]
 fn former_files_belong_to_the_cluster_of_their_last_batch() {
     let (disk, mut server) = Server::new(1024);
@@ -158,7 +159,8 @@ fn inspect_returns_the_most_up_to_date_member_of_the_current_cluster() {
     }
 }
 
-/// Returns a directory with the long log of a former cluster. Its current member stores these entries of another one.
+/// Returns a directory with the long log of a former cluster. Its current member stores these
+/// entries of another one.
 fn with_former_cluster(entries: &[LogEntry]) -> (SimulatedDisk, Server, MemberId) {
     let (disk, mut former) = Server::with_data();
     former.wal.retire().unwrap();

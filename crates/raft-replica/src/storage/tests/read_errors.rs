@@ -1,4 +1,5 @@
-//! A read error replaces a member only if it repeats on a disk that works. An inspection uses the readable parts.
+//! A read error replaces a member only if it repeats on a disk that works. An inspection uses the
+//! readable parts.
 
 use super::*;
 use crate::storage::files::SECTOR;

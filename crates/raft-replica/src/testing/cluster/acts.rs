@@ -14,12 +14,12 @@ use crate::testing::process::{Exit, Input, Worker};
 /// Something that happens to a server.
 #[derive(Debug)]
 pub(super) enum Act {
-    /// A packet arrives, with the pid and the key of its sender. The receiving server may have restarted since the
-    /// packet was sent.
+    /// A packet arrives, with the pid and the key of its sender. The receiving server may have
+    /// restarted since the packet was sent.
     Receive(Pid, Option<Key>, Bytes),
     Turn,
-    /// A worker finishes its job. The number is the value of `Server::starts` when the job began, so that the act can
-    /// be ignored if the server has restarted since.
+    /// A worker finishes its job. The number is the value of `Server::starts` when the job began,
+    /// so that the act can be ignored if the server has restarted since.
     Work(u64, Worker),
     /// The transport notices the state of its link with a peer.
     NoticeLink(Pid),
@@ -75,7 +75,8 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     pub(super) fn end_process(&mut self, pid: Pid, exit: Exit) {
-        // A process that stops by itself notifies its peers, so they notice quickly. A killed process cannot do that.
+        // A process that stops by itself notifies its peers, so they notice quickly. A killed
+        // process cannot do that.
         let delay = if exit == Exit::Killed {
             self.settings.peer_timeout() / 4
         } else {
@@ -107,7 +108,8 @@ impl<M: StateMachine> Cluster<M> {
         self.send(pid, output.packets);
         if let Some(stop) = stop {
             if let Some(process) = &mut self.server(pid).process {
-                // Ignore any error in the final writes. The real runtime also reports only the first cause of a stop.
+                // Ignore any error in the final writes. The real runtime also reports only the
+                // first cause of a stop.
                 drop(process.finish());
             }
             return self.end_process(pid, Exit::Stopped(stop));
@@ -148,7 +150,8 @@ impl<M: StateMachine> Cluster<M> {
         }
     }
 
-    /// Schedules the engine's next turn, unless a turn is already scheduled for the same time or earlier.
+    /// Schedules the engine's next turn, unless a turn is already scheduled for the same time or
+    /// earlier.
     fn plan_turn(&mut self, pid: Pid) {
         let server = self.server(pid);
         let next = server.process.as_ref().map_or(Duration::MAX, |process| process.next_turn);

@@ -17,7 +17,8 @@ use crate::secret::Secret;
 use crate::storage::{Owner, SimulatedFiles};
 
 impl<M: StateMachine> Cluster<M> {
-    /// Returns a backup of a server. If the server is not running, the backup is made from its data directory.
+    /// Returns a backup of a server. If the server is not running, the backup is made from its data
+    /// directory.
     pub(crate) fn backup(&mut self, pid: Pid) -> Result<Vec<u8>, BackupError> {
         let source = match self.process(pid) {
             Some(_) => self.running_source(pid),
@@ -43,7 +44,8 @@ impl<M: StateMachine> Cluster<M> {
         if self.process(pid).is_some() {
             let directory = self.disk(pid).current_process();
             let source = self.running_source(pid)?;
-            // Let the cluster run, because a real server may delete old segments while the base backup is being copied.
+            // Let the cluster run, because a real server may delete old segments while the base
+            // backup is being copied.
             self.run(Duration::from_millis(10));
             source.write_with_base(base, directory, &mut backup)?;
         } else {
@@ -63,13 +65,15 @@ impl<M: StateMachine> Cluster<M> {
             self.process(pid).ok_or(BackupError::Stopped)?.parts.snapshots.store().clone();
         Source::running(pid, &snapshots, |after| {
             let excerpt = self.process(pid)?.parts.engine.excerpt(after);
-            // Let the cluster run, because a real server may replace its snapshot while the backup is in progress.
+            // Let the cluster run, because a real server may replace its snapshot while the backup
+            // is in progress.
             self.run(Duration::from_millis(10));
             Some(excerpt)
         })
     }
 
-    /// Restores a backup on a stopped server. That server's configuration file lists the servers of the new cluster.
+    /// Restores a backup on a stopped server. That server's configuration file lists the servers of
+    /// the new cluster.
     pub(crate) fn restore(&mut self, pid: Pid, backup: &[u8]) -> Result<BackupInfo, BackupError> {
         self.restore_with(pid, backup, RestoreTime::Check)
     }
@@ -104,8 +108,8 @@ impl<M: StateMachine> Cluster<M> {
             .prepare(backup, server.disk.start_process())
     }
 
-    /// Kills all servers, and sets up those in `file` with empty disks. Then restores `backup` on the server `first`.
-    /// No server is started.
+    /// Kills all servers, and sets up those in `file` with empty disks. Then restores `backup` on
+    /// the server `first`. No server is started.
     pub(crate) fn rebuild(&mut self, file: &Servers, first: Pid, backup: &[u8]) {
         for pid in self.pids() {
             self.kill(pid);

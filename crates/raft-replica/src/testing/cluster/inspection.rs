@@ -22,7 +22,8 @@ use crate::testing::process::Exit;
 use crate::testing::server::file;
 
 impl<M: StateMachine> Cluster<M> {
-    /// Asks a server to change the membership to `members`. Each member is listed with its default url and no keys.
+    /// Asks a server to change the membership to `members`. Each member is listed with its default
+    /// url and no keys.
     pub(crate) fn reconfigure(
         &mut self,
         server: Pid,
@@ -40,8 +41,8 @@ impl<M: StateMachine> Cluster<M> {
         self.claims.get(&ticket.number)?.index()
     }
 
-    /// Runs the cluster until a call completes. Returns `None` if the process that received the call ends first, or if
-    /// the wait times out.
+    /// Runs the cluster until a call completes. Returns `None` if the process that received the
+    /// call ends first, or if the wait times out.
     pub(crate) fn wait_for_result(&mut self, call: CallTicket) -> Option<Result<(), CallError>> {
         self.run_until(2 * TIMEOUT, |cluster| {
             cluster.result(call).is_some() || !cluster.can_answer(call.ticket)
@@ -51,7 +52,8 @@ impl<M: StateMachine> Cluster<M> {
 
     /// Begins an inquiry at a running server, and returns its id.
     pub(crate) fn begin_inquiry(&mut self, pid: Pid, question: Question) -> InquiryId {
-        // Let the engine take a turn first. That brings its clock up to date, from which the inquiry's timeout counts.
+        // Let the engine take a turn first. That brings its clock up to date, from which the
+        // inquiry's timeout counts.
         self.wake(pid);
         self.run(self.servers[&pid].turn_delay);
         self.wake(pid);
@@ -63,14 +65,15 @@ impl<M: StateMachine> Cluster<M> {
         self.process(pid).unwrap().answers[&inquiry].clone()
     }
 
-    /// Asks a server for a snapshot, and returns the index that the snapshot will include. Returns `None` if the server
-    /// is not running, or knows of no committed entry.
+    /// Asks a server for a snapshot, and returns the index that the snapshot will include. Returns
+    /// `None` if the server is not running, or knows of no committed entry.
     pub(crate) fn request_snapshot(&mut self, pid: Pid) -> Option<Index> {
         self.wake(pid);
         self.server(pid).process.as_mut()?.parts.engine.snapshot()
     }
 
-    /// Does what [`Replica::announce_shutdown`](crate::Replica::announce_shutdown) does, if the server runs.
+    /// Does what [`Replica::announce_shutdown`](crate::Replica::announce_shutdown) does, if the
+    /// server runs.
     pub(crate) fn announce_shutdown(&mut self, pid: Pid) {
         self.wake(pid);
         let Some(process) = &mut self.server(pid).process else { return };
@@ -79,8 +82,8 @@ impl<M: StateMachine> Cluster<M> {
         process.parts.engine.handle_report(report);
     }
 
-    /// Delivers arbitrary bytes to `to` as a packet from `from`. The packet is dropped unless the receiver accepts the
-    /// sender's pid and key.
+    /// Delivers arbitrary bytes to `to` as a packet from `from`. The packet is dropped unless the
+    /// receiver accepts the sender's pid and key.
     pub(crate) fn inject(&mut self, from: Pid, to: Pid, bytes: Bytes) {
         let key = self.servers.get(&from).and_then(|server| server.key.clone());
         self.inject_with_key(from, key, to, bytes);
@@ -122,7 +125,8 @@ impl<M: StateMachine> Cluster<M> {
         Some(self.process(pid)?.parts.engine.raft())
     }
 
-    /// Returns the kind of the problem that a running server reports, and the servers that the problem concerns.
+    /// Returns the kind of the problem that a running server reports, and the servers that the
+    /// problem concerns.
     pub(crate) fn problem(&self, pid: Pid) -> Option<(ConditionKind, Vec<Pid>)> {
         let status = self.status(pid).expect("the server runs");
         status.problem().map(|problem| (problem.kind, problem.servers.clone()))
@@ -132,20 +136,23 @@ impl<M: StateMachine> Cluster<M> {
         self.problem(pid).map(|(kind, _)| kind)
     }
 
-    /// Returns the warnings that a running server reports, each as its kind and the servers that it concerns.
+    /// Returns the warnings that a running server reports, each as its kind and the servers that it
+    /// concerns.
     pub(crate) fn warnings(&self, pid: Pid) -> Vec<(ConditionKind, Vec<Pid>)> {
         let conditions = self.status(pid).expect("the server runs").conditions.into_iter();
         let warnings = conditions.filter(|condition| condition.severity == Severity::Warning);
         warnings.map(|warning| (warning.kind, warning.servers)).collect()
     }
 
-    /// Returns the servers that are named in the conditions of this `kind` that the running server `pid` reports.
+    /// Returns the servers that are named in the conditions of this `kind` that the running server
+    /// `pid` reports.
     pub(crate) fn concerned(&self, pid: Pid, kind: ConditionKind) -> Vec<Pid> {
         let conditions = self.status(pid).expect("the server runs").conditions.into_iter();
         conditions.filter(|it| it.kind == kind).flat_map(|it| it.servers).collect()
     }
 
-    /// Returns all conditions of this kind that a server has ever raised, including those before a restart.
+    /// Returns all conditions of this kind that a server has ever raised, including those before a
+    /// restart.
     pub(crate) fn raised(&self, pid: Pid, kind: ConditionKind) -> Vec<&Condition> {
         let conditions = self.events(pid).iter().filter_map(|event| match event {
             Event::ConditionRaised(condition) => Some(condition),

@@ -1,4 +1,5 @@
-//! Simulates the transport: which servers can reach each other, and how soon they notice that a link has changed.
+//! Simulates the transport: which servers can reach each other, and how soon they notice that a
+//! link has changed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -27,8 +28,9 @@ impl<M: StateMachine> Cluster<M> {
         }
     }
 
-    /// Repairs the connection from one server to another. The receiver reports the link as up at once. If the opposite
-    /// direction is still broken, the receiver notices that only after the peer timeout.
+    /// Repairs the connection from one server to another. The receiver reports the link as up at
+    /// once. If the opposite direction is still broken, the receiver notices that only after the
+    /// peer timeout.
     pub(crate) fn join(&mut self, from: Pid, to: Pid) {
         self.network.join(from, to);
         if self.reaches(from, to) {
@@ -47,8 +49,9 @@ impl<M: StateMachine> Cluster<M> {
         self.notice_links(pid, time + self.connection_time());
     }
 
-    /// Returns whether packets from `from` currently arrive at `to`. Both servers must be running and accept each
-    /// other's key, the sender must be connected to the receiver's current url, and the link must not be cut.
+    /// Returns whether packets from `from` currently arrive at `to`. Both servers must be running
+    /// and accept each other's key, the sender must be connected to the receiver's current url, and
+    /// the link must not be cut.
     pub(crate) fn reaches(&self, from: Pid, to: Pid) -> bool {
         let Some(sender) = self.process(from) else { return false };
         let Some(receiver) = self.process(to) else { return false };
@@ -91,8 +94,9 @@ impl<M: StateMachine> Cluster<M> {
         }
     }
 
-    /// Sends a packet over the simulated network. Returns `None` if the transport hands the packet back as
-    /// undeliverable, because the link is not up or its buffer is full. A packet that is silently lost counts as sent.
+    /// Sends a packet over the simulated network. Returns `None` if the transport hands the packet
+    /// back as undeliverable, because the link is not up or its buffer is full. A packet that is
+    /// silently lost counts as sent.
     fn transmit(&mut self, from: Pid, to: Pid, packet: &Packet) -> Option<()> {
         let sender = self.process(from)?;
         let &(_, start) = sender.links.get(&to).filter(|(link, _)| *link == Link::Up)?;
@@ -151,7 +155,8 @@ impl<M: StateMachine> Cluster<M> {
         }
     }
 
-    /// Returns how long it takes to establish a connection: the wait for the next attempt, plus the handshake.
+    /// Returns how long it takes to establish a connection: the wait for the next attempt, plus the
+    /// handshake.
     fn connection_time(&self) -> Duration {
         Duration::from_millis(50) + 6 * self.network.delay
     }

@@ -40,8 +40,8 @@ pub(crate) struct CallTicket {
 }
 
 impl<M: StateMachine> Cluster<M> {
-    /// Proposes a command at a server, without waiting. If the server's queue is full, the command enters it as soon as
-    /// there is space.
+    /// Proposes a command at a server, without waiting. If the server's queue is full, the command
+    /// enters it as soon as there is space.
     ///
     /// # Panics
     ///
@@ -78,14 +78,16 @@ impl<M: StateMachine> Cluster<M> {
         self.enqueue(server, command, space_use)
     }
 
-    /// Returns a new request id. Unlike [`RequestId::new`], it uses the virtual time and is derived from the seed.
+    /// Returns a new request id. Unlike [`RequestId::new`], it uses the virtual time and is derived
+    /// from the seed.
     pub fn request_id(&mut self) -> RequestId {
         let mut random = [0; 10];
         self.random.fill(&mut random);
         RequestId::from_parts(EPOCH + self.now(), random)
     }
 
-    /// Returns what [`Replica::cluster_time_local`](crate::Replica::cluster_time_local) would return.
+    /// Returns what [`Replica::cluster_time_local`](crate::Replica::cluster_time_local) would
+    /// return.
     #[cfg(test)]
     pub(crate) fn time(&self, server: Pid) -> Timestamp {
         self.process(server).expect("the server runs").parts.engine.cluster_time()
@@ -101,7 +103,8 @@ impl<M: StateMachine> Cluster<M> {
         ticket
     }
 
-    /// Moves the commands in a server's `retries` into its command queue, until none are left or the queue is full.
+    /// Moves the commands in a server's `retries` into its command queue, until none are left or
+    /// the queue is full.
     pub(super) fn submit_commands(&mut self, server: Pid) {
         while let Some(process) = self.servers.get_mut(&server).and_then(|it| it.process.as_mut()) {
             let Some(next) = process.retries.front() else { return };
@@ -122,8 +125,8 @@ impl<M: StateMachine> Cluster<M> {
         into_result(self.outcome(ticket)?).ok()
     }
 
-    /// Returns the error that arrived instead of a response, such as [`NotUpgraded`](ProposeError::NotUpgraded) or
-    /// [`NoSpace`](ProposeError::NoSpace).
+    /// Returns the error that arrived instead of a response, such as
+    /// [`NotUpgraded`](ProposeError::NotUpgraded) or [`NoSpace`](ProposeError::NoSpace).
     pub fn error(&self, ticket: Ticket) -> Option<ProposeError<M::Response>> {
         match self.refusal(ticket) {
             Some(refusal) => Some(refusal.into()),
@@ -140,7 +143,8 @@ impl<M: StateMachine> Cluster<M> {
         self.claims.get(&ticket.number)?.outcome()
     }
 
-    /// Lets time pass until the response arrives, for at most a minute. Returns `None` if it does not.
+    /// Lets time pass until the response arrives, for at most a minute. Returns `None` if it does
+    /// not.
     pub fn wait(&mut self, ticket: Ticket) -> Option<M::Response> {
         self.run_until(TIMEOUT, |cluster| {
             cluster.outcome(ticket).is_some()
@@ -150,9 +154,9 @@ impl<M: StateMachine> Cluster<M> {
         self.response(ticket)
     }
 
-    /// Reads the state as [`Replica::read`](crate::Replica::read) does: the closure sees every command that
-    /// was answered before this call. Lets time pass until that is possible, for at most a minute. Returns
-    /// `None` if it is not, or if the server does not run.
+    /// Reads the state as [`Replica::read`](crate::Replica::read) does: the closure sees every
+    /// command that was answered before this call. Lets time pass until that is possible, for at
+    /// most a minute. Returns `None` if it is not, or if the server does not run.
     ///
     /// # Panics
     ///
@@ -165,7 +169,8 @@ impl<M: StateMachine> Cluster<M> {
         if self.is_read_ready(begun) { self.read_local(server, read) } else { None }
     }
 
-    /// Reads a server's local copy of the state, which may be stale. Returns `None` if the server is not running.
+    /// Reads a server's local copy of the state, which may be stale. Returns `None` if the server
+    /// is not running.
     ///
     /// # Panics
     ///
@@ -174,8 +179,8 @@ impl<M: StateMachine> Cluster<M> {
         self.read_local_as::<M, R>(server, read)
     }
 
-    /// Reads the local copy of a server that runs [another version](Self::deploy) of the state machine. Returns `None`
-    /// if the server is not running.
+    /// Reads the local copy of a server that runs [another version](Self::deploy) of the state
+    /// machine. Returns `None` if the server is not running.
     ///
     /// # Panics
     ///
@@ -205,7 +210,8 @@ impl<M: StateMachine> Cluster<M> {
         self.can_answer(read.ticket) && self.outcome(read.ticket).is_some()
     }
 
-    /// Sends an administrative call to a server. If the server is not running, the call never gets a result.
+    /// Sends an administrative call to a server. If the server is not running, the call never gets
+    /// a result.
     pub(crate) fn call(&mut self, server: Pid, call: Call, timeout: Duration) -> CallTicket {
         let ticket = self.next_ticket(server);
         self.push(server, Input::Call(ticket.number, call, timeout));

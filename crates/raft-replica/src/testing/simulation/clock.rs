@@ -1,9 +1,11 @@
-//! Detects a state machine that reads the wall clock. Comparing two copies that apply an entry at almost the same
-//! instant misses a clock reading that is rounded to whole seconds, or that is only compared with another time.
+//! Detects a state machine that reads the wall clock. Comparing two copies that apply an entry at
+//! almost the same instant misses a clock reading that is rounded to whole seconds, or that is only
+//! compared with another time.
 //!
-//! A library cannot set the clock, so this check applies each log twice, one second apart. It shifts the times of the
-//! entries to around the present, so that some times in the state, such as the end of a lease, fall within that second.
-//! To save time, many logs share one pause: all of them are applied before it, and all again after it.
+//! A library cannot set the clock, so this check applies each log twice, one second apart. It
+//! shifts the times of the entries to around the present, so that some times in the state, such as
+//! the end of a lease, fall within that second. To save time, many logs share one pause: all of
+//! them are applied before it, and all again after it.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
@@ -18,12 +20,12 @@ pub(super) const MAX_SAMPLES: usize = 500;
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How many failing logs are shrunk together. One log is not enough, because it may not fail again: the length of the
-/// pause varies from run to run.
+/// How many failing logs are shrunk together. One log is not enough, because it may not fail again:
+/// the length of the pause varies from run to run.
 const MAX_FAILURES: usize = 4;
 
-/// Limits the search for a short failing log. Shrinking keeps the last entry, and adds up to two others, which it
-/// chooses from this many preceding entries.
+/// Limits the search for a short failing log. Shrinking keeps the last entry, and adds up to two
+/// others, which it chooses from this many preceding entries.
 const MAX_CAUSES: usize = 50;
 
 pub(super) struct Sample {
@@ -42,8 +44,8 @@ impl Sample {
         (1..self.log.len()).map(|length| self.select(0..length)).collect()
     }
 
-    /// Returns the candidates for a very short failing log. Each consists of this log's last entry, preceded by up to
-    /// two earlier entries.
+    /// Returns the candidates for a very short failing log. Each consists of this log's last entry,
+    /// preceded by up to two earlier entries.
     fn excerpts(&self) -> Vec<Self> {
         let last = self.log.len() - 1;
         let mut excerpts = vec![self.select([last])];
@@ -64,8 +66,8 @@ impl Sample {
     fn replay<M: Comparable>(&self, mut machine: M, start: SystemTime) -> Option<(M, Vec<Effect>)> {
         let effects =
             catch(|| self.log.iter().map(|step| apply(&mut machine, step, start)).collect());
-        // Ignore a log that fails here. The original log passed all checks, but shifting its times or removing entries
-        // may have broken an assumption that its commands rely on.
+        // Ignore a log that fails here. The original log passed all checks, but shifting its times
+        // or removing entries may have broken an assumption that its commands rely on.
         effects.ok().map(|effects| (machine, effects))
     }
 }
@@ -76,8 +78,9 @@ pub(super) fn check<M: Comparable>(
 ) -> Result<(), Failure> {
     let begun = Instant::now();
     let mut failed = round(machine, samples, PAUSE);
-    // The real time between the two replays of a log was longer than `PAUSE`, because the other logs were replayed in
-    // between. A failure may depend on that, so shrinking pauses for as long as the whole first round took.
+    // The real time between the two replays of a log was longer than `PAUSE`, because the other
+    // logs were replayed in between. A failure may depend on that, so shrinking pauses for as long
+    // as the whole first round took.
     let pause = begun.elapsed();
     for reduce in [Sample::prefixes, Sample::excerpts] {
         failed.truncate(MAX_FAILURES);
@@ -91,7 +94,8 @@ pub(super) fn check<M: Comparable>(
         .map_or(Ok(()), |(sample, finding)| Err(Failure::new(sample.seed, &sample.log, finding)))
 }
 
-/// Replays all samples, sleeps for `pause`, and replays them again. Returns the samples whose two results differ.
+/// Replays all samples, sleeps for `pause`, and replays them again. Returns the samples whose two
+/// results differ.
 #[expect(clippy::disallowed_methods, reason = "this looks for the effects of the wall clock")]
 fn round<M: Comparable>(
     machine: &dyn Fn() -> M,

@@ -23,14 +23,15 @@ pub(super) struct Copies<'a, M> {
     subject: &'a Subject<M>,
     /// The reference copy, which applies each entry and never loads a snapshot.
     original: M,
-    /// The copy that simulates restarts. It applies each entry, and is then replaced by a new machine that is restored
-    /// from a snapshot of `original`.
+    /// The copy that simulates restarts. It applies each entry, and is then replaced by a new
+    /// machine that is restored from a snapshot of `original`.
     restarted: M,
-    /// The copy that simulates a lagging follower. It applies no entries, and instead loads each new snapshot of
-    /// `original` over its existing state.
+    /// The copy that simulates a lagging follower. It applies no entries, and instead loads each
+    /// new snapshot of `original` over its existing state.
     lagging: M,
     old: Option<Box<dyn OldVersion<M>>>,
-    /// The ids of the requests that have changed the state. A repeated request must not change the state again.
+    /// The ids of the requests that have changed the state. A repeated request must not change the
+    /// state again.
     effective: BTreeSet<usize>,
 }
 
@@ -47,7 +48,8 @@ impl<'a, M: Comparable> Copies<'a, M> {
         &self.original
     }
 
-    /// Returns the cluster version at which a log starts: that of the old program if there is one, and otherwise `M`'s.
+    /// Returns the cluster version at which a log starts: that of the old program if there is one,
+    /// and otherwise `M`'s.
     pub(super) fn version(&self) -> u32 {
         self.old.as_ref().map_or(M::VERSION, |old| old.version())
     }
@@ -66,10 +68,11 @@ impl<'a, M: Comparable> Copies<'a, M> {
         })
     }
 
-    /// Applies to `restarted` the entry that `original` has just applied, and checks that both copies agree.
+    /// Applies to `restarted` the entry that `original` has just applied, and checks that both
+    /// copies agree.
     ///
-    /// This also checks that a repeated command does not change the state twice. Before `restarted` applies the
-    /// command, it differs from `original` exactly if the command changes the state.
+    /// This also checks that a repeated command does not change the state twice. Before `restarted`
+    /// applies the command, it differs from `original` exactly if the command changes the state.
     fn check_determinism(&mut self, step: &Step, effect: &Effect) -> Result<(), Finding> {
         let entry = step.entry_for(Callback::OnDeadline, log::start());
         handle_deadline(&mut self.restarted, &entry)?;
@@ -87,8 +90,9 @@ impl<'a, M: Comparable> Copies<'a, M> {
         repetition
     }
 
-    /// Checks that a snapshot of `original` restores the same state in a new machine and in a used one. Also checks
-    /// that `earlier`, a snapshot that was taken before the current entry, was not changed by applying that entry.
+    /// Checks that a snapshot of `original` restores the same state in a new machine and in a used
+    /// one. Also checks that `earlier`, a snapshot that was taken before the current entry, was not
+    /// changed by applying that entry.
     fn check_snapshots(&mut self, earlier: Snapshot) -> Result<(), Finding> {
         let original = ("original", &self.original);
         self.restarted = (self.subject.machine)();

@@ -5,8 +5,9 @@ use std::fmt::Debug;
 /// How many lines are shown for each value.
 const MAX_LINES: usize = 20;
 
-/// Returns a diff of the `Debug` output of two values. The diff lists only the lines that one value has and the other
-/// lacks, so the order of a `HashMap` adds no noise. If the values differ only in order, both are shown in full.
+/// Returns a diff of the `Debug` output of two values. The diff lists only the lines that one value
+/// has and the other lacks, so the order of a `HashMap` adds no noise. If the values differ only in
+/// order, both are shown in full.
 pub(super) fn difference(left: &dyn Debug, right: &dyn Debug) -> String {
     let mut only_left = leaves(left);
     let mut only_right = leaves(right);
@@ -31,8 +32,8 @@ pub(super) fn is_alike(left: &dyn Debug, right: &dyn Debug) -> bool {
     left == right
 }
 
-/// Formats a value with `{:#?}`, and returns the innermost lines. Each is prefixed with the names that enclose it, as
-/// in `Store > writes: 1`.
+/// Formats a value with `{:#?}`, and returns the innermost lines. Each is prefixed with the names
+/// that enclose it, as in `Store > writes: 1`.
 fn leaves(value: &dyn Debug) -> Vec<String> {
     let text = format!("{value:#?}");
     let mut path = Vec::new();

@@ -24,16 +24,16 @@ pub(crate) struct Effect {
     pub deadline: Option<SystemTime>,
 }
 
-/// A state machine's response to a command. Two responses are equal if their encodings are, which is also how real
-/// servers compare them.
+/// A state machine's response to a command. Two responses are equal if their encodings are, which
+/// is also how real servers compare them.
 pub(crate) struct Response {
     bytes: Vec<u8>,
     text: String,
 }
 
 impl Response {
-    /// Encodes a response. Fails if the response cannot be encoded and decoded again, or if that changes its `Debug`
-    /// output in more than the order of the lines.
+    /// Encodes a response. Fails if the response cannot be encoded and decoded again, or if that
+    /// changes its `Debug` output in more than the order of the lines.
     pub(crate) fn new<R: Serialize + DeserializeOwned + Debug>(
         response: &R,
     ) -> Result<Self, Finding> {
@@ -100,7 +100,8 @@ pub(super) fn handle_command<M: Comparable>(
     Ok(Effect { response: Some(response), deadline: machine.deadline() })
 }
 
-/// Encodes `snapshot`, and restores `machine` from the bytes. Any error is reported as a failure of `check`.
+/// Encodes `snapshot`, and restores `machine` from the bytes. Any error is reported as a failure of
+/// `check`.
 pub(super) fn load_snapshot(
     machine: &mut impl State,
     snapshot: Snapshot,

@@ -1,9 +1,10 @@
 //! Looks for poison commands, which make `apply` panic and so stop all servers.
 //!
-//! A user's generator produces only the commands that its author expects. This module takes a generated log, replaces
-//! some commands with *extreme variants*, in which one value is changed to something like zero or an empty string, and
-//! replays the log. The other commands are kept, because a value often does its harm later: one command stores a zero,
-//! and another one divides by it.
+//! A user's generator produces only the commands that its author expects. This module takes a
+//! generated log, replaces some commands with *extreme variants*, in which one value is changed to
+//! something like zero or an empty string, and replays the log. The other commands are kept,
+//! because a value often does its harm later: one command stores a zero, and another one divides by
+//! it.
 
 mod values;
 
@@ -16,13 +17,13 @@ use super::failure::{Failure, Finding};
 use super::log::{self, Request, Step};
 use super::shrinking::FailedLog;
 
-/// Each log is replayed twice: once with about one command in 2 replaced by an extreme variant, and once with about one
-/// in 8. Replacing many commands covers more values, whereas replacing few keeps the state close to what the later
-/// commands expect.
+/// Each log is replayed twice: once with about one command in 2 replaced by an extreme variant, and
+/// once with about one in 8. Replacing many commands covers more values, whereas replacing few
+/// keeps the state close to what the later commands expect.
 const ONE_IN: [u8; 2] = [2, 8];
 
-/// How many variants of a command are tried in search of one that a server would accept. Several attempts are needed,
-/// because most variants cannot be decoded as the command's type.
+/// How many variants of a command are tried in search of one that a server would accept. Several
+/// attempts are needed, because most variants cannot be decoded as the command's type.
 const ATTEMPTS: usize = 16;
 
 const ADVICE: &str = "These are extreme variants of the generated commands. Let `apply` handle such values, or refuse them \
@@ -31,7 +32,8 @@ const ADVICE: &str = "These are extreme variants of the generated commands. Let 
 pub(crate) struct Extremes<'a> {
     /// Turns an encoded command into a request, unless a server would refuse it.
     pub admit: &'a Admit<'a>,
-    /// Applies a log to a single copy of the state machine. If an entry fails, returns the log up to that entry.
+    /// Applies a log to a single copy of the state machine. If an entry fails, returns the log up
+    /// to that entry.
     pub replay: &'a Replay<'a>,
 }
 
@@ -39,8 +41,8 @@ type Admit<'a> = dyn Fn(&[u8]) -> Result<Option<Rc<Request>>, Finding> + 'a;
 type Replay<'a> = dyn Fn(&[Step]) -> Option<FailedLog> + 'a;
 
 impl Extremes<'_> {
-    /// Replays `log` with some of its commands replaced by extreme variants, and returns a shrunk failure if that
-    /// fails. The unchanged log must already have passed all checks.
+    /// Replays `log` with some of its commands replaced by extreme variants, and returns a shrunk
+    /// failure if that fails. The unchanged log must already have passed all checks.
     pub(crate) fn search(&self, seed: u64, log: &[Step]) -> Result<(), Failure> {
         let mut random = Rng::with_seed(seed).fork();
         for one_in in ONE_IN {
@@ -99,8 +101,8 @@ impl Extremes<'_> {
         }
     }
 
-    /// Shrinks the command at `position`. Tries shorter replacements for each value in the command in turn, and keeps
-    /// every replacement with which the log still fails the same check.
+    /// Shrinks the command at `position`. Tries shorter replacements for each value in the command
+    /// in turn, and keeps every replacement with which the log still fails the same check.
     fn shorten_command(&self, mut failed: FailedLog, position: usize) -> FailedLog {
         let mut part = 0;
         while let Some(request) = failed.log.get(position).and_then(|step| step.request.clone()) {
@@ -108,8 +110,8 @@ impl Extremes<'_> {
                 break;
             };
             let shorter = variants.iter().find_map(|bytes| {
-                // Skip a variant that is refused, or that fails a check on admission. Neither reproduces the failure
-                // that is being shrunk.
+                // Skip a variant that is refused, or that fails a check on admission. Neither
+                // reproduces the failure that is being shrunk.
                 let Ok(Some(variant)) = (self.admit)(bytes) else { return None };
                 if variant.bytes().len() >= request.bytes().len() {
                     return None;

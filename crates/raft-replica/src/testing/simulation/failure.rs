@@ -6,7 +6,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::difference::difference;
 
-/// A failed check of a [`Simulation`](super::Simulation). `Display` and `Debug` print the whole report:
+/// A failed check of a [`Simulation`](super::Simulation). `Display` and `Debug` print the whole
+/// report:
 ///
 /// ```text
 /// a snapshot does not restore the whole state (seed 0)
@@ -123,7 +124,8 @@ impl Check {
         Finding { check: self, details: details.to_string() }
     }
 
-    /// Fails this check if two values differ. Each value comes with a name that labels it in the report.
+    /// Fails this check if two values differ. Each value comes with a name that labels it in the
+    /// report.
     pub(crate) fn compare<T: PartialEq + Debug>(
         self,
         (left_name, left): (&str, &T),

@@ -15,18 +15,20 @@ use crate::secret::Secret;
 /// Each log uses one of these limits for the time between two entries, in milliseconds.
 const PACES: [u64; 6] = [10, 300, 3_000, 10_000, 60_000, 3_600_000];
 
-/// The generator sometimes advances the time straight to the state machine's next deadline, but only if that deadline
-/// is less than this far away.
+/// The generator sometimes advances the time straight to the state machine's next deadline, but
+/// only if that deadline is less than this far away.
 const MAX_JUMP: Duration = Duration::from_secs(400 * 86_400);
 
-/// A simulated client repeats a command only within this time, and this number of entries, after the original.
+/// A simulated client repeats a command only within this time, and this number of entries, after
+/// the original.
 const REPEAT_WITHIN: (Duration, usize) = (Duration::from_secs(10), 4);
 
 pub(crate) struct Generator {
     random: Rng,
     pace: u64,
-    /// The length of the log at which the simulated rolling upgrade completes. Until then, commands that require the
-    /// new version are left out, because a cluster with an old server would refuse them.
+    /// The length of the log at which the simulated rolling upgrade completes. Until then, commands
+    /// that require the new version are left out, because a cluster with an old server would refuse
+    /// them.
     upgraded_at: usize,
     last: Step,
 }
@@ -48,8 +50,8 @@ impl Generator {
         }
     }
 
-    /// Generates the entry that follows `log`. `deadline` is the state machine's next deadline after it has applied
-    /// `log`.
+    /// Generates the entry that follows `log`. `deadline` is the state machine's next deadline
+    /// after it has applied `log`.
     pub(crate) fn next<M: StateMachine<Command: Debug>>(
         &mut self,
         log: &[Step],

@@ -15,8 +15,8 @@ use crate::timestamp::Timestamp;
 /// An empty log, for reporting a failure that was not caused by applying an entry.
 pub(crate) const NO_ENTRIES: &[Step] = &[];
 
-/// An entry of a simulated log. It stores its own index, time and randomness, so that it stays the same when shrinking
-/// removes other entries.
+/// An entry of a simulated log. It stores its own index, time and randomness, so that it stays the
+/// same when shrinking removes other entries.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     pub index: u64,
@@ -28,7 +28,8 @@ pub(crate) struct Step {
     pub request: Option<Rc<Request>>,
 }
 
-/// An encoded command. If a simulated client repeats the command, several steps share the same `Request`.
+/// An encoded command. If a simulated client repeats the command, several steps share the same
+/// `Request`.
 #[derive(Debug)]
 pub(crate) struct Request {
     pub id: usize,
@@ -45,8 +46,8 @@ impl Request {
 }
 
 impl Step {
-    /// Returns the `Entry` that the state machine's `callback` receives for this step, in a log that begins at `start`.
-    /// `start` affects only `Entry::time`, not the random fields.
+    /// Returns the `Entry` that the state machine's `callback` receives for this step, in a log
+    /// that begins at `start`. `start` affects only `Entry::time`, not the random fields.
     pub(crate) fn entry_for(&self, callback: Callback, start: SystemTime) -> Entry {
         let RandomFields { seed, tag } =
             self.secret.derive(callback, Index(self.index), Timestamp(0));
@@ -71,8 +72,9 @@ pub(crate) fn final_version(log: &[Step]) -> u32 {
     log.last().map_or(0, |step| step.version)
 }
 
-/// Returns shorter versions of a log, for shrinking. Each version leaves out one run of consecutive entries: first runs
-/// of half the log, then of a quarter, and so on down to single entries. The last entry is always kept.
+/// Returns shorter versions of a log, for shrinking. Each version leaves out one run of consecutive
+/// entries: first runs of half the log, then of a quarter, and so on down to single entries. The
+/// last entry is always kept.
 pub(super) fn reductions(log: &[Step]) -> impl Iterator<Item = Vec<Step>> {
     let sizes = successors(Some(log.len() / 2), |size| Some(size / 2)).take_while(|size| *size > 0);
     sizes.flat_map(move |size| {
@@ -81,8 +83,8 @@ pub(super) fn reductions(log: &[Step]) -> impl Iterator<Item = Vec<Step>> {
     })
 }
 
-/// Replaces the command of the entry at `position`. If the new command requires a higher cluster version, this also
-/// raises the version of that entry and of all later ones.
+/// Replaces the command of the entry at `position`. If the new command requires a higher cluster
+/// version, this also raises the version of that entry and of all later ones.
 pub(super) fn replace_request(log: &mut [Step], position: usize, request: Rc<Request>) {
     for step in &mut log[position..] {
         step.version = step.version.max(request.command.version);

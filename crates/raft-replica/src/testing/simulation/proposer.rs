@@ -1,4 +1,5 @@
-//! Encodes commands for a simulated log, with the checks that a real server makes before it proposes a command.
+//! Encodes commands for a simulated log, with the checks that a real server makes before it
+//! proposes a command.
 
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,7 +14,8 @@ use super::upgrade;
 use crate::machine::{StateMachine, TextExcerpt, codec, encode_command};
 
 pub(crate) struct Proposer<M: StateMachine> {
-    /// The user's validation function. It rejects the commands that the user's program would never propose.
+    /// The user's validation function. It rejects the commands that the user's program would never
+    /// propose.
     pub check: Box<CheckCommand<M::Command>>,
     pub may_repeat: fn(&M::Command) -> bool,
     /// Fails if the old version would misread a command.
@@ -39,9 +41,10 @@ impl<M: StateMachine<Command: Debug>> Proposer<M> {
         self.old_version = Some(Old::VERSION);
     }
 
-    /// Fails if the new program has a higher version than the old one, but no log has raised the cluster to the new
-    /// version. `reached` is the highest version in any log. Without this check, the simulation would pass without ever
-    /// running the code that waits for a higher `Entry::version`.
+    /// Fails if the new program has a higher version than the old one, but no log has raised the
+    /// cluster to the new version. `reached` is the highest version in any log. Without this check,
+    /// the simulation would pass without ever running the code that waits for a higher
+    /// `Entry::version`.
     pub(crate) fn check_version_rose(&self, reached: u32) -> Result<(), Finding> {
         let new = M::VERSION;
         match self.old_version {
@@ -55,7 +58,8 @@ impl<M: StateMachine<Command: Debug>> Proposer<M> {
         }
     }
 
-    /// Encodes and checks a command that the user's generator produced. `id` is the command's position in the log.
+    /// Encodes and checks a command that the user's generator produced. `id` is the command's
+    /// position in the log.
     pub(super) fn request(&self, id: usize, command: &M::Command) -> Result<Rc<Request>, Finding> {
         let request = self.encode(id, command, format!("{command:?}"))?;
         check_unchanged(command, &request)?;
@@ -63,8 +67,8 @@ impl<M: StateMachine<Command: Debug>> Proposer<M> {
         Ok(Rc::new(request))
     }
 
-    /// Decodes and validates `bytes` as a server does with a client's command. Returns `None` if a server would refuse
-    /// the command, which then could never reach the state machine.
+    /// Decodes and validates `bytes` as a server does with a client's command. Returns `None` if a
+    /// server would refuse the command, which then could never reach the state machine.
     pub(crate) fn admit(&self, bytes: &[u8]) -> Result<Option<Rc<Request>>, Finding> {
         let admit = || {
             let command = codec::decode_command(bytes).ok()?;
@@ -72,7 +76,8 @@ impl<M: StateMachine<Command: Debug>> Proposer<M> {
             let text = TextExcerpt::of_text(format_args!("{command:?}"));
             self.encode(0, &command, text.to_string()).ok()
         };
-        // On a real server, an error or even a panic at this stage fails only the one request, so it is no finding.
+        // On a real server, an error or even a panic at this stage fails only the one request, so
+        // it is no finding.
         let Ok(Some(request)) = catch_unwind(AssertUnwindSafe(admit)) else { return Ok(None) };
         self.check_versions(&request)?;
         Ok(Some(Rc::new(request)))
@@ -94,9 +99,9 @@ impl<M: StateMachine<Command: Debug>> Proposer<M> {
     }
 }
 
-/// Fails if the `Debug` output of a command changes when the command is encoded and decoded. This finds data that
-/// `Serialize` leaves out, such as a skipped field. A server cannot detect such a loss, because it sees a command only
-/// through `Serialize`.
+/// Fails if the `Debug` output of a command changes when the command is encoded and decoded. This
+/// finds data that `Serialize` leaves out, such as a skipped field. A server cannot detect such a
+/// loss, because it sees a command only through `Serialize`.
 fn check_unchanged<C: DeserializeOwned + Debug>(
     command: &C,
     request: &Request,

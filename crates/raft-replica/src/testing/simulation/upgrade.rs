@@ -5,12 +5,13 @@ use super::failure::{Check, Finding};
 use super::log::{self, Request, Step};
 use crate::machine::{CodecError, Digest, StateMachine, TextExcerpt, codec};
 
-/// Checks that a command means the same to the old and the new version. A command that requires the new version is
-/// exempt, because no old server will ever apply it.
+/// Checks that a command means the same to the old and the new version. A command that requires the
+/// new version is exempt, because no old server will ever apply it.
 ///
-/// It is not enough that the old version can decode the command, because serde silently drops unknown fields under
-/// `tag`, `untagged` and `flatten`. So the command is decoded and encoded again, first by the old version and then by
-/// the new one, as might happen when a request is retried. Its digest must stay the same throughout.
+/// It is not enough that the old version can decode the command, because serde silently drops
+/// unknown fields under `tag`, `untagged` and `flatten`. So the command is decoded and encoded
+/// again, first by the old version and then by the new one, as might happen when a request is
+/// retried. Its digest must stay the same throughout.
 pub(super) fn check_command<New: StateMachine, Old: StateMachine>(
     request: &Request,
 ) -> Result<(), Finding> {
@@ -33,8 +34,8 @@ pub(super) fn check_command<New: StateMachine, Old: StateMachine>(
 
     let from_new = encode_again::<New>(&from_old)
         .map_err(|error| failed(format!("the new version cannot decode its old form: {error}")))?;
-    // Compare the decoded commands as well, because a digest ignores nil values. Nil can carry meaning, for example in
-    // a patch where it says to clear a field.
+    // Compare the decoded commands as well, because a digest ignores nil values. Nil can carry
+    // meaning, for example in a patch where it says to clear a field.
     let is_unchanged = compare::<New>(request.bytes(), &from_new).is_ok();
     if digest(&from_new)? != original || !is_unchanged {
         let command = TextExcerpt::of_command(&from_new);
@@ -59,9 +60,9 @@ fn encode_again<M: StateMachine>(bytes: &[u8]) -> Result<Vec<u8>, CodecError> {
 pub(super) trait OldVersion<M> {
     fn version(&self) -> u32;
 
-    /// Applies `step` to the old version, and checks that it has the same `effect` as it had on `new`. Then checks that
-    /// each version can load the other's snapshot. `upgraded` must be a fresh machine, into which the old version's
-    /// snapshot is loaded.
+    /// Applies `step` to the old version, and checks that it has the same `effect` as it had on
+    /// `new`. Then checks that each version can load the other's snapshot. `upgraded` must be a
+    /// fresh machine, into which the old version's snapshot is loaded.
     fn check(&mut self, step: &Step, effect: &Effect, new: &M, upgraded: M) -> Result<(), Finding>;
 }
 
@@ -73,7 +74,8 @@ pub(super) fn old_version<M: Comparable, Old: Comparable>(
 
 struct OldCopies<Old> {
     original: Old,
-    /// A second copy of the old version. It loads the snapshots of the new version, as a server does after a rollback.
+    /// A second copy of the old version. It loads the snapshots of the new version, as a server
+    /// does after a rollback.
     rolled_back: Old,
 }
 

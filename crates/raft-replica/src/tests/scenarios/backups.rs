@@ -1,11 +1,13 @@
-//! A backup contains everything that its server can provide, and a restore writes all of it or nothing.
+//! A backup contains everything that its server can provide, and a restore writes all of it or
+//! nothing.
 
 use super::*;
 use crate::backup::forgery::forge;
 use crate::backup::{BackupError, RestoreTime, Source, verify};
 use crate::storage::DiskFault;
 
-/// Returns a wiped serverand its backup, which contains the commands 0 to 4, in a snapshot and in entries.
+/// Returns a wiped serverand its backup, which contains the commands 0 to 4, in a snapshot and in
+/// entries.
 fn wiped() -> (Scenario, Vec<u8>) {
     let mut cluster = Scenario::new(1);
     cluster.write(ONE, 0..3);

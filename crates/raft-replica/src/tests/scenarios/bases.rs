@@ -70,7 +70,8 @@ fn the_snapshot_of_the_base_may_be_newer_than_that_of_the_server() {
     assert_restores(&backup, RestoreOptions::new(), 0..20);
 }
 
-/// Server 1 appends commands that no other server receives. Both its backup and its segments keep them.
+/// Server 1 appends commands that no other server receives. Both its backup and its segments keep
+/// them.
 #[test]
 fn overwritten_entries_are_taken_neither_from_the_base_nor_from_the_history() {
     let mut cluster = with_history(3);

@@ -3,7 +3,8 @@
 use super::*;
 use crate::entry::MAX_TERMS;
 
-/// Returns servers that take a snapshot after about 25 commands, and keep about 500 of them on their disks.
+/// Returns servers that take a snapshot after about 25 commands, and keep about 500 of them on
+/// their disks.
 pub(super) fn with_history(servers: u32) -> Scenario {
     let settings = Settings { history_bytes: 100_000, ..small_log() };
     Scenario::with(servers, settings, Recorder::default)
@@ -66,7 +67,8 @@ fn lost_packets_with_old_entries_are_sent_again() {
     assert_eq!(cluster.network.snapshot_bytes, 0);
 }
 
-/// Server 1 appends commands that no other server gets. Its segments keep them after they are overwritten.
+/// Server 1 appends commands that no other server gets. Its segments keep them after they are
+/// overwritten.
 #[test]
 fn overwritten_entries_in_old_segments_are_never_sent() {
     let mut cluster = with_history(5);
@@ -112,8 +114,8 @@ fn a_follower_that_has_missed_more_than_the_history_gets_a_snapshot() {
     assert_eq!(received_snapshots(&cluster, THREE), 1);
 }
 
-/// The old segments still hold all entries that the follower needs. But the leader can tell committed entries from
-/// overwritten ones only as far back as it remembers their terms.
+/// The old segments still hold all entries that the follower needs. But the leader can tell
+/// committed entries from overwritten ones only as far back as it remembers their terms.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn a_follower_that_has_missed_more_terms_than_the_leader_remembers_gets_a_snapshot() {

@@ -84,7 +84,8 @@ fn marked(id: u64) -> Command {
     Command::sized(id, 1_000)
 }
 
-/// Returns the segment that contains a [`marked`] command, and an offset near the end of that command.
+/// Returns the segment that contains a [`marked`] command, and an offset near the end of that
+/// command.
 fn find_marked(cluster: &Scenario, server: Pid) -> (String, usize) {
     for name in cluster.files(server, ".log") {
         let content = cluster.disk(server).content(&name).unwrap();
@@ -99,7 +100,8 @@ fn reports_corruption(cluster: &Scenario, server: Pid) -> bool {
     cluster.raised(server, Kind::Corruption).iter().any(|it| it.message.contains("rejoins"))
 }
 
-/// Two servers crash right after a response, before their notes record the command. The intact one starts last.
+/// Two servers crash right after a response, before their notes record the command. The intact one
+/// starts last.
 #[test]
 fn corruption_in_the_last_batch_loses_no_answered_command() {
     let flip: fn(&mut Vec<u8>, usize) = |content, offset| content[offset] ^= 1;

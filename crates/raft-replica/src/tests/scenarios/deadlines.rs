@@ -53,7 +53,8 @@ fn set(cluster: &mut Cluster<Alarms>, server: Pid, delays: impl IntoIterator<Ite
     cluster.wait(ticket).unwrap();
 }
 
-/// Returns how often `on_deadline` was called. Checks that the servers agree, and that no call was too late.
+/// Returns how often `on_deadline` was called. Checks that the servers agree, and that no call was
+/// too late.
 #[track_caller]
 fn calls(cluster: &Cluster<Alarms>, servers: &[Pid], max_delay: Duration) -> usize {
     let of = |pid| cluster.read_local(pid, |alarms| alarms.calls.clone()).unwrap();

@@ -9,7 +9,8 @@ use crate::replica::ProposeError;
 /// Long enough for all servers to send their checksums.
 const DETECTION: Duration = Duration::from_secs(6);
 
-/// Returns a cluster in which each faulty server responds wrongly to the command whose id equals its pid.
+/// Returns a cluster in which each faulty server responds wrongly to the command whose id equals
+/// its pid.
 fn with_faulty(servers: u32, faulty: &[Pid]) -> Scenario {
     let mut cluster = Scenario::new(servers);
     for &pid in faulty {

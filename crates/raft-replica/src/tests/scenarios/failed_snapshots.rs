@@ -1,4 +1,5 @@
-//! A snapshot replaces the log only if a server can start from it. Failures and corruption show in the status.
+//! A snapshot replaces the log only if a server can start from it. Failures and corruption show in
+//! the status.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

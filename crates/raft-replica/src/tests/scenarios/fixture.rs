@@ -41,7 +41,8 @@ impl Scenario {
         Self::starting(servers, seed).bootstrapped()
     }
 
-    /// Returns servers that take a snapshot after about 50 small commands in a batch, or 10 single ones.
+    /// Returns servers that take a snapshot after about 50 small commands in a batch, or 10 single
+    /// ones.
     pub(super) fn with_small_log(servers: u32) -> Self {
         Self::with(servers, small_log(), Recorder::default)
     }
@@ -107,7 +108,8 @@ impl Scenario {
         self.backup(ONE).unwrap()
     }
 
-    /// Proposes a command every 5 ms at each of these servers. Returns the longest time without a response.
+    /// Proposes a command every 5 ms at each of these servers. Returns the longest time without a
+    /// response.
     pub(super) fn load(&mut self, servers: &[Pid], time: Duration) -> Duration {
         let end = self.now() + time;
         let mut longest = Duration::ZERO;

@@ -13,7 +13,8 @@ fn with_fast_server(fast: Pid) -> Scenario {
     cluster
 }
 
-/// Lets clients send one command after the other, each at its server. Returns how many responses they got together.
+/// Lets clients send one command after the other, each at its server. Returns how many responses
+/// they got together.
 #[track_caller]
 fn import(cluster: &mut Scenario, clients: &[Pid], time: Duration) -> usize {
     let end = cluster.now() + time;
@@ -51,8 +52,8 @@ fn assert_not_held(cluster: &mut Scenario) {
     cluster.assert_available(&[ONE], seconds(1), millis(50));
 }
 
-/// The guarantees say: "If one voter applies commands faster than the others, the leader slows commands down to the
-/// pace of a majority", so that a failover takes only a few seconds longer.
+/// The guarantees say: "If one voter applies commands faster than the others, the leader slows
+/// commands down to the pace of a majority", so that a failover takes only a few seconds longer.
 #[test]
 fn an_import_through_a_fast_leader_runs_at_the_pace_of_the_majority() {
     let mut cluster = with_fast_server(ONE);
@@ -84,7 +85,8 @@ fn an_import_through_a_fast_follower_keeps_the_pace_of_the_majority_too() {
     }
 }
 
-/// Seed 2119 of the simulation found that commands then waited until the slower majority had caught up with the first.
+/// Seed 2119 of the simulation found that commands then waited until the slower majority had caught
+/// up with the first.
 #[test]
 fn commands_keep_flowing_when_a_slower_majority_begins_to_set_the_pace() {
     let mut cluster = Scenario::new(5);
@@ -92,7 +94,8 @@ fn commands_keep_flowing_when_a_slower_majority_begins_to_set_the_pace() {
     for pid in [THREE, FOUR, FIVE] {
         cluster.server(pid).command_delay = millis(300);
     }
-    // The lagging majority first consists of the servers 2, 3 and 4, and a second later of 3, 4 and 5.
+    // The lagging majority first consists of the servers 2, 3 and 4, and a second later of 3, 4
+    // and 5.
     cluster.server(FOUR).blocked_until = cluster.now() + seconds(30);
     cluster.server(FIVE).blocked_until = cluster.now() + seconds(31);
     cluster.write(ONE, 0..600);
@@ -154,7 +157,8 @@ fn a_lagging_minority_holds_nothing() {
     assert_not_held(&mut cluster);
 }
 
-/// The guarantees say: "It never waits for a voter that is down, blocked, restarting or loading a snapshot."
+/// The guarantees say: "It never waits for a voter that is down, blocked, restarting or loading a
+/// snapshot."
 #[test]
 fn a_voter_that_is_down_blocked_or_replaying_its_log_never_counts() {
     let faults: [fn(&mut Scenario); 4] = [

@@ -1,4 +1,5 @@
-//! One cause never takes all servers out, and a server with a cause of its own makes way for the others.
+//! One cause never takes all servers out, and a server with a cause of its own makes way for the
+//! others.
 
 use super::fixture::roles;
 use super::*;

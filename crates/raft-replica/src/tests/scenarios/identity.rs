@@ -106,8 +106,8 @@ fn with_long_log(servers: u32, absent: &[Pid]) -> Scenario {
     cluster
 }
 
-/// Adds a former pid with an empty disk. Returns while the only membership in its log is the one that lists its former
-/// self.
+/// Adds a former pid with an empty disk. Returns while the only membership in its log is the one
+/// that lists its former self.
 fn reuse_pid(cluster: &mut Scenario, pid: Pid, at: Pid) {
     let all = cluster.pids();
     cluster.write(at, [100]);

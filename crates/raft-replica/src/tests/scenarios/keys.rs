@@ -4,7 +4,8 @@ use super::*;
 use crate::engine::Call;
 use crate::engine::tests::keyed;
 
-/// Replaces the key "c" of server 3 by "x", as the guide says. The files of the others stay as they are.
+/// Replaces the key "c" of server 3 by "x", as the guide says. The files of the others stay as they
+/// are.
 fn rotate(cluster: &mut Scenario) {
     let both = keyed(&["a", "b", "cx"]);
     cluster.try_change(ONE, &both).unwrap();

@@ -29,8 +29,8 @@ fn a_stopping_leader_does_not_hand_over_to_a_diverged_server() {
     });
 }
 
-/// Lets the leader diverge, while the snapshots of server 3 fail and its log reaches `log_bytes`. Server 2 is healthy,
-/// but it is the last to acknowledge each entry.
+/// Lets the leader diverge, while the snapshots of server 3 fail and its log reaches `log_bytes`.
+/// Server 2 is healthy, but it is the last to acknowledge each entry.
 fn assert_healthy_follower_takes_over(seed: u64, log_bytes: usize) {
     let mut cluster = Scenario(Cluster::with_settings(3, seed, small_log(), Recorder::default));
     cluster.run(seconds(1));
@@ -62,7 +62,8 @@ fn a_diverged_leader_hands_over_beside_a_follower_with_a_half_full_log() {
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn a_diverged_leader_hands_over_beside_a_follower_without_reserve() {
-    // With `small_log`, a follower refuses to lead from 13,000 bytes on, and takes entries up to 15,000.
+    // With `small_log`, a follower refuses to lead from 13,000 bytes on, and takes entries up to
+    // 15,000.
     for_seeds(12, |seed| assert_healthy_follower_takes_over(seed, 13_100));
 }
 
@@ -146,6 +147,7 @@ fn a_preferred_leader_that_keeps_crashing_causes_no_loop_of_handovers() {
         cluster.suspend(THREE, seconds(3));
         cluster.run(seconds(3));
     }
-    // Each of the two other servers tries after 10, 20, 30 and 50 seconds, and would then wait for 90.
+    // Each of the two other servers tries after 10, 20, 30 and 50 seconds, and would then wait
+    // for 90.
     assert!((4..=8).contains(&takeovers.len()), "{takeovers:?}");
 }

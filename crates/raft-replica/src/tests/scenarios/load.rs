@@ -3,7 +3,8 @@
 use super::*;
 use crate::id::{Index, Term};
 
-/// The transfer takes longer than the time between two snapshots, and the follower is killed in its middle.
+/// The transfer takes longer than the time between two snapshots, and the follower is killed in its
+/// middle.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn a_large_state_is_sent_once_and_does_not_delay_commands() {
@@ -35,7 +36,8 @@ fn a_large_state_is_sent_once_and_does_not_delay_commands() {
         cluster.server(THREE).snapshot_delay = seconds(20);
         load(&mut cluster, 10);
         assert_eq!(cluster.problem_kind(THREE), Some(Kind::LoadingSnapshot));
-        // A follower needs snapshots of its own to make room, so only quicker ones let it gain on the leader.
+        // A follower needs snapshots of its own to make room, so only quicker ones let it gain on
+        // the leader.
         cluster.server(THREE).snapshot_delay = seconds(1);
         load(&mut cluster, 30);
         let sent = cluster.network.snapshot_bytes;
@@ -57,8 +59,8 @@ fn a_follower_catches_up_as_fast_as_the_link_allows() {
     assert_eq!(cluster.count(THREE), 1_000);
 }
 
-/// The burst fills each link for 10 s. With the smaller window, the transport drops packets, and a proposer
-/// retransmits the commands after each gap.
+/// The burst fills each link for 10 s. With the smaller window, the transport drops packets, and a
+/// proposer retransmits the commands after each gap.
 #[test]
 fn a_slow_link_carries_a_burst_once() {
     const BYTES: usize = 3_000_000;

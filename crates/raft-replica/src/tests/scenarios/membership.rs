@@ -148,7 +148,8 @@ fn a_removed_server_stops_although_it_does_not_know_the_leader() {
     cluster.until(|it| it.exit(THREE) == Some(&REMOVED));
 }
 
-/// Server 1 rejects the other voter. It needs the vote of server 4 itself, and that learner stores the newest log.
+/// Server 1 rejects the other voter. It needs the vote of server 4 itself, and that learner stores
+/// the newest log.
 #[test]
 fn a_replaced_promotion_does_not_prevent_an_election() {
     let mut cluster = Scenario::new(3);

@@ -74,8 +74,8 @@ fn request(process: &mut Process, step: u64, random: &mut Rng) {
     }
 }
 
-/// Runs a snapshot transfer, a membership change, an election, commands and reads. The network delivers the packets
-/// that `tamper` returns.
+/// Runs a snapshot transfer, a membership change, an election, commands and reads. The network
+/// delivers the packets that `tamper` returns.
 ///
 /// The processes run outside the simulation, since its safety checks do not hold if members lie.
 fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
@@ -117,7 +117,8 @@ fn run_tampered(seed: u64, mut tamper: impl FnMut(Packet) -> Vec<Packet>) {
     }
 }
 
-/// Runs a turn and all its jobs. Returns the packets, or `None` if the process stops in an orderly way.
+/// Runs a turn and all its jobs. Returns the packets, or `None` if the process stops in an orderly
+/// way.
 fn turn(process: &mut Process, now: Duration) -> Option<Vec<(Pid, Packet)>> {
     let wall = Timestamp::after_epoch(EPOCH + now);
     let clocks = Clocks { wall, elapsed: now - process.last_turn, percent: 100 };
@@ -151,8 +152,9 @@ fn forged_packets_of_members_cause_no_panic() {
     });
 }
 
-/// The servers in [`run_tampered`] never send some kinds of packets, so this test takes them from the samples of the format.
-/// Each seed forges only one kind, because an eviction would stop the servers before the others arrive.
+/// The servers in [`run_tampered`] never send some kinds of packets, so this test takes them from
+/// the samples of the format. Each seed forges only one kind, because an eviction would stop the
+/// servers before the others arrive.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn forged_packets_of_each_kind_cause_no_panic() {

@@ -40,7 +40,8 @@ impl StateMachine for Fragile {
     }
 }
 
-/// Proposes a command between two others, in a restored cluster. Returns its `Entry::index`, and why the server stops.
+/// Proposes a command between two others, in a restored cluster. Returns its `Entry::index`, and
+/// why the server stops.
 fn stop_by(command: Command) -> (u64, String) {
     let mut cluster = Cluster::new(1, 1, Fragile::default);
     cluster.expects_machine_failures = true;

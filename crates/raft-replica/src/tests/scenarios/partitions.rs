@@ -53,8 +53,8 @@ fn three_servers_survive_each_combination_of_broken_links() {
     }
 }
 
-/// `SIMULATION_EVERY=1` checks all combinations, apart from the numbering of the followers. The default is
-/// every 251st.
+/// `SIMULATION_EVERY=1` checks all combinations, apart from the numbering of the followers. The
+/// default is every 251st.
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn five_servers_survive_combinations_of_broken_links() {

@@ -55,7 +55,8 @@ fn cut_repeatedly(seed: u64) {
     assert!(answered.len() as u64 > CUTS_PER_CLUSTER, "the cluster had no load");
     for pid in ALL {
         let events = cluster.events(pid);
-        // A simulated process keeps running for a moment after its crash, and cannot read its disk then.
+        // A simulated process keeps running for a moment after its crash, and cannot read its disk
+        // then.
         let mut corruptions = cluster.raised(pid, Kind::Corruption);
         corruptions.retain(|condition| !condition.message.ends_with("the process has ended"));
         assert!(corruptions.is_empty(), "{events:?}");

@@ -102,7 +102,8 @@ impl State for Recorder {
 }
 
 impl Recorder {
-    /// Returns a factory that gives this machine to the `nth` process of a cluster, and plain ones to the others.
+    /// Returns a factory that gives this machine to the `nth` process of a cluster, and plain ones
+    /// to the others.
     pub(super) fn for_process(self, nth: u32) -> impl FnMut() -> Self {
         let mut started = 0;
         move || {

@@ -1,4 +1,5 @@
-//! A command with a request id is applied at most once, on whichever servers its client proposes it.
+//! A command with a request id is applied at most once, on whichever servers its client proposes
+//! it.
 
 use std::time::SystemTime;
 
@@ -191,7 +192,8 @@ fn ids_from_correct_clocks_keep_working_after_the_time_has_jumped_ahead() {
     cluster.assert_reads(ONE, 0..3);
 }
 
-/// Versions of a program can return responses of different sizes. Here a smaller limit has the same effect.
+/// Versions of a program can return responses of different sizes. Here a smaller limit has the same
+/// effect.
 #[test]
 fn a_server_that_has_dropped_a_response_neither_applies_its_command_again_nor_diverges() {
     let mut cluster = Scenario::new(3);

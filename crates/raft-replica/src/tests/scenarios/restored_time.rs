@@ -1,4 +1,5 @@
-//! The time of the log is ahead of the clocks: the warning, the restore, and the fencing tokens after it.
+//! The time of the log is ahead of the clocks: the warning, the restore, and the fencing tokens
+//! after it.
 
 use std::time::SystemTime;
 

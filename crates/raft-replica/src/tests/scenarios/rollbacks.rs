@@ -1,4 +1,5 @@
-//! The runbook's rollback after wrong results, under load and with a leadership that may move at the worst moment.
+//! The runbook's rollback after wrong results, under load and with a leadership that may move at
+//! the worst moment.
 
 use std::collections::BTreeMap;
 

@@ -50,7 +50,8 @@ fn a_late_response_to_an_earlier_process_confirms_no_read() {
     assert!(!cluster.run_until(seconds(1), |it| it.is_read_ready(read)));
 }
 
-/// A new leader received no acknowledgement that would expose the disk. The first opening names an outdated session.
+/// A new leader received no acknowledgement that would expose the disk. The first opening names an
+/// outdated session.
 #[test]
 fn a_process_on_an_undetected_old_disk_gets_its_own_responses() {
     for restarts in 0..3 {

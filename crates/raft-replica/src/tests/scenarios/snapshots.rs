@@ -64,8 +64,8 @@ fn a_server_starts_although_its_unfinished_snapshot_fills_the_disk() {
     cluster.write(ONE, 1..500);
 }
 
-/// Server 1 writes entries that no other server gets, and lacks the space for the next one. Then it gets a snapshot
-/// that ends just before that entry, or much earlier.
+/// Server 1 writes entries that no other server gets, and lacks the space for the next one. Then it
+/// gets a snapshot that ends just before that entry, or much earlier.
 #[test]
 fn a_delayed_write_does_not_continue_the_log_after_a_snapshot() {
     for conflicting in [3, 20] {

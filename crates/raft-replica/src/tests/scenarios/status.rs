@@ -262,7 +262,8 @@ fn a_dry_run_follows_the_health_of_the_members_and_changes_nothing() {
     assert_eq!(cluster.committed(ONE), committed);
 }
 
-/// The draining server has applied everything, but the leader does not rely on it. The dry run is asked of server 2.
+/// The draining server has applied everything, but the leader does not rely on it. The dry run is
+/// asked of server 2.
 #[test]
 fn a_dry_run_waits_for_a_draining_server_as_the_leader_does() {
     for draining in [THREE, TWO] {

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Returns a working cluster with the commands 0 to 19. Server 3 runs from a backup that contains only half of them.
+/// Returns a working cluster with the commands 0 to 19. Server 3 runs from a backup that contains
+/// only half of them.
 fn with_stray_restore(seed: u64) -> Scenario {
     let mut cluster = Scenario::with_seed(3, seed);
     let backup = cluster.write_and_back_up();
@@ -61,7 +62,8 @@ fn a_wiped_server_does_not_join_a_stray_restore() {
     });
 }
 
-/// Seed 4066 of the simulation found that the stray server ignored all packets of the real cluster, except for responses.
+/// Seed 4066 of the simulation found that the stray server ignored all packets of the real cluster,
+/// except for responses.
 #[test]
 fn a_stray_restore_heeds_the_real_cluster_even_if_its_questions_are_lost() {
     let mut cluster = with_stray_restore(1);

@@ -33,7 +33,8 @@ fn assert_within_tolerance(cluster: &mut Scenario) {
     assert!((-0.2..=1.0).contains(&lead), "the time is {lead} s ahead");
 }
 
-/// Returns a cluster whose clocks are right again, after all of them have carried the log this far ahead.
+/// Returns a cluster whose clocks are right again, after all of them have carried the log this far
+/// ahead.
 fn with_lead(lead: Duration) -> Scenario {
     let mut cluster = Scenario::new(3);
     for offset in [EPOCH + lead, EPOCH] {
@@ -100,8 +101,8 @@ fn a_jump_of_the_leaders_monotonic_clock_moves_the_time_by_a_second_at_most_and_
     }
 }
 
-/// The guarantees say: "Clocks never affect which entries are committed", and "a wrong clock on a minority of the voters
-/// cannot move that time ahead by more than a second".
+/// The guarantees say: "Clocks never affect which entries are committed", and "a wrong clock on a
+/// minority of the voters cannot move that time ahead by more than a second".
 #[test]
 fn a_leader_whose_clocks_drift_does_not_carry_the_time_away() {
     for percent in [50, 101, 200] {
@@ -175,8 +176,8 @@ fn a_lead_shrinks_by_a_tenth_of_the_time_that_passes() {
     }
 }
 
-/// Seed 7015 of the simulation found that two servers with wrong clocks confirmed each other's estimate. Their estimates
-/// run at full speed, while the time of the log runs a tenth slower.
+/// Seed 7015 of the simulation found that two servers with wrong clocks confirmed each other's
+/// estimate. Their estimates run at full speed, while the time of the log runs a tenth slower.
 #[test]
 fn the_estimate_of_a_minority_with_wrong_clocks_stays_behind_the_next_entry() {
     let mut cluster = Scenario::new(5);

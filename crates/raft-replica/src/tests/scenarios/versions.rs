@@ -238,8 +238,8 @@ fn a_rollback_blocks_the_rise_again() {
     assert_eq!(cluster.read_local_as(TWO, |old: &Old| old.jobs.clone()), Some(vec![0]));
 }
 
-/// Two servers store the acknowledged rise of the version. The third one gets it from the leader, in an entry or in a
-/// snapshot.
+/// Two servers store the acknowledged rise of the version. The third one gets it from the leader,
+/// in an entry or in a snapshot.
 #[test]
 fn a_late_rollback_is_refused_and_undoes_nothing() {
     for is_compacted in [false, true] {

@@ -1,7 +1,8 @@
-//! An application with arbitrary values and two bugs: a response that cannot be encoded, and a command that panics.
+//! An application with arbitrary values and two bugs: a response that cannot be encoded, and a
+//! command that panics.
 //!
-//! The operator cures the second one as the runbook says, with a restore before the poison command. These scenarios create
-//! clusters of their own, since the other checks assume the journal.
+//! The operator cures the second one as the runbook says, with a restore before the poison command.
+//! These scenarios create clusters of their own, since the other checks assume the journal.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -210,7 +211,8 @@ fn check_state(cluster: &mut Cluster<Queue>, requests: &[Request]) {
     }
 }
 
-/// Submits a batch that contains one poison command. Returns a backup, and the index that the stopped servers name.
+/// Submits a batch that contains one poison command. Returns a backup, and the index that the
+/// stopped servers name.
 fn poison_cluster(
     cluster: &mut Cluster<Queue>,
     batch: &[Request],

@@ -1,6 +1,8 @@
-//! Takes backups during the faults, and continues the run in a cluster that is restored from one of them.
+//! Takes backups during the faults, and continues the run in a cluster that is restored from one of
+//! them.
 //!
-//! The restore may come after any wrong clocks, and may drop the end of the backup or its whole state.
+//! The restore may come after any wrong clocks, and may drop the end of the backup or its whole
+//! state.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +28,8 @@ pub(super) struct Backup {
     listed: Vec<ListedCommand>,
     /// The state after its last entry.
     model: Model,
-    /// The calls of the state machine that a restore must repeat exactly, as far as they have happened.
+    /// The calls of the state machine that a restore must repeat exactly, as far as they have
+    /// happened.
     calls: BTreeMap<u64, Entry>,
     has_base: bool,
 }
@@ -108,7 +111,8 @@ impl Archive {
         self.backups.len()
     }
 
-    /// Gives up a cluster, and restores any backup on new machines. The checks continue from that backup.
+    /// Gives up a cluster, and restores any backup on new machines. The checks continue from that
+    /// backup.
     pub(super) fn restore(&mut self, old: &Site, retries: &mut Retries, random: &mut Rng) -> Site {
         self.greatest_token = self.greatest_token.max(old.checks.borrow().model.token());
         let with_base =
@@ -236,7 +240,8 @@ impl Backup {
         }
     }
 
-    /// Restores the backup, sometimes after an attempt that the power cuts short. Returns where the time must continue.
+    /// Restores the backup, sometimes after an attempt that the power cuts short. Returns where the
+    /// time must continue.
     fn restore(
         &self,
         cluster: &mut Journals,
@@ -274,7 +279,8 @@ impl Backup {
         if time == RestoreTime::Reset { clock } else { clock.max(self.model.time) }
     }
 
-    /// Tries a second restore from the new directory, which drops the first restore. Its ids must stay refused.
+    /// Tries a second restore from the new directory, which drops the first restore. Its ids must
+    /// stay refused.
     fn rewind_again(&self, cluster: &mut Journals, first: Pid, random: &mut Rng) {
         let restored = cluster.backup(first).unwrap();
         let listed = list_commands(&restored, cluster.settings.requests);
@@ -343,7 +349,8 @@ fn check_info(info: &BackupInfo, model: &Model) {
     assert!(is_true, "{info:?} does not describe its backup");
 }
 
-/// The backup of a stopped server must contain its whole log, and must count as stale unless it comes from a member.
+/// The backup of a stopped server must contain its whole log, and must count as stale unless it
+/// comes from a member.
 fn check_directory(site: &Site, pid: Pid, info: &BackupInfo, model: &Model) {
     let checks = site.checks.borrow();
     let Some(member) = checks.members.at(pid).filter(|id| !checks.members.is_lost(*id)) else {

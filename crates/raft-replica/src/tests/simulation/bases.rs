@@ -1,4 +1,5 @@
-//! Keeps earlier backups, and extends them as `raftctl backup --base` does. A server may refuse only for a valid reason.
+//! Keeps earlier backups, and extends them as `raftctl backup --base` does. A server may refuse
+//! only for a valid reason.
 //!
 //! `backups` checks the result like any other backup, and rewinds it.
 
@@ -32,10 +33,12 @@ impl Bases {
         self.all.push(Rc::new(Base::new(bytes)));
     }
 
-    /// Adds the backup that each server would give after a power cut, if it ends with an uncommitted or a shortened entry.
-    /// Such an end lasts only for moments, so the operator's ordinary backups rarely meet one.
+    /// Adds the backup that each server would give after a power cut, if it ends with an
+    /// uncommitted or a shortened entry. Such an end lasts only for moments, so the operator's
+    /// ordinary backups rarely meet one.
     ///
-    /// If there is a new such backup, also extends each server's backup at the servers whose logs end in another term.
+    /// If there is a new such backup, also extends each server's backup at the servers whose logs
+    /// end in another term.
     pub(super) fn add_doubtful(&mut self, site: &Site) {
         let safety = &site.checks.borrow().safety;
         let mut stopped = Vec::new();
@@ -66,7 +69,8 @@ impl Bases {
         }
     }
 
-    /// Returns a random base. It prefers recent ones, because the servers soon delete the entries that follow an old one.
+    /// Returns a random base. It prefers recent ones, because the servers soon delete the entries
+    /// that follow an old one.
     pub(super) fn choose(&self, random: &mut Rng) -> Option<Rc<Base>> {
         let first = if random.u8(..4) == 0 { 0 } else { self.all.len().saturating_sub(4) };
         random.choice(&self.all[first..]).cloned()
@@ -136,7 +140,8 @@ impl Base {
         if self.info.cluster_id != Some(cluster) {
             return;
         }
-        // A stopped server may be far behind. If it is corrupt, its log may even end before a restore.
+        // A stopped server may be far behind. If it is corrupt, its log may even end before a
+        // restore.
         let is_justified = match *error {
             BackupError::OtherCluster => before.is_stopped,
             BackupError::BehindBase => before.is_stopped || !before.is_base_committed,

@@ -14,7 +14,8 @@ pub(super) fn disturb(cluster: &mut Journals, random: &mut Rng) {
     }
 }
 
-/// Wipes the first leader while it stores the only copy of the first entry. The others already know of its cluster.
+/// Wipes the first leader while it stores the only copy of the first entry. The others already know
+/// of its cluster.
 fn abandon(cluster: &mut Journals, random: &mut Rng) {
     let first = listed_voters(&cluster.servers[&Pid::new(1)].file).next().unwrap();
     cluster.observer = Some(Box::new(|_, _, packets| packets.retain(|(_, it)| !it.is_bulk())));

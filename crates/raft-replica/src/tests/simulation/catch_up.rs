@@ -1,6 +1,7 @@
 //! A follower returns after a long time, and the old segments that it needs have rotted.
 //!
-//! This scenario creates a cluster of its own, since the other checks must know which members corruption costs.
+//! This scenario creates a cluster of its own, since the other checks must know which members
+//! corruption costs.
 
 use super::history::History;
 use super::restores::{await_voters, three_or_more_servers};

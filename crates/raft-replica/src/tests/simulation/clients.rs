@@ -102,7 +102,8 @@ impl Clients {
         }
     }
 
-    /// Lets leaders without a quorum append batches, so that later entries and snapshots end within these.
+    /// Lets leaders without a quorum append batches, so that later entries and snapshots end within
+    /// these.
     fn append_at_isolated_leaders(&mut self, site: &mut Site) {
         let cluster = &site.cluster;
         let is_isolated = |pid: Pid, raft: &Raft| {

@@ -3,8 +3,8 @@
 use super::health::{Verdict, require};
 use super::*;
 
-/// Measures how far the log's time advances in twenty election timeouts. It must keep up with the true time, except that
-/// it must run a tenth slower while it is ahead of all wall clocks.
+/// Measures how far the log's time advances in twenty election timeouts. It must keep up with the
+/// true time, except that it must run a tenth slower while it is ahead of all wall clocks.
 pub(super) fn check_pace(site: &mut Site) -> Verdict {
     let settings = site.cluster.settings.clone();
     let first = measure_offset(site)?;

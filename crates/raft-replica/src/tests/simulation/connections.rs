@@ -1,4 +1,5 @@
-//! Tells the servers why their connections fail, as the real transport does. `health` checks that each warning ends.
+//! Tells the servers why their connections fail, as the real transport does. `health` checks that
+//! each warning ends.
 
 use bytes::Bytes;
 
@@ -45,7 +46,8 @@ fn rejection(cluster: &Journals, pid: Pid, fault: PeerFault) -> Option<Connectiv
     }
 }
 
-/// Runs a wrong program in the place of a server for a moment. The others reject its connections or its packets.
+/// Runs a wrong program in the place of a server for a moment. The others reject its connections or
+/// its packets.
 pub(super) fn run_wrong_program(cluster: &mut Journals, pid: Pid, random: &mut Rng) {
     let rejections = [
         ConnectivityFault::ClusterName,

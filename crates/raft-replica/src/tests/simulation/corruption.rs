@@ -14,7 +14,8 @@ pub(super) enum Corruption {
 }
 
 impl Corruption {
-    /// Returns whether the result can equal that of a power cut. Only a note reveals such corruption.
+    /// Returns whether the result can equal that of a power cut. Only a note reveals such
+    /// corruption.
     pub(super) fn can_look_unwritten(self) -> bool {
         matches!(self, Self::Removed | Self::ZeroedEnd)
     }
@@ -41,7 +42,8 @@ pub(super) fn corrupt_a_file(disk: &SimulatedDisk, random: &mut Rng) -> Corrupti
     corruption
 }
 
-/// Makes a sector of a copy unreadable. A start must not use the rest of that file, and an inspection must work.
+/// Makes a sector of a copy unreadable. A start must not use the rest of that file, and an
+/// inspection must work.
 pub(super) fn check_read_error(disk: &SimulatedDisk, pid: Pid, random: &mut Rng) {
     let owner = Owner { pid, cluster_name: None, new_member: MemberId(0), listed_servers: 3 };
     let expected = storage::open(disk.copy().start_process(), &owner).unwrap().recovered;

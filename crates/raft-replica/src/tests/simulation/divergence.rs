@@ -13,7 +13,8 @@ use crate::status::ConditionKind;
 pub(super) struct Divergence {
     /// The processes whose `apply` is not deterministic.
     faulty: BTreeSet<SessionId>,
-    /// The servers that ever ran such a process, were marked, or ran the old program, whose responses differ.
+    /// The servers that ever ran such a process, were marked, or ran the old program, whose
+    /// responses differ.
     dissenters: BTreeSet<Pid>,
 }
 

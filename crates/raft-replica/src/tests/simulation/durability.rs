@@ -96,13 +96,15 @@ impl Synced {
         }
         let Recovered { state, snapshot, entries, .. } = self.recover(raft);
         assert!(state.term >= term, "term {term} is not durable: {state:?}");
-        // The leader of a later term may have replaced the entry. Its term can first reach the disk in a snapshot.
+        // The leader of a later term may have replaced the entry. Its term can first reach the disk
+        // in a snapshot.
         let compacted = snapshot.map_or(LogId::default(), |snapshot| snapshot.last);
         let is_replaced = state.term.max(compacted.term) > term || compacted.index >= id.index;
         assert!(is_replaced || entries.iter().any(|entry| entry.id == id), "{id:?} is not durable");
     }
 
-    /// Looks for the bytes of an entry, behind those of the last one. This is much faster than a recovery.
+    /// Looks for the bytes of an entry, behind those of the last one. This is much faster than a
+    /// recovery.
     fn find(&mut self, member: MemberId, entry: &LogEntry) -> bool {
         let prefix = member.to_string();
         let mut bytes = Vec::new();

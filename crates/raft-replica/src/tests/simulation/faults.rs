@@ -1,4 +1,5 @@
-//! Random faults, at the moments when they hurt. Any of them can overlap with the others and with the operator's work.
+//! Random faults, at the moments when they hurt. Any of them can overlap with the others and with
+//! the operator's work.
 
 use std::collections::BTreeSet;
 
@@ -52,7 +53,8 @@ enum Fault {
     CrowdedDisk,
     /// A read, a write or a sync fails, or no file can be opened.
     DiskError,
-    /// The disk fails the kernel's background writes, and the page cache drops these pages now or later.
+    /// The disk fails the kernel's background writes, and the page cache drops these pages now or
+    /// later.
     FailedWriteback,
     /// All reads fail. No server may take that for corruption.
     ReadOutage,
@@ -94,7 +96,8 @@ const DISRUPTIONS: [Fault; 21] = [
     Fault::WrongProgram,
 ];
 
-/// Most seeds also enable some of these faults. They last longer, so that the others hit a server that is already ill.
+/// Most seeds also enable some of these faults. They last longer, so that the others hit a server
+/// that is already ill.
 const AILMENTS: [Fault; 13] = [
     Fault::FullDisk,
     Fault::SmallDisk,
@@ -111,7 +114,8 @@ const AILMENTS: [Fault; 13] = [
     Fault::Divergence,
 ];
 
-/// Causes faults. Each seed uses only some kinds, since many defects need the same fault several times (swarm testing).
+/// Causes faults. Each seed uses only some kinds, since many defects need the same fault several
+/// times (swarm testing).
 #[derive(Debug)]
 pub(super) struct Faults {
     random: Rng,
@@ -136,7 +140,8 @@ impl Faults {
         Self { kinds, share, lasting: BTreeSet::new(), random }
     }
 
-    /// Returns whether a server suffers from a lasting fault. A diverging server works well until it is marked.
+    /// Returns whether a server suffers from a lasting fault. A diverging server works well until
+    /// it is marked.
     pub(super) fn impairs(&self, pid: Pid) -> bool {
         self.lasting.iter().any(|&(victim, fault)| victim == pid && fault != Fault::Divergence)
     }
@@ -274,7 +279,8 @@ impl Faults {
         }
     }
 
-    /// Mostly returns the same server each time. Once a quorum has had such a fault, the bound on the time is much weaker.
+    /// Mostly returns the same server each time. Once a quorum has had such a fault, the bound on
+    /// the time is much weaker.
     fn victims_of_clock_fault(&mut self, site: &Site, victim: Pid, several: Vec<Pid>) -> Vec<Pid> {
         let unreliable = &mut site.checks.borrow_mut().safety.unreliable_clocks;
         let usual = unreliable.first().copied().unwrap_or(victim);
@@ -342,7 +348,8 @@ impl Faults {
         }
     }
 
-    /// The fault lasts, because the server learns of it only at its next sync, or when it reads a lost page.
+    /// The fault lasts, because the server learns of it only at its next sync, or when it reads a
+    /// lost page.
     fn fail_writeback(&mut self, site: &mut Site, pid: Pid) {
         self.afflict(site, pid, Fault::FailedWriteback);
         if self.random.bool() {
@@ -454,8 +461,8 @@ impl Faults {
         }
     }
 
-    /// Ends the lasting faults of a server. A process needs a restart if it hangs, diverged or lost writes, and a
-    /// draining one shuts down.
+    /// Ends the lasting faults of a server. A process needs a restart if it hangs, diverged or lost
+    /// writes, and a draining one shuts down.
     fn cure(&mut self, site: &mut Site, pid: Pid) {
         let needs_restart = self.hangs(pid)
             || self.lasting.contains(&(pid, Fault::Divergence))

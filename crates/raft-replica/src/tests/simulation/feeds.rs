@@ -1,4 +1,5 @@
-//! A reader that follows the feed at any server, also across a restore. It gets each event once and in order, or `CursorGone`.
+//! A reader that follows the feed at any server, also across a restore. It gets each event once and
+//! in order, or `CursorGone`.
 
 use super::*;
 use crate::machine::{CursorGone, EventId};
@@ -9,7 +10,8 @@ pub(super) struct FeedReader {
     cursor: EventId,
     /// The commands of all events up to the cursor.
     seen: Vec<u64>,
-    /// Retries may have applied the same commands again since a restore, but their events get new ids.
+    /// Retries may have applied the same commands again since a restore, but their events get new
+    /// ids.
     may_be_undone: bool,
 }
 

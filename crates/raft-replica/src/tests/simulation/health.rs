@@ -1,4 +1,5 @@
-//! Checks the cluster after the faults end: each status is true and clean, and an idle cluster stays idle.
+//! Checks the cluster after the faults end: each status is true and clean, and an idle cluster
+//! stays idle.
 //!
 //! Each function returns the remaining problem, if any. The recovery calls it until it succeeds.
 
@@ -66,7 +67,8 @@ fn check_member(site: &Site, pid: Pid, leader: Pid, membership: &Membership) -> 
     require(!has_obsolete_files, "the files of a former member stay")
 }
 
-/// The time of the log must have reached the clocks of a quorum. The leader must warn if it is far ahead of them.
+/// The time of the log must have reached the clocks of a quorum. The leader must warn if it is far
+/// ahead of them.
 fn check_time(site: &mut Site, leader: Pid, membership: &Membership) -> Verdict {
     let log_offset = site.checks.borrow().safety.clock_offset();
     let Some(log_offset) = log_offset else {
@@ -99,8 +101,8 @@ fn check_time(site: &mut Site, leader: Pid, membership: &Membership) -> Verdict 
     Ok(())
 }
 
-/// Lets time pass without clients. The preferred leader must lead, and the members must produce no entries, requests or
-/// events.
+/// Lets time pass without clients. The preferred leader must lead, and the members must produce no
+/// entries, requests or events.
 pub(super) fn check_idleness(site: &mut Site) -> Verdict {
     let membership = site.membership().unwrap();
     let leader = site.cluster.leader().ok_or("there is no leader")?;

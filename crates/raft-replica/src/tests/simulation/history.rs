@@ -1,7 +1,7 @@
 //! Checks that commands and reads are linearizable, at the moment when each one ends.
 //!
-//! Each command returns its position in the journal, and each read sees the whole journal. The order is therefore
-//! known, and only needs to be compared with the times of the operations.
+//! Each command returns its position in the journal, and each read sees the whole journal. The
+//! order is therefore known, and only needs to be compared with the times of the operations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -51,7 +51,8 @@ impl History {
         self.commands.len()
     }
 
-    /// Continues in a new cluster, with the journal of a backup. A command that it lacks may be applied there.
+    /// Continues in a new cluster, with the journal of a backup. A command that it lacks may be
+    /// applied there.
     pub(super) fn rewind(&mut self, journal: &[u64]) {
         let seen = journal.len();
         let mut commands = std::mem::take(&mut self.commands);
@@ -104,8 +105,8 @@ impl History {
         self.commands[id].ticket.is_none()
     }
 
-    /// A command that shares a batch with a deletion learns of its refusal only when the deletion ends. Until then, later
-    /// commands of its process may seem to overtake it.
+    /// A command that shares a batch with a deletion learns of its refusal only when the deletion
+    /// ends. Until then, later commands of its process may seem to overtake it.
     pub(super) fn handle_deletion(&mut self, ticket: Ticket) {
         self.with_deletions.insert((ticket.server, ticket.start));
     }
@@ -165,7 +166,8 @@ impl History {
         command.is_refused = true;
     }
 
-    /// Checks that a journal agrees with all others, and checks its new commands. Returns its length.
+    /// Checks that a journal agrees with all others, and checks its new commands. Returns its
+    /// length.
     fn compare(&mut self, journal: &[u64], cluster: &Journals) -> usize {
         let common = self.journal.len().min(journal.len());
         assert_eq!(self.journal[..common], journal[..common], "two journals differ");

@@ -28,7 +28,8 @@ struct Inquiry {
     question: Question,
     /// The last entry that was committed anywhere before the question.
     committed: Index,
-    /// When the server stops waiting for evidence, plus what its clock had gained before the question.
+    /// When the server stops waiting for evidence, plus what its clock had gained before the
+    /// question.
     deadline: Duration,
 }
 

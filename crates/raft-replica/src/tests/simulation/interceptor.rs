@@ -120,7 +120,8 @@ impl Kind {
     }
 }
 
-/// Waits for a kind of packet, and then drops the packets of its sender or its receiver for a while.
+/// Waits for a kind of packet, and then drops the packets of its sender or its receiver for a
+/// while.
 #[derive(Debug)]
 pub(super) struct Trap {
     pub trigger: Kind,
@@ -134,7 +135,8 @@ pub(super) enum End {
     Receiver,
 }
 
-/// The packets that a victim loses. The transport does not notice this, and no relay gets around it.
+/// The packets that a victim loses. The transport does not notice this, and no relay gets around
+/// it.
 #[derive(Debug)]
 pub(super) struct Loss {
     pub kinds: Vec<Kind>,
@@ -197,7 +199,8 @@ impl Interceptor {
         own.flat_map(|(_, recordings)| recordings)
     }
 
-    /// Handles the packets that are about to leave a server. A trap can spring between any two of them.
+    /// Handles the packets that are about to leave a server. A trap can spring between any two of
+    /// them.
     pub(super) fn intercept(
         &mut self,
         cluster: &Journals,
@@ -221,7 +224,8 @@ impl Interceptor {
         });
     }
 
-    /// Keeps packets of all ages: the first place changes with most packets, and each further one more rarely.
+    /// Keeps packets of all ages: the first place changes with most packets, and each further one
+    /// more rarely.
     fn record(&mut self, cluster: &Journals, kind: Kind, packet: &Packet) {
         let recordings = self.recordings.entry((packet.to, kind)).or_default();
         let key = cluster.process(packet.from.pid).and_then(|process| process.key.clone());

@@ -20,7 +20,8 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Checks a process that takes part in its cluster. `committed` maps each version to its membership.
+    /// Checks a process that takes part in its cluster. `committed` maps each version to its
+    /// membership.
     pub(super) fn check(
         &mut self,
         cluster: &Journals,
@@ -49,7 +50,8 @@ impl Keys {
         for (&peer, address) in &process.peers {
             let accepted = &address.keys;
             assert!(accepted.is_disjoint(&latest.revoked), "server {pid} accepts a revoked key");
-            // The usual case passes the checks below, which would take a sixth of the simulation's time.
+            // The usual case passes the checks below, which would take a sixth of the simulation's
+            // time.
             let agrees = |it: &Membership| it.address(peer).is_some_and(|it| it.keys == *accepted);
             if agrees(latest) && previous.is_none_or(|previous| agrees(previous)) {
                 continue;

@@ -1,6 +1,8 @@
-//! A state of several megabytes. Only that exceeds the fixed blocks and batches of snapshots, backups and restores.
+//! A state of several megabytes. Only that exceeds the fixed blocks and batches of snapshots,
+//! backups and restores.
 //!
-//! This scenario creates clusters of its own, since the other checks would take too long with such a state.
+//! This scenario creates clusters of its own, since the other checks would take too long with such
+//! a state.
 
 use super::restores::await_voters;
 use super::*;

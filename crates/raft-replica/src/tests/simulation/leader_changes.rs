@@ -1,12 +1,14 @@
-//! Deposes leaders that hold uncommitted entries, and strikes each one at the moment when it loses them.
+//! Deposes leaders that hold uncommitted entries, and strikes each one at the moment when it loses
+//! them.
 //!
-//! The random faults depose leaders too. But those hold few uncommitted entries, and a random power cut rarely hits the
-//! moment when the entries are overwritten.
+//! The random faults depose leaders too. But those hold few uncommitted entries, and a random power
+//! cut rarely hits the moment when the entries are overwritten.
 
 use super::*;
 use crate::id::LogId;
 
-/// Cuts the leader off, lets it append a tail, and lets the others go on. Returns the server that was the leader.
+/// Cuts the leader off, lets it append a tail, and lets the others go on. Returns the server that
+/// was the leader.
 pub(super) fn depose(site: &mut Site, random: &mut Rng) -> Option<Pid> {
     let leader = site.cluster.leader()?;
     trace(&site.cluster, format_args!("operator: cuts {leader} off"));
@@ -51,7 +53,8 @@ pub(super) fn reconnect(site: &mut Site, deposed: Pid, random: &mut Rng) {
     cluster.cut_power(deposed);
 }
 
-/// Connects all servers but one. Sometimes the others restart, and so lose the packets that are under way.
+/// Connects all servers but one. Sometimes the others restart, and so lose the packets that are
+/// under way.
 fn isolate(cluster: &mut Journals, victim: Pid, random: &mut Rng) {
     let others: Vec<Pid> = cluster.pids().into_iter().filter(|pid| *pid != victim).collect();
     let do_restart = random.bool();

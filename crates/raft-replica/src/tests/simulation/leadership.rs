@@ -1,6 +1,8 @@
-//! Checks that an unfit server does not keep leading beside a fit one, and that a fit one does not hand over needlessly.
+//! Checks that an unfit server does not keep leading beside a fit one, and that a fit one does not
+//! hand over needlessly.
 //!
-//! The first check judges the servers by their public status, and not by the fitness that they tell each other.
+//! The first check judges the servers by their public status, and not by the fitness that they tell
+//! each other.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +12,15 @@ use crate::consensus::{Body, Message};
 use crate::engine::packet::{Content, Fitness, Packet};
 use crate::id::SessionId;
 
-/// For how many election timeouts an unfit server may lead. That is enough for a failed attempt with each other voter.
+/// For how many election timeouts an unfit server may lead. That is enough for a failed attempt
+/// with each other voter.
 const LIMIT: u32 = 60;
 
 /// For how many election timeouts a follower must not announce its priority after a start.
 const PROBATION: u32 = 20;
 
-/// For how many election timeouts a blocked leader waits before its first attempt. Each attempt doubles that.
+/// For how many election timeouts a blocked leader waits before its first attempt. Each attempt
+/// doubles that.
 const FIRST_PAUSE: u32 = 10;
 
 #[derive(Default)]
@@ -36,7 +40,8 @@ struct Career {
     has_led: bool,
     has_led_while_unfit: bool,
     is_transferring: bool,
-    /// It announced its shutdown, which makes it unhealthy for the others, but is no reason for a handover.
+    /// It announced its shutdown, which makes it unhealthy for the others, but is no reason for a
+    /// handover.
     is_draining: bool,
     attempts: u32,
     /// How many samples in a row found it leading while blocked, beside a fit voter.

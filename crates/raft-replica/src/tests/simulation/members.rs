@@ -17,7 +17,8 @@ pub(super) struct Members {
     current: BTreeMap<Pid, MemberId>,
     /// The members whose data the operator wiped, corrupted or rolled back. All others are honest.
     lost: BTreeSet<MemberId>,
-    /// The latest term of each member, with its last entry of that term. This covers all its promises.
+    /// The latest term of each member, with its last entry of that term. This covers all its
+    /// promises.
     promised: BTreeMap<MemberId, LogId>,
     /// The same for members that were rolled back, at the time of the rollback.
     forgotten: BTreeMap<MemberId, LogId>,
@@ -58,7 +59,8 @@ impl Members {
         !self.forgotten.is_empty()
     }
 
-    /// Returns `false` for a member that may retire or stop. It drops all packets, and no longer updates its peers.
+    /// Returns `false` for a member that may retire or stop. It drops all packets, and no longer
+    /// updates its peers.
     pub(super) fn takes_part(&self, cluster: &Journals, pid: Pid, model: &Model) -> bool {
         let engine = &cluster.process(pid).unwrap().parts.engine;
         let id = engine.raft().id();
@@ -82,8 +84,8 @@ impl Members {
         former.is_some_and(|former| has_log(cluster, pid, *former))
     }
 
-    /// Returns whether the files of the former member name another cluster, so that they must stay. That happens if a
-    /// corruption leaves only the batches from an abandoned bootstrap.
+    /// Returns whether the files of the former member name another cluster, so that they must stay.
+    /// That happens if a corruption leaves only the batches from an abandoned bootstrap.
     pub(super) fn has_foreign_files(&self, cluster: &Journals, pid: Pid, own: ClusterId) -> bool {
         let former = self.at(pid).and_then(|id| self.predecessors.get(&id));
         let named =
@@ -135,9 +137,10 @@ impl Members {
 
     /// Drops the packets with which a member would break a promise that a rollback made it forget.
     ///
-    /// Only the leader that got an acknowledgement can recognize its loss. Candidates and leaders of earlier terms
-    /// cannot. Until its disk catches up, the member therefore sends no vote, no vote request, and no message of an
-    /// earlier term. It does everything else, and all checks still apply.
+    /// Only the leader that got an acknowledgement can recognize its loss. Candidates and leaders
+    /// of earlier terms cannot. Until its disk catches up, the member therefore sends no vote, no
+    /// vote request, and no message of an earlier term. It does everything else, and all checks
+    /// still apply.
     pub(super) fn exclude_broken_promises(&self, raft: &Raft, packets: &mut Vec<(Pid, Packet)>) {
         let Some(&promise) = self.forgotten.get(&raft.id()) else { return };
         let index = raft.durable();
@@ -265,7 +268,8 @@ fn has_log(cluster: &Journals, pid: Pid, member: MemberId) -> bool {
     cluster.disk(pid).names().iter().any(|name| name.starts_with(&prefix) && name.ends_with(".log"))
 }
 
-/// Returns whether two targets differ in more than the first keys, which a leader takes from its file.
+/// Returns whether two targets differ in more than the first keys, which a leader takes from its
+/// file.
 fn needs_call(before: &Servers, after: &Servers) -> bool {
     let mut after = after.clone();
     for (pid, _) in before.iter().filter(|(_, address)| address.keys.is_empty()) {
@@ -311,7 +315,8 @@ impl Change {
             && (has_revoked_keys || step.removed.contains(&caller))
     }
 
-    /// Returns whether the change gives a server a key that the cluster retired, or that belongs to another server.
+    /// Returns whether the change gives a server a key that the cluster retired, or that belongs to
+    /// another server.
     fn reuses_key(&self, pid: Pid, step: &Membership) -> bool {
         self.servers[&pid].keys.iter().any(|key| match step.owner(key) {
             Some(owner) => owner != pid || step.leaving.contains_key(&pid),
@@ -321,7 +326,8 @@ impl Change {
         })
     }
 
-    /// Returns whether the change drops a key of a server, unless the log shows that it keeps the one in use.
+    /// Returns whether the change drops a key of a server, unless the log shows that it keeps the
+    /// one in use.
     fn may_lock_out(&self, pid: Pid, step: &Membership, model: &Model) -> bool {
         let Some(before) = step.address(pid) else { return false };
         let after = &self.servers[&pid].keys;

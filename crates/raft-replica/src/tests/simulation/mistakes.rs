@@ -1,7 +1,8 @@
-//! Mistakes of an application's developers: releases that disagree about a command, and states that no snapshot can hold.
+//! Mistakes of an application's developers: releases that disagree about a command, and states that
+//! no snapshot can hold.
 //!
-//! A server may stop or warn, but must never apply another command or lose one. These scenarios create clusters of their
-//! own, since the other checks assume the journal.
+//! A server may stop or warn, but must never apply another command or lose one. These scenarios
+//! create clusters of their own, since the other checks assume the journal.
 
 use std::marker::PhantomData;
 
@@ -13,7 +14,8 @@ use super::values::Value;
 use super::*;
 use crate::machine::{Entry, StateMachine};
 
-/// The longest chain that fits in a snapshot. Each link takes two levels, and the state and the chain's end take the rest.
+/// The longest chain that fits in a snapshot. Each link takes two levels, and the state and the
+/// chain's end take the rest.
 const MAX_LINKS: u16 = 511;
 
 /// Keeps its commands, and has the default snapshots. `C` is the command in the view of a release.
@@ -31,7 +33,8 @@ struct Chain {
     next: Option<Box<Chain>>,
 }
 
-/// Stores a value. The state also builds a chain with `links` links, and a `Some(None)` if `erases` is true.
+/// Stores a value. The state also builds a chain with `links` links, and a `Some(None)` if `erases`
+/// is true.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Put {
     value: Value,
@@ -125,8 +128,8 @@ pub(super) fn run(random: &mut Rng) {
 }
 
 impl Scenario<'_> {
-    /// Deploys a release whose command type differs. That server must apply commands whose optional fields are `None`,
-    /// and must stop at the first command with a `Some`.
+    /// Deploys a release whose command type differs. That server must apply commands whose optional
+    /// fields are `None`, and must stop at the first command with a `Some`.
     fn deploy_without_a_version<C>(&mut self, victim: Pid, release: fn() -> Store<C>)
     where
         Store<C>: StateMachine,
@@ -156,8 +159,9 @@ impl Scenario<'_> {
         self.cluster.deploy(victim, Store::<Put>::default);
     }
 
-    /// Takes a snapshot of an awkward state. Only a state that nests too deeply may make it fail, and only a `Some(None)`
-    /// may cause a warning. In these cases, the failure or the warning is required.
+    /// Takes a snapshot of an awkward state. Only a state that nests too deeply may make it fail,
+    /// and only a `Some(None)` may cause a warning. In these cases, the failure or the warning is
+    /// required.
     fn strain_snapshot(&mut self, server: Pid) {
         let links = self.random.u16(MAX_LINKS - 1..=MAX_LINKS + 1);
         let erases = self.random.bool();

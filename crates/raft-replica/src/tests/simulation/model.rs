@@ -1,7 +1,9 @@
-//! A second, plain implementation of what the committed entries mean, by the rules in `docs/internals/replica.md`.
+//! A second, plain implementation of what the committed entries mean, by the rules in
+//! `docs/internals/replica.md`.
 //!
-//! Comparing the servers with each other cannot find a mistake that all of them make. The model can, because it
-//! predicts each call of the state machine and the outcome of each command from the log alone.
+//! Comparing the servers with each other cannot find a mistake that all of them make. The model
+//! can, because it predicts each call of the state machine and the outcome of each command from the
+//! log alone.
 
 mod request_ids;
 
@@ -44,7 +46,8 @@ pub(super) struct Model {
     pub journal: Vec<u64>,
     pub alarm: Option<SystemTime>,
     calls: Vec<Call>,
-    /// The attempts of each process at each command of the journal, until the process receives their outcomes.
+    /// The attempts of each process at each command of the journal, until the process receives
+    /// their outcomes.
     attempts: BTreeMap<(SessionId, u64), VecDeque<Attempt>>,
 }
 
@@ -95,7 +98,8 @@ pub(super) enum Outcome {
     WrongClock,
 }
 
-/// Whether the servers still store a response. Near the limit, that depends on the sizes of their own responses.
+/// Whether the servers still store a response. Near the limit, that depends on the sizes of their
+/// own responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Retention {
     Kept,

@@ -174,7 +174,8 @@ impl Operator {
         }
     }
 
-    /// Continues an earlier backup after the faults, when the cluster has settled which entries are committed.
+    /// Continues an earlier backup after the faults, when the cluster has settled which entries are
+    /// committed.
     pub(super) fn prepare_undo(&mut self, site: &mut Site) {
         let running: Vec<Pid> = site.cluster.running().collect();
         let pid = self.random.choice(running).unwrap();
@@ -286,7 +287,8 @@ impl Operator {
         }
     }
 
-    /// Does the next step of a rotation: list a second key, use it, drop the first one. Sometimes skips a step.
+    /// Does the next step of a rotation: list a second key, use it, drop the first one. Sometimes
+    /// skips a step.
     fn rotate_key(&mut self, site: &mut Site, pid: Pid, mut file: Servers) {
         let rotating = file.iter().find(|(_, address)| address.keys.len() > 1);
         let pid = rotating.map_or(pid, |(pid, _)| *pid);
@@ -318,8 +320,8 @@ impl Operator {
         }
     }
 
-    /// Corrupts any file. Only corruption that looks unwritten may go unnoticed, and only until a note records the
-    /// write. It then counts as a rollback.
+    /// Corrupts any file. Only corruption that looks unwritten may go unnoticed, and only until a
+    /// note records the write. It then counts as a rollback.
     fn corrupt(&mut self, site: &mut Site, pid: Pid) {
         let Some(member) = site.checks.borrow().members.at(pid) else { return };
         let process = site.cluster.server(pid).process.as_mut().filter(|_| self.random.bool());
@@ -384,7 +386,8 @@ fn with_other_role(mut file: Servers, pid: Pid) -> Servers {
     file
 }
 
-/// Lets a thief try to evict a member with each key that the member knows as revoked, also through other servers.
+/// Lets a thief try to evict a member with each key that the member knows as revoked, also through
+/// other servers.
 fn use_revoked_keys(Site { cluster, .. }: &mut Site, to: Pid, current: &Membership) {
     let Some(raft) = cluster.raft(to).filter(|raft| raft.durable() >= raft.commit()) else {
         return;

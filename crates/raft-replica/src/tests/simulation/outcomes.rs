@@ -82,7 +82,8 @@ impl Outcomes {
         }
     }
 
-    /// Checks the reports from which other servers conclude that they must refuse commands for good.
+    /// Checks the reports from which other servers conclude that they must refuse commands for
+    /// good.
     pub(super) fn check_reports(&self, packets: &[(Pid, Packet)]) {
         for (_, Packet { from, content, .. }) in packets {
             let is_true = *content != Content::FreeSpace(FreeSpace::Exhausted)

@@ -1,13 +1,15 @@
 //! Slow commands, queries and snapshots in an otherwise sound cluster.
 //!
-//! The random faults cause such delays too, but rarely in a cluster that is sound enough for these checks.
+//! The random faults cause such delays too, but rarely in a cluster that is sound enough for these
+//! checks.
 
 use super::leadership::has_fit_voter;
 use super::promises::expect;
 use super::*;
 use crate::engine::Question;
 
-/// A server that is ready may have just been overtaken, or have lost its leader, so one round proves nothing.
+/// A server that is ready may have just been overtaken, or have lost its leader, so one round
+/// proves nothing.
 const MAX_ROUNDS_WITHOUT_READY_SERVER: u32 = 3;
 
 /// Checks that a cluster which works through a backlog has a ready server.
@@ -43,7 +45,8 @@ pub(super) fn slow_down_commands(site: &mut Site, random: &mut Rng) {
     end_overload(site);
 }
 
-/// Blocks the leader, and perhaps all others. `Handovers` fails if it then keeps leading beside a healthy voter.
+/// Blocks the leader, and perhaps all others. `Handovers` fails if it then keeps leading beside a
+/// healthy voter.
 pub(super) fn block_leader(site: &mut Site, random: &mut Rng) {
     let Some(leader) = site.cluster.leader() else { return };
     let members = members(site);
@@ -116,9 +119,11 @@ fn has_ready_server(site: &mut Site, members: &[Pid]) -> bool {
     answers.any(|answer| answer.verdict.is_ok())
 }
 
-/// Returns whether the leader makes progress: it committed beyond `committed`, or it has no entry waiting and room for more.
+/// Returns whether the leader makes progress: it committed beyond `committed`, or it has no entry
+/// waiting and room for more.
 ///
-/// A backlog can fill the small logs of the simulation, reserve included: that of the leader, or of a voter that it needs.
+/// A backlog can fill the small logs of the simulation, reserve included: that of the leader, or of
+/// a voter that it needs.
 fn commits(site: &Site, committed: Index) -> bool {
     let Some(leader) = site.cluster.leader() else { return false };
     let engine = &site.cluster.process(leader).unwrap().parts.engine;

@@ -13,7 +13,8 @@ pub(super) fn check(site: &mut Site, server: Pid, file: &Servers) {
     let engine = &site.cluster.process(server).unwrap().parts.engine;
     let membership = engine.raft().committed_membership();
     assert_eq!(engine.target(), membership.target);
-    // Some files of the simulation are invalid on purpose, and a refused change has no steps to check.
+    // Some files of the simulation are invalid on purpose, and a refused change has no steps to
+    // check.
     let Ok(plan) = engine.plan(file.clone(), &answer.status) else { return };
     check_steps(&plan, membership, file);
 }

@@ -1,7 +1,7 @@
 //! What the servers must achieve while the faults last.
 //!
-//! Each promise has a premise, such as a connected quorum of sound voters. The simulation lets time pass without any new
-//! fault or repair, until the promise is kept or its premise ends.
+//! Each promise has a premise, such as a connected quorum of sound voters. The simulation lets time
+//! pass without any new fault or repair, until the promise is kept or its premise ends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,15 +17,18 @@ use crate::consensus::Raft;
 use crate::testing::server::{APPLY_DELAY, DISK_DELAY};
 use crate::tests::journal::Command;
 
-/// How many election timeouts a promise may take. A hanging read of a snapshot takes 120 of them to notice.
+/// How many election timeouts a promise may take. A hanging read of a snapshot takes 120 of them to
+/// notice.
 pub(super) const LIMIT: u32 = 200;
 
 /// Some servers, with the start numbers of their processes.
 type Processes = BTreeMap<Pid, u64>;
 
-/// A time limit of [`LIMIT`] election timeouts. It starts over whenever a command in [`Site::backlog`] is answered.
+/// A time limit of [`LIMIT`] election timeouts. It starts over whenever a command in
+/// [`Site::backlog`] is answered.
 ///
-/// A test request must wait behind those commands, and the smallest window lets only one of them through in each round trip.
+/// A test request must wait behind those commands, and the smallest window lets only one of them
+/// through in each round trip.
 pub(super) struct Deadline {
     end: Duration,
     answered: usize,
@@ -135,7 +138,8 @@ pub(super) fn expect_mark(site: &mut Site, faults: &Faults, faulty: Pid) {
         let witnesses: Vec<Pid> = quorum.keys().copied().filter(|pid| is_witness(*pid)).collect();
         cluster.leader().is_none_or(is_sound) && has_quorum(site, &witnesses)
     };
-    // After a start or a snapshot, only the next window of checksums is comparable. That needs further commands.
+    // After a start or a snapshot, only the next window of checksums is comparable. That needs
+    // further commands.
     let mut rounds = 0..;
     // A marked server is not sound, so the premise ends with the mark.
     expect(site, "a server that diverges must be marked", premise, |site| {
@@ -201,14 +205,15 @@ fn is_sound(site: &Site, faults: &Faults, pid: Pid, raft: &Raft) -> bool {
         && server.apply_delay == APPLY_DELAY
 }
 
-/// Returns whether any log revokes the key of a server. A relay that is behind may still accept that key, but the
-/// others drop the packets that it forwards.
+/// Returns whether any log revokes the key of a server. A relay that is behind may still accept
+/// that key, but the others drop the packets that it forwards.
 fn uses_revoked_key(site: &Site, pid: Pid) -> bool {
     let Some(key) = &site.cluster.process(pid).unwrap().key else { return false };
     site.cluster.rafts().any(|(_, raft)| raft.log().membership().revoked.contains(key))
 }
 
-/// Returns whether running servers are a quorum, whichever of the steps that are under way get committed.
+/// Returns whether running servers are a quorum, whichever of the steps that are under way get
+/// committed.
 fn has_quorum(site: &Site, servers: &[Pid]) -> bool {
     let ids: Vec<_> = servers.iter().map(|pid| site.cluster.raft(*pid).unwrap().id()).collect();
     let checks = site.checks.borrow();

@@ -1,8 +1,9 @@
 //! Checks the invariants from which Raft's safety follows.
 //!
-//! A wrong decision rarely does visible harm, since that takes several more faults at the right moments. These checks
-//! therefore compare each decision of a member with the messages that the other members really sent.
-//! [`Durability`](super::durability::Durability) in turn compares these messages with the disks.
+//! A wrong decision rarely does visible harm, since that takes several more faults at the right
+//! moments. These checks therefore compare each decision of a member with the messages that the
+//! other members really sent. [`Durability`](super::durability::Durability) in turn compares these
+//! messages with the disks.
 
 mod elections;
 mod memberships;
@@ -47,7 +48,8 @@ struct Step<'a> {
     /// The member's own messages, with their receivers.
     sent: Vec<(MemberId, &'a Message)>,
     now: Duration,
-    /// The true time, plus what the member's monotonic clock has gained. The member's timeouts follow that clock.
+    /// The true time, plus what the member's monotonic clock has gained. The member's timeouts
+    /// follow that clock.
     own_time: Duration,
     election_timeout: Duration,
 }
@@ -102,7 +104,8 @@ impl Step<'_> {
         self.raft.is_leader() && self.led_term() == Some(self.raft.term())
     }
 
-    /// Returns whether a quorum satisfies a condition. A leader changes its membership at most once in a step.
+    /// Returns whether a quorum satisfies a condition. A leader changes its membership at most once
+    /// in a step.
     fn has_quorum(&self, condition: impl Fn(MemberId) -> bool) -> bool {
         self.before.membership.has_quorum(&condition)
             || self.raft.log().membership().has_quorum(&condition)

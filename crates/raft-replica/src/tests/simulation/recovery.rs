@@ -1,4 +1,5 @@
-//! The end of a run: after the last fault, the cluster must reach its target, and each member must answer.
+//! The end of a run: after the last fault, the cluster must reach its target, and each member must
+//! answer.
 
 use super::health::{Verdict, require};
 use super::promises::Deadline;
@@ -7,7 +8,8 @@ use super::*;
 use crate::consensus::Log;
 use crate::membership::{Address, Servers};
 
-/// After how many election timeouts the operator looks for servers that cannot recover by themselves.
+/// After how many election timeouts the operator looks for servers that cannot recover by
+/// themselves.
 const VISIT: u32 = 6;
 
 /// Waits until the cluster works, and passes a further check.
@@ -101,7 +103,8 @@ fn restart_marked(site: &mut Site) {
     }
 }
 
-/// Wipes members that forgot a later term than the leader's. The simulation drops their messages for good.
+/// Wipes members that forgot a later term than the leader's. The simulation drops their messages
+/// for good.
 fn wipe_excluded(site: &mut Site) {
     let Some(leader) = site.cluster.leader().and_then(|pid| site.cluster.raft(pid)) else { return };
     let is_excluded = |id| site.checks.borrow().members.forgotten_term(id) > leader.term();

@@ -1,6 +1,7 @@
 //! Restores next to a working cluster, and restores without the state.
 //!
-//! These scenarios create clusters of their own, since the other checks assume that only one cluster runs.
+//! These scenarios create clusters of their own, since the other checks assume that only one
+//! cluster runs.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,7 +12,8 @@ use crate::backup::{RestoreOptions, RestoreTime};
 use crate::machine::Entry;
 use crate::tests::journal::Command;
 
-/// A stray server must answer no stale read, and must admit no server while it reaches the real cluster.
+/// A stray server must answer no stale read, and must admit no server while it reaches the real
+/// cluster.
 pub(super) fn restore_next_to_a_cluster(limits: RequestLimits, random: &mut Rng) {
     let record = Record::default();
     let mut cluster = three_or_more_servers(random, &record, limits);

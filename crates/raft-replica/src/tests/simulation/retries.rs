@@ -11,7 +11,8 @@ use crate::RequestId;
 use crate::tests::journal::Labelled;
 use crate::timestamp::Timestamp;
 
-/// The clients take turns. One calls the library directly, and one calls a service without giving a name.
+/// The clients take turns. One calls the library directly, and one calls a service without giving a
+/// name.
 const OWNERS: [Option<&str>; 4] = [None, Some(""), Some("alice"), Some("bob")];
 
 #[derive(Default)]
@@ -45,7 +46,8 @@ impl Retries {
         request.attempt(site, server, random);
     }
 
-    /// Repeats the ids that a restore is most likely to have lost: the greatest ones, and the most recent ones.
+    /// Repeats the ids that a restore is most likely to have lost: the greatest ones, and the most
+    /// recent ones.
     pub(super) fn repeat_latest(&self, site: &mut Site, random: &mut Rng) {
         let in_table = site.checks.borrow().model.request_ids();
         let greatest = &in_table[in_table.len().saturating_sub(4)..];
@@ -90,8 +92,8 @@ impl Request {
     }
 }
 
-/// Returns an id from a clock that is about right, or that is as wrong as the server's. A few ids lie so far in the future
-/// that the cluster must refuse them.
+/// Returns an id from a clock that is about right, or that is as wrong as the server's. A few ids
+/// lie so far in the future that the cluster must refuse them.
 fn new_id(cluster: &Journals, server: Pid, random: &mut Rng) -> RequestId {
     let clock = if random.bool() {
         cluster.servers[&server].wall_clock(cluster.now())

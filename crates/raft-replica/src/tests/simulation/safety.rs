@@ -1,4 +1,5 @@
-//! Checks Raft's five safety properties (Ongaro's thesis, figure 3.2), the times of entries, and the size of logs.
+//! Checks Raft's five safety properties (Ongaro's thesis, figure 3.2), the times of entries, and
+//! the size of logs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +32,8 @@ pub(super) struct Safety {
     all_offsets: BTreeSet<Duration>,
     /// The servers whose monotonic clocks have drifted or jumped.
     pub unreliable_clocks: BTreeSet<Pid>,
-    /// What the monotonic clock of each server had gained at its last check, and the sum of all gains so far.
+    /// What the monotonic clock of each server had gained at its last check, and the sum of all
+    /// gains so far.
     clock_gains: BTreeMap<Pid, Duration>,
     total_gain: Duration,
     /// Like `quorum_offset`, but from the wall clocks alone.
@@ -105,8 +107,9 @@ impl Safety {
         Some(entries)
     }
 
-    /// Returns the offset of a clock that agrees with the time of the last committed entry. The first entry of a term
-    /// says nothing about that, because it repeats the time of its predecessor.
+    /// Returns the offset of a clock that agrees with the time of the last committed entry. The
+    /// first entry of a term says nothing about that, because it repeats the time of its
+    /// predecessor.
     pub(super) fn clock_offset(&self) -> Option<Duration> {
         let last = &self.entries[&self.committed.last().unwrap().id];
         let has_own_time = last.previous.term == last.entry.id.term;
@@ -182,8 +185,8 @@ impl Safety {
         self.entries.insert(entry.id, appended);
     }
 
-    /// Checks that the time never goes back, and that only a quorum of wrong clocks can carry it ahead.
-    /// [`clocks`](super::clocks) checks its pace.
+    /// Checks that the time never goes back, and that only a quorum of wrong clocks can carry it
+    /// ahead. [`clocks`](super::clocks) checks its pace.
     fn check_time(&mut self, appended: &Appended, membership: &Membership, settings: &Settings) {
         let Appended { entry, previous, at } = appended;
         let Some(before) = self.entries.get(previous) else { return };
@@ -216,8 +219,8 @@ impl Safety {
 
     /// Checks that a command does not get an old time while all clocks are right.
     ///
-    /// A leader that has just committed an entry has heard a quorum since it appended that entry. So
-    /// it knows that the time of that moment has come, whichever late packets arrive afterwards.
+    /// A leader that has just committed an entry has heard a quorum since it appended that entry.
+    /// So it knows that the time of that moment has come, whichever late packets arrive afterwards.
     fn check_time_keeps_up(&self, appended: &Appended, log: &Log, settings: &Settings) {
         let Appended { entry, at, .. } = appended;
         let are_clocks_right = self.all_offsets.len() == 1 && self.unreliable_clocks.is_empty();
@@ -254,9 +257,9 @@ impl Safety {
         }
     }
 
-    /// A follower may store a full log of committed commands, and the full log of its leader behind it. It learns the size of
-    /// the committed ones only at the end of a turn, so on top of both it may take a whole window that arrives within one
-    /// turn.
+    /// A follower may store a full log of committed commands, and the full log of its leader behind
+    /// it. It learns the size of the committed ones only at the end of a turn, so on top of both it
+    /// may take a whole window that arrives within one turn.
     fn check_size(&self, log: &Log, settings: &Settings) {
         let snapshot = 1_000 + 20 * self.committed.len() + self.ballast_bytes;
         let interval = settings.snapshot_after_bytes.max(snapshot / 4);

@@ -38,8 +38,8 @@ pub(super) struct Site {
     pub epoch: Duration,
     /// The commands that a client submitted as one long backlog.
     pub backlog: Vec<Ticket>,
-    /// The operator forgets `join_only` for this server. If all servers of a file were empty and lacked that option,
-    /// they would rightly bootstrap a cluster.
+    /// The operator forgets `join_only` for this server. If all servers of a file were empty and
+    /// lacked that option, they would rightly bootstrap a cluster.
     careless: Pid,
 }
 
@@ -89,7 +89,8 @@ impl Checks {
         }
     }
 
-    /// Returns the state after an entry that any log of this cluster ever contained, even if it was never committed.
+    /// Returns the state after an entry that any log of this cluster ever contained, even if it was
+    /// never committed.
     pub(super) fn model_at(&self, last: LogId) -> Option<Model> {
         let mut model = self.origin.clone();
         for entry in self.safety.entries_up_to(last)? {
@@ -232,7 +233,8 @@ impl Site {
         self.checks.borrow().safety.memberships().last().cloned()
     }
 
-    /// Returns whether the intact voters stay a majority without a server, also after the steps that are under way.
+    /// Returns whether the intact voters stay a majority without a server, also after the steps
+    /// that are under way.
     pub(super) fn can_lose(&self, pid: Pid) -> bool {
         let checks = self.checks.borrow();
         checks.safety.possible_memberships().all(|membership| {
@@ -252,8 +254,8 @@ impl Site {
         server.is_join_only = pid != self.careless || server.file.len() == 1;
     }
 
-    /// Restores an old directory, unless its member was ever the only voter. It would elect itself without a packet,
-    /// so no other server could recognize the rollback.
+    /// Restores an old directory, unless its member was ever the only voter. It would elect itself
+    /// without a packet, so no other server could recognize the rollback.
     pub(super) fn roll_back(&mut self, pid: Pid, member: MemberId, disk: SimulatedDisk) {
         let Checks { safety, members, .. } = &mut *self.checks.borrow_mut();
         if !safety.memberships().iter().any(|membership| membership.voters().eq([member])) {
@@ -329,7 +331,8 @@ impl Site {
         file
     }
 
-    /// Gives a server a file for its next start. Its own entry is corrected, since it would not start otherwise.
+    /// Gives a server a file for its next start. Its own entry is corrected, since it would not
+    /// start otherwise.
     pub(super) fn copy_file(&mut self, pid: Pid, file: &Servers) {
         let own = self.address(pid);
         let server = self.cluster.server(pid);

@@ -8,7 +8,8 @@ use crate::machine::{Applier, SharedMachine, StateMachine, StoredSnapshot};
 use crate::storage::{self, Opened, Owner, SimulatedDisk};
 use crate::tests::journal;
 
-/// For how many election timeouts a server may take to notice corruption. The scrub waits behind slow snapshots.
+/// For how many election timeouts a server may take to notice corruption. The scrub waits behind
+/// slow snapshots.
 const LIMIT: u32 = 240;
 
 /// Corrupts the snapshot of a running server, which must replace it or report a problem.
@@ -46,7 +47,8 @@ pub(super) fn rot_snapshot(site: &mut Site, pid: Pid, random: &mut Rng) {
     site.checks.borrow_mut().rotten = None;
 }
 
-/// Flips a bit in the next snapshot that a server receives. The server must notice that before it uses the file.
+/// Flips a bit in the next snapshot that a server receives. The server must notice that before it
+/// uses the file.
 pub(super) fn rot_transfer(site: &mut Site, pid: Pid, random: &mut Rng) {
     let cluster = &mut site.cluster;
     let sent = cluster.network.snapshot_bytes;
@@ -85,7 +87,8 @@ fn is_failing(cluster: &Journals, pid: Pid) -> bool {
     cluster.status(pid).unwrap().has(ConditionKind::SnapshotFailed)
 }
 
-/// Checks that each member without a problem would start again after a power cut. That includes all healthy ones.
+/// Checks that each member without a problem would start again after a power cut. That includes all
+/// healthy ones.
 pub(super) fn check_restarts(site: &Site) {
     let Some(membership) = site.membership() else { return };
     for (pid, raft) in site.cluster.rafts() {
@@ -96,7 +99,8 @@ pub(super) fn check_restarts(site: &Site) {
     }
 }
 
-/// Rebuilds the state from the synced part of a directory, and compares it with that of the running server.
+/// Rebuilds the state from the synced part of a directory, and compares it with that of the running
+/// server.
 fn check_restart(cluster: &Journals, pid: Pid, record: &Record) {
     let raft = cluster.raft(pid).unwrap();
     let member = raft.id();

@@ -1,4 +1,5 @@
-//! Lets the state grow until all servers lack space, because their disks are full or their snapshots fail.
+//! Lets the state grow until all servers lack space, because their disks are full or their
+//! snapshots fail.
 
 use super::faults::change_machine;
 use super::*;
@@ -8,7 +9,8 @@ use crate::tests::journal::{Command, Flaw};
 /// How many commands of ballast fit into the reserve of one member.
 const COMMANDS_PER_RESERVE: usize = 4;
 
-/// Checks that the cluster refuses commands in time, that a deletion passes, and that normal work resumes.
+/// Checks that the cluster refuses commands in time, that a deletion passes, and that normal work
+/// resumes.
 pub(super) fn fill_all_disks(site: &mut Site, random: &mut Rng) {
     let membership = site.membership().unwrap();
     let settings = site.cluster.settings.clone();
@@ -71,7 +73,8 @@ pub(super) fn ballast_bytes(settings: &Settings) -> usize {
     settings.reserve_bytes_per_member / COMMANDS_PER_RESERVE
 }
 
-/// Leaves a finite amount of free space on the disks that the operator enlarged, so that they fill up again.
+/// Leaves a finite amount of free space on the disks that the operator enlarged, so that they fill
+/// up again.
 fn limit_enlarged_disks(cluster: &Journals, members: &[Pid], free_bytes: usize) {
     for disk in members.iter().map(|pid| cluster.disk(*pid)) {
         if !disk.has_space_limit() {
@@ -120,12 +123,14 @@ fn drop_ballast(site: &mut Site, members: &[Pid], random: &mut Rng) -> bool {
 
 fn await_end(site: &mut Site, ticket: Ticket) {
     site.cluster.wait(ticket);
-    // The operator may need two visits. The first brings a leader back, and only then can a transfer fail for lack of space.
+    // The operator may need two visits. The first brings a leader back, and only then can a
+    // transfer fail for lack of space.
     for _ in 0..2 {
         if !is_waiting(&site.cluster, ticket) {
             break;
         }
-        // After a power cut, a server may have started with a file whose urls are as wrong as those in the log.
+        // After a power cut, a server may have started with a file whose urls are as wrong as those
+        // in the log.
         recovery::correct_files(site);
         relieve_exhausted_followers(&mut site.cluster);
         site.cluster.wait(ticket);

@@ -1,6 +1,7 @@
 //! An import through a machine that is faster than the others, followed by a failover.
 //!
-//! This scenario creates a cluster of its own, because the tiny logs of the others would bound any backlog by themselves.
+//! This scenario creates a cluster of its own, because the tiny logs of the others would bound any
+//! backlog by themselves.
 
 use super::restores::await_voters;
 use super::*;
@@ -9,8 +10,9 @@ use crate::testing::Ticket;
 /// For how many election timeouts the import runs.
 const IMPORT: u32 = 120;
 
-/// How many election timeouts may pass between the loss of a server and the first answer. That covers an election with a
-/// split vote, the lag that flow control allows, and the commands that the clients have in flight.
+/// How many election timeouts may pass between the loss of a server and the first answer. That
+/// covers an election with a split vote, the lag that flow control allows, and the commands that
+/// the clients have in flight.
 const FAILOVER: u32 = 20;
 
 pub(super) fn run(limits: RequestLimits, random: &mut Rng) {

@@ -1,4 +1,5 @@
-//! Checks that a leader collects the evidence for each step of a membership change before it appends that step.
+//! Checks that a leader collects the evidence for each step of a membership change before it
+//! appends that step.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -66,7 +66,8 @@ pub(super) fn stop_if_allowed(site: &mut Site, faults: &mut Faults, random: &mut
     if !is_allowed || !were_commands_accepted || Situation::without(victim, site) != before {
         return;
     }
-    // The last command may have used up the space. A shortage that a quorum shares does not forbid a stop.
+    // The last command may have used up the space. A shortage that a quorum shares does not forbid
+    // a stop.
     if site.cluster.status(victim).is_some_and(|status| status.has(ConditionKind::NoSpace)) {
         return;
     }

@@ -36,7 +36,8 @@ const STRIKES: [Strike; 6] = [
     Strike::Promotion,
 ];
 
-/// Each seed uses only some triggers and strikes, since many defects need the same ones several times.
+/// Each seed uses only some triggers and strikes, since many defects need the same ones several
+/// times.
 pub(super) struct Storm {
     random: Rng,
     /// The share of the steps that belong to the storm.
@@ -65,7 +66,8 @@ impl Storm {
         self.random.f64() < self.share
     }
 
-    /// Sets a trap, and lets time pass. If the trap does not spring, it stays until the next step of the storm.
+    /// Sets a trap, and lets time pass. If the trap does not spring, it stays until the next step
+    /// of the storm.
     pub(super) fn step(&mut self, site: &mut Site) {
         for pid in site.cluster.pids() {
             if self.random.bool() {
@@ -111,7 +113,8 @@ impl Storm {
         Loss { kinds, ends, spared, duration }
     }
 
-    /// Does something that may lead to a kind of packet. Returns how long that is worth waiting for.
+    /// Does something that may lead to a kind of packet. Returns how long that is worth waiting
+    /// for.
     fn provoke(&mut self, site: &mut Site, kind: Kind) -> Duration {
         match kind {
             Kind::PreVoteRequest | Kind::PreVote => self.depose_leader(site),
@@ -173,7 +176,8 @@ impl Storm {
         }
     }
 
-    /// Lets clients and old packets reach the victim, and the leaders. Some of these are deposed without knowing it.
+    /// Lets clients and old packets reach the victim, and the leaders. Some of these are deposed
+    /// without knowing it.
     fn follow_up(&mut self, site: &mut Site, victim: Pid) {
         let leaders = site.cluster.rafts().filter(|(_, raft)| raft.is_leader());
         let mut servers: Vec<Pid> = leaders.map(|(pid, _)| pid).collect();
@@ -194,7 +198,8 @@ impl Storm {
         }
     }
 
-    /// Waits until a server begins to campaign or to lead. Old responses then look like those that it waits for.
+    /// Waits until a server begins to campaign or to lead. Old responses then look like those that
+    /// it waits for.
     fn replay_at_next_role(&mut self, site: &mut Site, server: Pid) {
         let role = |cluster: &Journals| {
             cluster.raft(server).map(|raft| (raft.is_candidate(), raft.is_leader()))

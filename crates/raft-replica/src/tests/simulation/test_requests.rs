@@ -18,8 +18,8 @@ struct Pair {
 }
 
 impl TestRequests {
-    /// Begins a command and a read at each new process, and again after a refusal. Returns whether both completed, and
-    /// with them all earlier ones.
+    /// Begins a command and a read at each new process, and again after a refusal. Returns whether
+    /// both completed, and with them all earlier ones.
     pub(super) fn has_answered(&mut self, site: &mut Site, pid: Pid) -> bool {
         if site.cluster.process(pid).is_none() {
             return false;

@@ -25,7 +25,8 @@ fn any_majority_works_and_a_minority_waits_for_it() {
     }
 }
 
-/// Returns the times from a fault of the leader to the next response for 100 seeds, the shortest first.
+/// Returns the times from a fault of the leader to the next response for 100 seeds, the shortest
+/// first.
 fn failovers(fault: fn(&mut Simulated, Pid)) -> Vec<Duration> {
     let measure = |seed| {
         let mut cluster = simulated(seed);
@@ -40,7 +41,8 @@ fn failovers(fault: fn(&mut Simulated, Pid)) -> Vec<Duration> {
     times
 }
 
-/// "With the default timeouts, it usually replaces a killed leader within a second, and a silent one within two."
+/// "With the default timeouts, it usually replaces a killed leader within a second, and a silent
+/// one within two."
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn a_killed_leader_is_replaced_within_a_second_and_a_silent_one_within_two() {
@@ -67,7 +69,8 @@ impl StateMachine for Import {
     }
 }
 
-/// "If one voter applies commands faster than the others, the leader slows commands down to the pace of a majority."
+/// "If one voter applies commands faster than the others, the leader slows commands down to the
+/// pace of a majority."
 ///
 /// Without that, the followers would end over 600 commands behind. A lag of 2 s is 50 commands.
 #[test]
@@ -103,8 +106,8 @@ fn a_panic_in_apply_stops_all_servers_and_again_after_a_restart() {
     wait_for_stop(&servers[0], "panicked");
     drop(servers);
 
-    // A follower may not learn of the commit before its leader stops. It then waits for a majority, until a supervisor
-    // has restarted the others.
+    // A follower may not learn of the commit before its leader stops. It then waits for a majority,
+    // until a supervisor has restarted the others.
     let mut servers = cluster.start_all();
     let mut have_panicked = [false; 3];
     wait_until(|| {

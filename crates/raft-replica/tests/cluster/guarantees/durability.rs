@@ -26,7 +26,8 @@ fn an_answered_command_is_in_the_directories_of_a_majority() {
     assert!((1..=3).filter(has_command).count() >= 2);
 }
 
-/// "It is not lost as long as a majority of their disks survives, even if all servers lose power at once."
+/// "It is not lost as long as a majority of their disks survives, even if all servers lose power at
+/// once."
 #[test]
 fn an_answered_command_survives_a_blackout_with_any_two_disks() {
     for seed in 0..12 {

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 
-/// "Commands and reads see every command that was answered before they began, on whichever server they run."
+/// "Commands and reads see every command that was answered before they began, on whichever server
+/// they run."
 #[test]
 fn each_server_sees_a_command_as_soon_as_it_is_answered() {
     let mut cluster = simulated(0);
@@ -45,8 +46,8 @@ impl StateMachine for Secretive {
     }
 }
 
-/// "The servers do notice when one copy diverges from a majority, but only once its responses differ, and only after some
-/// seconds."
+/// "The servers do notice when one copy diverges from a majority, but only once its responses
+/// differ, and only after some seconds."
 #[test]
 fn a_diverged_server_is_noticed_some_seconds_after_its_responses_differ() {
     let mut cluster = testing::Cluster::new(3, 0, || Secretive(0));

@@ -7,7 +7,8 @@ use crate::support::{Cluster, wait_for_status};
 
 /// "Snapshots keep the log from growing, even if commands come one at a time."
 ///
-/// A command of one byte takes about 400 bytes in the log, so 200 of them must not count as less than 64 KiB.
+/// A command of one byte takes about 400 bytes in the log, so 200 of them must not count as less
+/// than 64 KiB.
 #[test]
 fn single_commands_count_with_the_memory_that_they_take() {
     let cluster = Cluster::new(1);
@@ -18,8 +19,8 @@ fn single_commands_count_with_the_memory_that_they_take() {
     wait_for_status(&server, |status| status.snapshot > LogPosition::default());
 }
 
-/// "Commands that arrive faster than the cluster can handle them wait in their server, and fail with `Busy` once
-/// 262,144 commands or 128 MiB are waiting there."
+/// "Commands that arrive faster than the cluster can handle them wait in their server, and fail
+/// with `Busy` once 262,144 commands or 128 MiB are waiting there."
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn a_server_is_busy_once_262144_commands_are_waiting() {

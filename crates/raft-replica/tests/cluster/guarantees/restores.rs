@@ -36,7 +36,8 @@ fn a_restore_loses_later_commands_and_their_ids() {
     assert_eq!(server.propose_once(lost, &vec![10]).unwrap(), 111);
 }
 
-/// "With `--before`, it also loses the commands that it has announced to drop, and never applies their request ids."
+/// "With `--before`, it also loses the commands that it has announced to drop, and never applies
+/// their request ids."
 #[test]
 fn a_rewind_never_applies_the_ids_that_it_has_dropped() {
     let old = Cluster::new(1);
@@ -53,7 +54,8 @@ fn a_rewind_never_applies_the_ids_that_it_has_dropped() {
     assert_eq!(server.read(|sum| sum.0).unwrap(), 1);
 }
 
-/// "It answers neither commands nor linearizable reads until a majority of the listed voters has joined."
+/// "It answers neither commands nor linearizable reads until a majority of the listed voters has
+/// joined."
 #[test]
 fn a_restored_server_answers_only_with_a_majority() {
     let old = Cluster::new(1);

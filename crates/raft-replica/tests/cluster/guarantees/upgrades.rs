@@ -19,8 +19,9 @@ impl StateMachine for Doubled {
     }
 }
 
-/// "A server that restarts applies the commands since its last snapshot again, so a changed `apply` would change their
-/// results." The upgrade procedure begins with a snapshot, which protects all earlier commands.
+/// "A server that restarts applies the commands since its last snapshot again, so a changed `apply`
+/// would change their results." The upgrade procedure begins with a snapshot, which protects all
+/// earlier commands.
 #[test]
 fn a_new_release_applies_only_the_commands_after_the_last_snapshot_again() {
     let cluster = Cluster::new(1);

@@ -1,4 +1,5 @@
-//! Overloads the real admission of commands in virtual time, in front of a cluster that applies one command at a time.
+//! Overloads the real admission of commands in virtual time, in front of a cluster that applies one
+//! command at a time.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};

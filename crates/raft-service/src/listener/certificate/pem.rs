@@ -1,5 +1,5 @@
-//! Reads certificates and keys from PEM files. If a file contains something other than expected, the error says what
-//! was found.
+//! Reads certificates and keys from PEM files. If a file contains something other than expected,
+//! the error says what was found.
 
 use std::fs;
 use std::path::Path;
@@ -47,8 +47,8 @@ pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 
 fn read(file: &Path) -> Result<Vec<u8>, Error> {
     let mut content = fs::read(file).context("cannot read the file")?;
-    // Strip a byte order mark. The parser only recognizes a `-----BEGIN` at the very start of a line, so the mark would
-    // make it skip the first section of the file.
+    // Strip a byte order mark. The parser only recognizes a `-----BEGIN` at the very start of a
+    // line, so the mark would make it skip the first section of the file.
     if content.starts_with(BYTE_ORDER_MARK) {
         content.drain(..BYTE_ORDER_MARK.len());
     }
@@ -64,8 +64,8 @@ fn read(file: &Path) -> Result<Vec<u8>, Error> {
     Ok(content)
 }
 
-/// Converts a parser error into a message that is safe to log. The parser's own message can quote a line of the file,
-/// and that line may contain a whole private key.
+/// Converts a parser error into a message that is safe to log. The parser's own message can quote a
+/// line of the file, and that line may contain a whole private key.
 fn explain(error: &pem::Error) -> Error {
     Error::new(match error {
         pem::Error::MissingSectionEnd { .. } | pem::Error::IllegalSectionStart { .. } => {

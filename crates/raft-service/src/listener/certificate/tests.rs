@@ -112,7 +112,8 @@ fn the_usual_kinds_of_keys_and_files_are_accepted() {
     }
 }
 
-/// The `openssl` of macOS is LibreSSL, whose default is to write the parameters of a curve instead of its name.
+/// The `openssl` of macOS is LibreSSL, whose default is to write the parameters of a curve instead
+/// of its name.
 #[test]
 #[ignore = "needs openssl; `.ci/run` runs it"]
 fn the_certificate_of_the_book_is_accepted_with_the_defaults_of_libressl() {

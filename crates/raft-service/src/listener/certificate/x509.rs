@@ -1,12 +1,12 @@
-//! Reads the few fields of certificates and keys that rustls does not expose. Nothing here verifies a certificate: that
-//! is the job of the clients.
+//! Reads the few fields of certificates and keys that rustls does not expose. Nothing here verifies
+//! a certificate: that is the job of the clients.
 
 use der::asn1::{AnyRef, GeneralizedTime, UintRef, UtcTime};
 use der::{DateTime, Decode, Encode, ErrorKind, Reader, SliceReader, Tag, Tagged};
 use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
 
-/// The elliptic curves that occur in practice, but that `ring` cannot sign with. They are listed so that an error
-/// message can name them.
+/// The elliptic curves that occur in practice, but that `ring` cannot sign with. They are listed so
+/// that an error message can name them.
 const UNSUPPORTED_CURVES: [(AlgorithmIdentifier, &str); 3] =
     [(alg_id::ECDSA_P521, "P-521"), (alg_id::ECDSA_P256K1, "secp256k1"), (alg_id::ED448, "Ed448")];
 
@@ -27,8 +27,8 @@ impl CertificateFields {
             return Err(ErrorKind::Failed.into());
         };
         let fields = elements(signed)?;
-        // The first field is normally the version. A version 1 certificate omits that field, and begins with its serial
-        // number, which is an integer.
+        // The first field is normally the version. A version 1 certificate omits that field, and
+        // begins with its serial number, which is an integer.
         let is_version_1 = fields.first().is_some_and(|first| first.tag() == Tag::Integer);
         let fields = if is_version_1 { &fields[..] } else { fields.get(1..).unwrap_or_default() };
         let [_serial, _algorithm, _issuer, validity, _subject, public_key, ..] = *fields else {
@@ -46,8 +46,8 @@ impl CertificateFields {
     }
 }
 
-/// Returns a description for an error message, such as `an RSA key with 1024 bits`, if the key's size or curve is known
-/// to be unsupported.
+/// Returns a description for an error message, such as `an RSA key with 1024 bits`, if the key's
+/// size or curve is known to be unsupported.
 pub(super) fn unsupported_kind(key: &PrivateKeyDer<'_>) -> Option<String> {
     let fields = AnyRef::from_der(key.secret_der()).and_then(elements).ok()?;
     match (key, &fields[..]) {
@@ -71,9 +71,9 @@ fn unsupported_size(modulus: AnyRef<'_>) -> Option<String> {
     (!SUPPORTED_RSA_BITS.contains(&bits)).then(|| format!("an RSA key with {bits} bits"))
 }
 
-/// Returns a description of the key if `identifier` names an unsupported curve. `identifier` is either a whole
-/// algorithm identifier (PKCS #8) or only the identifier of the curve (SEC 1). An algorithm identifier ends with its
-/// curve, so comparing suffixes handles both cases.
+/// Returns a description of the key if `identifier` names an unsupported curve. `identifier` is
+/// either a whole algorithm identifier (PKCS #8) or only the identifier of the curve (SEC 1). An
+/// algorithm identifier ends with its curve, so comparing suffixes handles both cases.
 fn unsupported_curve(identifier: AnyRef<'_>) -> Option<String> {
     let mut curves = UNSUPPORTED_CURVES.iter();
     let (_, name) = curves.find(|(known, _)| known.ends_with(identifier.value()))?;

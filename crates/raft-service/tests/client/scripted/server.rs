@@ -15,7 +15,8 @@ use serde_json::{Value, json};
 /// The id that [`new_id`] returns.
 pub const ID: &str = "019b7851-5a00-7cc3-98c4-dc0c0c07398f";
 
-/// How the server treats one request. In its text, `{type}` stands for the content type of the request.
+/// How the server treats one request. In its text, `{type}` stands for the content type of the
+/// request.
 #[derive(Clone, Debug)]
 pub enum Step {
     /// Responds with 200, this value and these further headers.

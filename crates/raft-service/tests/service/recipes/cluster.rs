@@ -12,14 +12,16 @@ use serde_json::Value;
 
 pub const WEBHOOK_SECRET: &str = "the-secret-of-the-marketplace";
 
-/// Mounts a small disk at `$0`, copies the directory `$0.initial` to it, and runs the remaining arguments.
+/// Mounts a small disk at `$0`, copies the directory `$0.initial` to it, and runs the remaining
+/// arguments.
 const ON_SMALL_DISK: &str = r#"set -e
     mkdir -p "$0" "$0.initial"
     mount -t tmpfs -o size=64m tmpfs "$0"
     cp -a "$0.initial/." "$0"
     exec "$@""#;
 
-/// A full disk keeps this much free. It is less than the reserve, which is a quarter of such a small disk.
+/// A full disk keeps this much free. It is less than the reserve, which is a quarter of such a
+/// small disk.
 const FULL_AT_BYTES: u64 = 10 << 20;
 
 pub struct Recipe {
@@ -103,7 +105,8 @@ impl Recipe {
         self.link_inbox_to("received");
     }
 
-    /// Waits until the receiver holds this many mails, not counting the duplicates that it drops by their keys.
+    /// Waits until the receiver holds this many mails, not counting the duplicates that it drops by
+    /// their keys.
     pub fn await_mails(&self, count: usize) -> Vec<Mail> {
         let mails = poll("the mails", || self.mails(), |mails| mails.len() >= count);
         assert_eq!(mails.len(), count, "{mails:#?}");
@@ -143,9 +146,11 @@ impl Recipe {
         }
     }
 
-    /// Restores the state just after the first command that contains this text. The receiver forgets its mails.
+    /// Restores the state just after the first command that contains this text. The receiver
+    /// forgets its mails.
     ///
-    /// Call this before you fill the disks, since the servers then delete the history of their logs.
+    /// Call this before you fill the disks, since the servers then delete the history of their
+    /// logs.
     pub fn rewind_to(&mut self, text: &str) {
         let mut file = Vec::new();
         let survivor = self.servers.running()[0];

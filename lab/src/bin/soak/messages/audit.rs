@@ -1,7 +1,7 @@
 //! Checks the stream of messages from one peer.
 //!
-//! No message may be repeated or reordered, and every acknowledged one must arrive. Others may be missing only if the
-//! server reports them as missed, or if one server removed the other.
+//! No message may be repeated or reordered, and every acknowledged one must arrive. Others may be
+//! missing only if the server reports them as missed, or if one server removed the other.
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};

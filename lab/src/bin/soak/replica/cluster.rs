@@ -21,7 +21,8 @@ use crate::console::log;
 use crate::history::History;
 use crate::role::Role;
 
-/// A server has caught up if a write of at most this age is answered. Older ones are answered while it catches up.
+/// A server has caught up if a write of at most this age is answered. Older ones are answered while
+/// it catches up.
 const SETTLED_LAG: Duration = Duration::from_millis(200);
 
 /// The limits for one server. The state takes a few MiB.
@@ -179,7 +180,8 @@ impl Cluster {
         try_poll(what, || self.report(at), is_wanted).map(drop)
     }
 
-    /// Waits until all servers follow the same leader and get responses. Returns the leader's index.
+    /// Waits until all servers follow the same leader and get responses. Returns the leader's
+    /// index.
     pub fn settle(&mut self) -> Result<usize> {
         let pids: Vec<_> = self.all().map(|at| Some(self.pid(at))).collect();
         let leader = |reports: &Vec<Report>| {

@@ -103,8 +103,8 @@ impl Fault {
     }
 }
 
-/// Fills a disk until a write of its server fails. Once may not be enough, since the server deletes old entries to free
-/// space.
+/// Fills a disk until a write of its server fails. Once may not be enough, since the server deletes
+/// old entries to free space.
 fn fill_disk(cluster: &mut Cluster, at: usize) -> Result<()> {
     let before = cluster.report(at)?.full_disks;
     let fill = || {

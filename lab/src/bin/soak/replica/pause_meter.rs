@@ -1,4 +1,5 @@
-//! Measures the pauses of this machine. All servers share its cores and its disk, so a pause delays them all.
+//! Measures the pauses of this machine. All servers share its cores and its disk, so a pause delays
+//! them all.
 
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;

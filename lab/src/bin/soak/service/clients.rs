@@ -24,7 +24,8 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The longest pause of a thread between its calls.
 const SHORT_PAUSE: Duration = Duration::from_millis(10);
 
-/// Other writers are usually in the middle of a write when a fault begins. A writer with this pause begins one afterwards.
+/// Other writers are usually in the middle of a write when a fault begins. A writer with this pause
+/// begins one afterwards.
 const LONG_PAUSE: Duration = Duration::from_secs(1);
 
 /// The writers that use the servers directly. As many use the proxies.
@@ -76,7 +77,8 @@ impl Clients {
         !self.threads.iter().any(JoinHandle::is_finished)
     }
 
-    /// Waits for the response to each write. Returns the history, which ends with the state of each server.
+    /// Waits for the response to each write. Returns the history, which ends with the state of each
+    /// server.
     pub fn finish(self, server_urls: &[String]) -> Result<History> {
         let shared = self.shared;
         shared.is_stopping.store(true, Ordering::SeqCst);

@@ -9,13 +9,15 @@ use lab::service::PIDS;
 pub enum Fault {
     Kill,
     Terminate,
-    /// Suspends the process. Afterwards it proposes commands that their clients retried elsewhere long ago.
+    /// Suspends the process. Afterwards it proposes commands that their clients retried elsewhere
+    /// long ago.
     Suspend,
     /// Cuts the server off from the other servers, but not from the clients.
     Partition,
     /// Cuts the server off from the other servers and from the clients.
     Isolate,
-    /// Kills the process, and deletes its data. It then gets the request ids from the other servers.
+    /// Kills the process, and deletes its data. It then gets the request ids from the other
+    /// servers.
     Wipe,
     KillAll,
 }

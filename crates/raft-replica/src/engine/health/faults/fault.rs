@@ -11,20 +11,21 @@ use crate::status::{Condition, ConditionKind};
 pub(crate) enum ConnectivityFault {
     /// The fault concerns this peer.
     Peer(Pid, PeerFault),
-    /// This server has rejected a connection because it does not know the key that the other side used. Anyone who can
-    /// reach the port can cause such a rejection. The status therefore shows this fault only if a listed peer could be
-    /// the cause, that is, while a listed peer fails the handshake or has announced its shutdown.
+    /// This server has rejected a connection because it does not know the key that the other side
+    /// used. Anyone who can reach the port can cause such a rejection. The status therefore shows
+    /// this fault only if a listed peer could be the cause, that is, while a listed peer fails the
+    /// handshake or has announced its shutdown.
     UnlistedKey,
     /// A peer proved its identity, but rejects this server's key.
     OwnKeyRejected,
-    /// This server has rejected a connection because the other side used no key. Any stranger can cause such a
-    /// rejection, so the status shows this fault only while a listed peer fails the handshake or has announced its
-    /// shutdown.
+    /// This server has rejected a connection because the other side used no key. Any stranger can
+    /// cause such a rejection, so the status shows this fault only while a listed peer fails the
+    /// handshake or has announced its shutdown.
     MissingKey,
     /// The server rejects a peer whose configuration specifies a different cluster name.
     ClusterName,
-    /// This server rejects a peer that speaks an incompatible version of the transport's protocol. The value is the
-    /// peer's version.
+    /// This server rejects a peer that speaks an incompatible version of the transport's protocol.
+    /// The value is the peer's version.
     TransportVersion(u8),
 }
 
@@ -39,7 +40,8 @@ pub(crate) enum PeerFault {
     Refused,
     /// The peer's url cannot be reached, or does not answer.
     Unreachable,
-    /// The peer accepts connections, but never responds. One cause is that the peer does not list this server.
+    /// The peer accepts connections, but never responds. One cause is that the peer does not list
+    /// this server.
     Silent,
     /// This server receives the peer's messages, but the peer does not receive this server's.
     OneWay,
@@ -60,7 +62,8 @@ pub(crate) enum PeerFault {
     Cloned,
     /// The peer's data directory belongs to another cluster.
     ForeignCluster,
-    /// The peer has a different member id than the one that the log records for its pid, so it has lost its data.
+    /// The peer has a different member id than the one that the log records for its pid, so it has
+    /// lost its data.
     LostData,
     /// The peer connects to this server, but is not in this server's list of peers.
     NotListed,
@@ -110,8 +113,8 @@ impl ConnectivityFault {
 }
 
 impl PeerFault {
-    /// Returns the kind of condition that reports this fault, and the text that follows "server N" in the condition's
-    /// message.
+    /// Returns the kind of condition that reports this fault, and the text that follows "server N"
+    /// in the condition's message.
     fn describe(self) -> (ConditionKind, String) {
         use ConditionKind as Kind;
         let (kind, predicate) = match self {

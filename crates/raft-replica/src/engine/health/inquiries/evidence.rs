@@ -1,5 +1,5 @@
-//! Derives the health of each member, and the answers to `ready` and `can_stop`, from the responses to one inquiry (a
-//! round of status requests to all members).
+//! Derives the health of each member, and the answers to `ready` and `can_stop`, from the responses
+//! to one inquiry (a round of status requests to all members).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,9 +17,10 @@ use crate::status::{Capability, CheckError, ServerStatus, Status};
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
-    /// The entry that a member must have applied to count as healthy. The leader names this entry in its response, and
-    /// the entry stays fixed until some member reports a later term. If every response moved the baseline forward, the
-    /// followers of a busy cluster would never catch up with it.
+    /// The entry that a member must have applied to count as healthy. The leader names this entry
+    /// in its response, and the entry stays fixed until some member reports a later term. If every
+    /// response moved the baseline forward, the followers of a busy cluster would never catch up
+    /// with it.
     baseline: Option<Baseline>,
     responses: BTreeMap<MemberId, StatusResponse>,
 }
@@ -36,9 +37,10 @@ impl Evidence {
         }
     }
 
-    /// Drops the responses that may no longer be accurate. A response is dropped if its sender has become unreachable,
-    /// or if its request is too old, which can happen when this process was paused. `oldest` is the earliest acceptable
-    /// send time of a request, measured from the start of the inquiry.
+    /// Drops the responses that may no longer be accurate. A response is dropped if its sender has
+    /// become unreachable, or if its request is too old, which can happen when this process was
+    /// paused. `oldest` is the earliest acceptable send time of a request, measured from the start
+    /// of the inquiry.
     pub(super) fn drop_stale(&mut self, oldest: Duration, router: &Router) {
         self.responses
             .retain(|&id, response| response.request.sent >= oldest && router.reaches_member(id));
@@ -48,8 +50,8 @@ impl Evidence {
         self.baseline.is_some()
     }
 
-    /// Returns whether there is nothing left to wait for: each member is healthy, has reported a problem, or is not
-    /// expected to respond.
+    /// Returns whether there is nothing left to wait for: each member is healthy, has reported a
+    /// problem, or is not expected to respond.
     pub(super) fn is_complete(
         &self,
         membership: &Membership,
@@ -61,9 +63,9 @@ impl Evidence {
         })
     }
 
-    /// Checks that this server is ready, which requires three things. The server reports no problem. It has the
-    /// `needed` capability, for example it has written a recent entry of the leader. And its role (voter or learner) is
-    /// the one that the cluster's server list gives it.
+    /// Checks that this server is ready, which requires three things. The server reports no
+    /// problem. It has the `needed` capability, for example it has written a recent entry of the
+    /// leader. And its role (voter or learner) is the one that the cluster's server list gives it.
     pub(super) fn ready(
         &self,
         needed: Capability,
@@ -91,8 +93,9 @@ impl Evidence {
     ) -> Result<(), CheckError> {
         let Baseline { voters, is_changing, .. } =
             self.confirmed().ok_or_else(|| unconfirmed(local))?;
-        // Refuse to stop during a membership change. The leader could change the set of voters before it notices that
-        // this server has stopped, and the new set might have no quorum without this server.
+        // Refuse to stop during a membership change. The leader could change the set of voters
+        // before it notices that this server has stopped, and the new set might have no quorum
+        // without this server.
         if *is_changing {
             return Err(CheckError::MembershipChange);
         }
@@ -114,9 +117,10 @@ impl Evidence {
         })
     }
 
-    /// Returns the links that are not known to carry large packets. Members test their links by sending each other
-    /// large packets, called link tests. The result contains the pair `(a, b)` if both members have responded to the
-    /// inquiry, but `a` has not recently received a link test from `b`.
+    /// Returns the links that are not known to carry large packets. Members test their links by
+    /// sending each other large packets, called link tests. The result contains the pair `(a, b)`
+    /// if both members have responded to the inquiry, but `a` has not recently received a link test
+    /// from `b`.
     fn unproven_links(&self) -> BTreeSet<(MemberId, MemberId)> {
         let mut links = BTreeSet::new();
         for (&member, response) in &self.responses {
@@ -135,9 +139,10 @@ impl Evidence {
         self.responses.keys().copied().collect()
     }
 
-    /// Returns the status of each server. The servers are taken from the latest membership in the log, even if it is
-    /// uncommitted. This is because a restarted server does not know which entries are committed until it hears from a
-    /// leader, so its committed membership can be outdated.
+    /// Returns the status of each server. The servers are taken from the latest membership in the
+    /// log, even if it is uncommitted. This is because a restarted server does not know which
+    /// entries are committed until it hears from a leader, so its committed membership can be
+    /// outdated.
     pub(super) fn servers(
         &self,
         me: PeerIdentity,
@@ -186,10 +191,11 @@ impl Evidence {
         }
     }
 
-    /// Returns the baseline (the entry that healthy members must have reached) if it is known to come from a current
-    /// leader, and not from a deposed one. That is known once a quorum of the voters has responded with the same term
-    /// as that leader, because no later leader can then have committed anything before the inquiry began. Linearizable
-    /// reads use the same argument (Ongaro's thesis, §6.4).
+    /// Returns the baseline (the entry that healthy members must have reached) if it is known to
+    /// come from a current leader, and not from a deposed one. That is known once a quorum of the
+    /// voters has responded with the same term as that leader, because no later leader can then
+    /// have committed anything before the inquiry began. Linearizable reads use the same argument
+    /// (Ongaro's thesis, §6.4).
     fn confirmed(&self) -> Option<&Baseline> {
         let baseline = self.baseline.as_ref()?;
         let is_in_term = |id| {
@@ -208,8 +214,9 @@ impl Evidence {
         let baseline = self.confirmed()?;
         let response = self.responses.get(&id)?;
         let report = &response.report;
-        // Compare the member's indices with the baseline entry only if the member is in the same term as the leader
-        // that chose that entry. In another term, the member may have a different entry at the same index.
+        // Compare the member's indices with the baseline entry only if the member is in the same
+        // term as the leader that chose that entry. In another term, the member may have a
+        // different entry at the same index.
         if Term(report.term) != baseline.term {
             return None;
         }
@@ -261,7 +268,8 @@ mod tests {
         }
     }
 
-    /// Asks whether member 1, which leads term 2, can stop if the members 2 and 3 respond like this.
+    /// Asks whether member 1, which leads term 2, can stop if the members 2 and 3 respond like
+    /// this.
     fn can_stop(others: [StatusResponse; 2]) -> Result<(), CheckError> {
         let voters = (1..=3).map(|pid| (Pid::new(pid), MemberId(pid.into()))).collect();
         let baseline = Baseline { term: Term(2), index: Index(RECENT), voters, is_changing: false };

@@ -1,6 +1,7 @@
 //! The tables of `docs/writing/changing.md`, apart from the queries.
 //!
-//! The second release of a job queue follows each row, and passes `upgrade_from`. With any single mistake, it fails.
+//! The second release of a job queue follows each row, and passes `upgrade_from`. With any single
+//! mistake, it fails.
 
 mod commands;
 

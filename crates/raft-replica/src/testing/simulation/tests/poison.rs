@@ -1,4 +1,5 @@
-//! With a generator of ordinary commands, the simulation finds poison commands and reports the shortest one.
+//! With a generator of ordinary commands, the simulation finds poison commands and reports the
+//! shortest one.
 
 use std::cell::Cell;
 
@@ -74,7 +75,8 @@ fn simulation() -> Simulation<Jobs> {
     Simulation::new(|| Jobs { shards: 1 }, |_, random| ordinary_command(random))
 }
 
-/// Checks the commands of each report, without their times. Small numbers are as short as zero, so they stay random.
+/// Checks the commands of each report, without their times. Small numbers are as short as zero, so
+/// they stay random.
 #[test]
 fn finds_each_poison_command() {
     let expected: [(Bug, &[&str]); 6] = [

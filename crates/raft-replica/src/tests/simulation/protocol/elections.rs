@@ -91,7 +91,8 @@ impl Elections {
         }
     }
 
-    /// A member begins a term only if a quorum or the leader agreed (Ongaro's thesis, §9.6 and §3.10).
+    /// A member begins a term only if a quorum or the leader agreed (Ongaro's thesis, §9.6 and
+    /// §3.10).
     fn check_campaign(&mut self, step: &Step, term: Term, kind: VoteKind, last: LogId) {
         let candidate = step.raft.id();
         if kind == VoteKind::Transfer {

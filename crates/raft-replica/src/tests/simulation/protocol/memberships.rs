@@ -57,8 +57,8 @@ impl Memberships {
     }
 }
 
-/// All quorums that can still decide must overlap, so a leader changes one voter at a time, and only after it committed
-/// the last change and an entry of its own.
+/// All quorums that can still decide must overlap, so a leader changes one voter at a time, and
+/// only after it committed the last change and an entry of its own.
 fn check_change(leader: &Raft) {
     let log = leader.log();
     let term = Some(leader.term());

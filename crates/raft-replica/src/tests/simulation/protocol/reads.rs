@@ -49,9 +49,11 @@ impl Reads {
         }
     }
 
-    /// Only a leader confirms a read, and only if a quorum was still in its term after the read began.
+    /// Only a leader confirms a read, and only if a quorum was still in its term after the read
+    /// began.
     ///
-    /// Any message shows that: a response to a heartbeat, or the request. But not if its sender may have forgotten a vote.
+    /// Any message shows that: a response to a heartbeat, or the request. But not if its sender may
+    /// have forgotten a vote.
     fn check_leadership(&self, step: &Step, read: &Read) {
         let leader = step.raft.id();
         let Some(term) = step.led_term() else { panic!("{leader} confirms a read by itself") };

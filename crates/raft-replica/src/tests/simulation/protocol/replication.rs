@@ -60,8 +60,8 @@ impl Replication {
         assert!(is_kept, "{} has dropped {entry:?} within term {term}", raft.id());
     }
 
-    /// A follower's log matched the leader's up to `matched`, *in the leader's term*. Entries that it had in an earlier
-    /// term may have been replaced since.
+    /// A follower's log matched the leader's up to `matched`, *in the leader's term*. Entries that
+    /// it had in an earlier term may have been replaced since.
     fn check_progress(&self, step: &Step) {
         let term = step.raft.term();
         for (follower, progress) in step.raft.progress() {
@@ -73,7 +73,8 @@ impl Replication {
         }
     }
 
-    /// An entry is committed by the leader that created it, once it is durable on a quorum (Ongaro's thesis, §3.6.2).
+    /// An entry is committed by the leader that created it, once it is durable on a quorum
+    /// (Ongaro's thesis, §3.6.2).
     fn check_commit(&self, step: &Step) {
         let raft = step.raft;
         let index = raft.commit();
