@@ -187,7 +187,10 @@ impl Process {
 
     /// Wakes both threads, since one of them may wait for a channel that was dropped.
     pub(super) fn wake_both(&mut self) {
-        self.input.due = self.input.due.min(self.started);
+        // An input thread that has ended would stay due for ever, and so stop the clock.
+        if self.input.logic.is_some() {
+            self.input.due = self.input.due.min(self.started);
+        }
         self.output.due = self.output.due.min(self.started);
     }
 }
