@@ -21,7 +21,7 @@ impl Load {
     /// Returns false for the cases in which the guarantees warn of a long failover.
     fn has_short_failovers(self) -> bool {
         let longest_call = self.command.max(self.timers.unwrap_or_default());
-        longest_call <= millis(500) && !self.restarts
+        longest_call < millis(500) && !self.restarts
     }
 }
 
