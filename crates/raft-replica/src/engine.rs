@@ -587,9 +587,17 @@ impl Engine {
                 self.append([Payload::Noop]);
                 Some(self.baseline(self.raft.log().last().index))
             }
+            // A change that was stuck when `can_stop` got its baseline may have resumed since.
+            None if request.tests_links && self.is_leading_a_change() => {
+                Some(self.baseline(self.raft.log().last().index))
+            }
             Some(Goal::Committed | Goal::Canary) | None => None,
         };
         response
+    }
+
+    fn is_leading_a_change(&self) -> bool {
+        self.raft.is_leader() && self.members.are_changing(&self.raft)
     }
 
     fn baseline(&self, index: Index) -> Baseline {

@@ -692,7 +692,8 @@ impl<M: StateMachine> Replica<M> {
     /// healthy and connected, and still accepts the commands that the cluster accepts now.
     ///
     /// During a membership change, the check fails. The exception is a change that is stuck,
-    /// provided that the cluster has more than one voter now, and will have at least three.
+    /// provided that the cluster has more than one voter now, and will have at least three. If
+    /// that change resumes between the check and the stop, it may come to depend on this server.
     ///
     /// A successful check is not a lock: two servers that check at the same time can both succeed.
     /// Check and stop one server at a time. The check may also miss a link that has failed within

@@ -30,6 +30,8 @@ impl Evidence {
         let term = Term(response.report.term);
         if self.baseline.as_ref().is_none_or(|baseline| baseline.term < term) {
             self.baseline = response.baseline.take();
+        } else if let (Some(baseline), Some(later)) = (&mut self.baseline, &response.baseline) {
+            baseline.is_changing |= later.is_changing;
         }
         let known = self.responses.get(&from);
         if known.is_none_or(|known| known.request.sent <= response.request.sent) {
@@ -292,6 +294,14 @@ mod tests {
         assert_eq!(can_stop([response(2, RECENT), response(2, RECENT)]), Ok(()));
         let verdict = can_stop([response(2, RECENT), response(2, RECENT - 1)]);
         assert_eq!(verdict, Err(CheckError::Unhealthy(vec![Pid::new(3)])));
+    }
+
+    #[test]
+    fn a_change_that_resumes_during_the_inquiry_forbids_the_stop() {
+        let voters = BTreeMap::new();
+        let baseline = Baseline { term: Term(2), index: Index(RECENT), voters, is_changing: true };
+        let resumed = StatusResponse { baseline: Some(baseline), ..response(2, RECENT) };
+        assert_eq!(can_stop([resumed, response(2, RECENT)]), Err(CheckError::MembershipChange));
     }
 
     #[test]
