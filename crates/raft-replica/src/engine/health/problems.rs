@@ -52,6 +52,8 @@ pub(in crate::engine) struct Problems {
     /// Whether this follower's log is so full that it has had to drop entries which the leader
     /// sent. The flag is cleared when the log has space again.
     lacks_entries: bool,
+    /// Whether the log was full and waiting for a snapshot when this turn began.
+    awaited_snapshot: bool,
 }
 
 /// Measures how long one stage of processing has been stuck, meaning that it has work to do but
@@ -135,6 +137,12 @@ impl Problems {
         let commit = raft.commit();
         let progress = applying.progress();
         let is_commit_awaited = commit < raft.log().last().index || pending > 0;
+        // Commits can only resume once a snapshot has made room in the log. The time before that
+        // must not count against the leader or the other voters.
+        if self.awaited_snapshot && !space.awaits_snapshot() {
+            self.commit = Stall::default();
+        }
+        self.awaited_snapshot = space.awaits_snapshot();
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
         self.apply.tick(elapsed, (progress < commit).then_some(progress.0));
         self.lag.tick(elapsed, progress, commit);
@@ -251,7 +259,8 @@ impl Problems {
         // only a warning. Heavy load fills the logs of all servers at the same time, so a problem
         // would make all of them fail their readiness checks at once. If the wait goes on for long,
         // `Space` reports the full log separately.
-        if space.awaits_snapshot() && !space.is_low_on_space() {
+        let is_log_full = self.awaited_snapshot || space.awaits_snapshot();
+        if is_log_full && !space.is_low_on_space() {
             let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
                            is too slow";
             return Some(Condition::warning(ConditionKind::SnapshotOverdue, message));

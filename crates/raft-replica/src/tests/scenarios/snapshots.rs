@@ -147,6 +147,19 @@ fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
 }
 
 #[test]
+fn a_server_reports_no_problem_at_the_moment_when_a_slow_snapshot_makes_room() {
+    // The slow server is the leader, or a follower without which nothing commits.
+    for (servers, slow) in [(1, ONE), (2, TWO)] {
+        let mut cluster = Scenario::with_small_log(servers);
+        cluster.server(slow).snapshot_delay = millis(1_500);
+        cluster.load(&[slow], millis(500));
+        cluster.until(|it| it.status(slow).unwrap().has(Kind::SnapshotOverdue));
+        let has_problem = cluster.run_until(seconds(5), |it| it.problem(slow).is_some());
+        assert!(!has_problem, "{cluster:#?}");
+    }
+}
+
+#[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
     let mut cluster = Scenario::with_small_log(5);
