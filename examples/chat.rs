@@ -14,7 +14,7 @@ use std::error::Error;
 use std::thread;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, after, bounded, never, select};
+use raft_cluster::crossbeam_channel::{Receiver, Sender, after, bounded, never, select};
 use raft_cluster::{Config, Envelope, Event, Pid, Server};
 
 /// How long the chat still shows messages of others after the end of its own input.
