@@ -304,6 +304,8 @@ fn disturb_and_continue(site: &Site, work: &Work, command: &str) {
     assert_held(site);
     force_start(site);
     work.await_progress();
+    // The emptied server rejoins when the procedure continues, and must then answer like the others.
+    site.run("cmp machine-{1,2}/opt/$name");
 
     site.colleague_joins();
     let output = colleague(site, &format!("./cluster --yes {command} 2>&1"));
