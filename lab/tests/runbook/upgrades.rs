@@ -123,17 +123,18 @@ fn the_rollback_gives_up_if_the_leader_or_the_version_changes_at_the_last_moment
 
 /// This also proves that the checks of these tests can fail.
 #[test]
-fn a_rolling_restart_after_wrong_results_would_reopen_finished_jobs() {
+fn a_restart_with_the_old_program_after_wrong_results_would_change_answers() {
     with_work_queue("", |site| {
         let work = roll_out_hidden_defect(site, ALL, "forgetful");
         site.run(
             "cp $name.previous next/$name
+            ./cluster --yes stop
             for pid in 1 2 3; do ./cluster switch $pid next/$name; done
             ./cluster start",
         );
         let violations = work.violations(ALL).join(", ");
         println!("{violations}");
-        assert!(violations.contains("jobs were finished again"), "{violations}");
+        assert!(violations.contains("refused jobs exist"), "{violations}");
     });
 }
 
@@ -176,6 +177,26 @@ fn a_release_that_crashes_everywhere_is_rolled_back_after_a_warning() {
         assert!(errors.contains("keeps failing") && errors.contains("panicked"), "{errors}");
         let question = site.run_to_failure("./cluster rollback");
         assert!(question.contains("RESULTS MAY CHANGE"), "{question}");
+        site.follow("Roll back");
+        assert_running(site, ALL, "first");
+        work.assert_intact(ALL);
+    });
+}
+
+/// Follows "A server cannot decode a command" in `docs/operating/recovery.md`.
+#[test]
+fn an_upgrade_without_a_rehearsal_goes_on_after_the_old_servers_have_stopped() {
+    with_work_queue("", |site| {
+        let work = Work::start(&[2, 3]);
+        stage_release(site, "renamed-command");
+        site.interrupt("upgrade next/$name --no-rehearsal", "10.0.0.2 *systemctl stop");
+        site.run(r#"curl -m 5 --json '"Claim"' http://10.0.0.1:8080/v1/command || true"#);
+        let errors = site.run_to_failure("./cluster await 2 ready");
+        assert!(errors.contains("cannot decode the command"), "{errors}");
+
+        site.follow("Roll out");
+        assert_running(site, ALL, "renamed-command");
+        work.await_progress();
         site.follow("Roll back");
         assert_running(site, ALL, "first");
         work.assert_intact(ALL);
