@@ -15,7 +15,7 @@ pub enum Sample {
 }
 
 impl Sample {
-    fn value(self) -> f64 {
+    pub(crate) fn value(self) -> f64 {
         match self {
             Self::PerSecond(rate) => rate,
             Self::Time(time) => time.as_secs_f64() * 1e3,
@@ -90,18 +90,16 @@ impl Table {
     }
 
     fn fastest<'a>(&self, row: &str, columns: &[&'a str]) -> Option<&'a str> {
-        let with_median = |&column| Some((column, self.cell(row, column)?.median));
+        let with_median = |&column| Some((column, self.median(row, column)?));
         let medians = columns.iter().filter_map(with_median);
         let (column, _) =
             medians.max_by(|(_, a), (_, b)| a.times_as_fast_as(*b).total_cmp(&1.0))?;
         Some(column)
     }
 
-    /// Returns for each row how many times as fast as the baseline the first column is, in the
-    /// median round.
-    pub fn ratios(&self) -> Vec<(&str, f64)> {
-        let median = |row| Some((row, self.ratio(row, self.columns()[0])?.median));
-        self.rows().into_iter().filter_map(median).collect()
+    /// Returns `None` if the cell has no samples.
+    pub fn median(&self, row: &str, column: &str) -> Option<Sample> {
+        Some(self.cell(row, column)?.median)
     }
 
     /// Compares the samples of each round with each other, since the speed of a machine drifts.
@@ -201,6 +199,10 @@ pub fn percentile(times: &mut [Duration], percent: usize) -> Duration {
 mod tests {
     use super::*;
 
+    fn ratios(table: &Table) -> [f64; 2] {
+        ["rate", "time"].map(|row| table.ratio(row, "ours").unwrap().median)
+    }
+
     #[test]
     fn ratios_compare_rounds_and_are_above_one_for_the_faster() {
         let mut table = Table::with_baseline("theirs");
@@ -210,7 +212,7 @@ mod tests {
                 table.record("time", column, Sample::Time(Duration::from_secs(value)));
             }
         }
-        assert_eq!(table.ratios(), [("rate", 2.0), ("time", 0.5)]);
+        assert_eq!(ratios(&table), [2.0, 0.5]);
         let row = "| rate | 4.00, **2.00** (1.00 to 4.00) | 2.00 (1.00 to 3.00) |";
         assert_eq!(table.to_string().lines().nth(2), Some(row));
     }
@@ -226,6 +228,6 @@ mod tests {
         }
         table.keep_fastest(&["low", "high"], "theirs");
         assert_eq!(table.columns(), ["ours", "theirs"]);
-        assert_eq!(table.ratios(), [("rate", 0.5), ("time", 0.5)]);
+        assert_eq!(ratios(&table), [0.5, 0.5]);
     }
 }

@@ -11,9 +11,9 @@ use raft_cluster::{BusyPoll, Bytes, Envelope, Mailbox, Pid, Recipient, Server};
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Endpoint, Inbox, Layout, Received};
-use crate::libzmq;
 #[cfg(feature = "rivals")]
 use crate::rivals::Rival;
+use crate::{batching, libzmq};
 
 /// glibc keeps freed blocks that are smaller than the largest one so far. The library frees one of
 /// this size.
@@ -27,6 +27,8 @@ pub enum Contender {
     Sleep,
     /// A DEALER socket for each peer, and a loop that sends.
     Libzmq,
+    /// The sockets of `Libzmq`, with many messages in each frame.
+    LibzmqBatching,
     /// Two sockets that carry both directions. This is libzmq's fastest way to ping and pong.
     LibzmqPair,
     /// The sockets of `Libzmq` behind the threads and channels of the library, but without its
@@ -37,12 +39,13 @@ pub enum Contender {
 }
 
 impl Contender {
-    pub fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Library => "no keys",
             Self::WithKeys => "keys",
             Self::Sleep => "no keys, `BusyPoll::Never`",
             Self::Libzmq | Self::LibzmqPair => "raw libzmq",
+            Self::LibzmqBatching => "libzmq, batched by hand",
             Self::LibzmqBehindThreads => "libzmq behind two threads",
             #[cfg(feature = "rivals")]
             Self::Rival(rival) => rival.name(),
@@ -58,6 +61,7 @@ impl Contender {
             Self::WithKeys => library(layout, &servers.with_keys(), BusyPoll::default()),
             Self::Sleep => library(layout, &servers, BusyPoll::Never),
             Self::Libzmq => libzmq::connect(layout, &servers),
+            Self::LibzmqBatching => batching::connect(layout, &servers),
             Self::LibzmqPair => libzmq::connect_pair(layout, &servers),
             Self::LibzmqBehindThreads => {
                 let endpoints = libzmq::connect(layout, &servers)?;

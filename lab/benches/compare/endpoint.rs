@@ -32,9 +32,24 @@ pub struct Endpoint {
     pub server: Option<Server>,
 }
 
-/// Sends the message with the given number to all peers. It is shared so that a callback can
-/// respond.
-pub type Outbox = Arc<Mutex<dyn FnMut(u64) -> Result<()> + Send>>;
+/// The outbox is shared so that a callback can respond.
+pub type Outbox = Arc<Mutex<dyn Sink>>;
+
+pub trait Sink: Send {
+    /// Sends the message with the given number to all peers.
+    fn send(&mut self, number: u64) -> Result<()>;
+
+    /// Sends the messages that wait for a batch to fill.
+    fn flush(&mut self) -> Result<()> {
+        Ok(())
+    }
+}
+
+impl<F: FnMut(u64) -> Result<()> + Send> Sink for F {
+    fn send(&mut self, number: u64) -> Result<()> {
+        self(number)
+    }
+}
 
 pub struct Received {
     pub sender: usize,

@@ -18,24 +18,41 @@ const HIGH_WATER_MARK: i32 = 10_000;
 /// library.
 const CHANNEL_CAPACITY: usize = 4_096;
 
-/// Gives each server one socket that receives, and each sender one more socket for each peer.
+/// One socket that receives, and for a sender one more socket for each peer.
+pub struct Sockets {
+    pub listener: zmq::Socket,
+    pub peers: Vec<zmq::Socket>,
+}
+
+impl Sockets {
+    pub fn open(
+        layout: Layout,
+        servers: &Servers,
+        at: usize,
+        high_water_mark: i32,
+    ) -> Result<Self> {
+        let mut urls: Vec<_> = servers.urls.values().map(|url| format!("tcp://{url}")).collect();
+        let context = zmq::Context::new();
+        let listener = dealer(&context, high_water_mark)?;
+        listener.bind(&urls.remove(at))?;
+        let mut peers = Vec::new();
+        if at < layout.senders {
+            for url in &urls {
+                let socket = dealer(&context, high_water_mark)?;
+                socket.connect(url)?;
+                peers.push(socket);
+            }
+        }
+        Ok(Self { listener, peers })
+    }
+}
+
 pub fn connect(layout: Layout, servers: &Servers) -> Result<Vec<Endpoint>> {
     (0..layout.servers).map(|at| start(layout, servers, at)).collect()
 }
 
 fn start(layout: Layout, servers: &Servers, at: usize) -> Result<Endpoint> {
-    let mut urls: Vec<_> = servers.urls.values().map(|url| format!("tcp://{url}")).collect();
-    let context = zmq::Context::new();
-    let listener = dealer(&context)?;
-    listener.bind(&urls.remove(at))?;
-    let mut peers = Vec::new();
-    if at < layout.senders {
-        for url in &urls {
-            let socket = dealer(&context)?;
-            socket.connect(url)?;
-            peers.push(socket);
-        }
-    }
+    let Sockets { listener, mut peers } = Sockets::open(layout, servers, at, HIGH_WATER_MARK)?;
     let send = move |message| {
         for peer in &mut peers {
             shared::send(peer, message)?;
@@ -49,7 +66,8 @@ fn start(layout: Layout, servers: &Servers, at: usize) -> Result<Endpoint> {
 /// message.
 pub fn connect_pair(layout: Layout, servers: &Servers) -> Result<Vec<Endpoint>> {
     let url = format!("tcp://{}", servers.url(ONE));
-    let sockets = [dealer(&zmq::Context::new())?, dealer(&zmq::Context::new())?];
+    let open = || dealer(&zmq::Context::new(), HIGH_WATER_MARK);
+    let sockets = [open()?, open()?];
     sockets[0].bind(&url)?;
     sockets[1].connect(&url)?;
     let endpoint = |(at, socket): (usize, zmq::Socket)| {
@@ -71,9 +89,9 @@ pub fn behind_threads(sockets: Endpoint) -> Endpoint {
 
     let (outbox, outgoing) = bounded(CHANNEL_CAPACITY);
     thread::spawn(move || {
-        let mut send = socket_outbox.lock();
+        let mut sink = socket_outbox.lock();
         for number in outgoing {
-            send(number).unwrap();
+            sink.send(number).unwrap();
         }
     });
 
@@ -90,10 +108,10 @@ pub fn behind_threads(sockets: Endpoint) -> Endpoint {
     }
 }
 
-fn dealer(context: &zmq::Context) -> Result<zmq::Socket> {
+fn dealer(context: &zmq::Context, high_water_mark: i32) -> Result<zmq::Socket> {
     let socket = context.socket(zmq::DEALER)?;
-    socket.set_sndhwm(HIGH_WATER_MARK)?;
-    socket.set_rcvhwm(HIGH_WATER_MARK)?;
+    socket.set_sndhwm(high_water_mark)?;
+    socket.set_rcvhwm(high_water_mark)?;
     Ok(socket)
 }
 

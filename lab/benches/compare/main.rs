@@ -5,6 +5,7 @@
 //! loopback. Receivers check each message, and the library must receive all acknowledgements in the
 //! end. Connecting does not count.
 
+mod batching;
 mod contender;
 mod endpoint;
 mod libzmq;
@@ -17,13 +18,34 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::Parser;
-use lab::plot;
+use lab::network::Namespace;
+use lab::plot::Plot;
 use lab::table::{Sample, Table};
 use lab::worker::{self, Worker};
 
 use contender::Contender;
 use endpoint::Layout;
 use traffic::Traffic;
+
+const PLOT: Plot = Plot {
+    rows: &[
+        ("broadcast to 4 peers, 64 B", "64 B to four peers: deliveries per second"),
+        ("broadcast to 4 peers, 1 KiB", "1 KiB to four peers: deliveries per second"),
+        ("broadcast to 4 peers, 64 KiB", "64 KiB to four peers: deliveries per second"),
+        ("broadcast to 4 peers, 4 MiB", "4 MiB to four peers: deliveries per second"),
+        ("line of 1 Gbit/s, 64 B", "64 B over a line of 1 Gbit/s: bits per second"),
+        ("one round trip after the other: median", "One round trip: less is better"),
+    ],
+    ours: &[(Contender::Library.name(), "raft-cluster"), (Contender::WithKeys.name(), "with keys")],
+    theirs: &[
+        (Contender::Libzmq.name(), "raw libzmq"),
+        (Contender::LibzmqBatching.name(), "batched by hand"),
+    ],
+};
+
+/// Turns the loopback interface into a line of 1 Gbit/s, with the packet size of Ethernet.
+const LIMIT_LOOPBACK: &str = "ip link set lo mtu 1500
+    tc qdisc add dev lo root tbf rate 1gbit burst 256kb latency 400ms";
 
 /// Compares raft-cluster with raw libzmq. The feature `rivals` adds zenoh and message-io.
 #[derive(Parser)]
@@ -37,8 +59,11 @@ struct Args {
     /// The approximate duration of a turn
     #[arg(long, value_name = "S", default_value_t = 0.2)]
     seconds: f64,
-    /// Draw the ratios of the throughput into this SVG file
-    #[arg(long, value_name = "FILE")]
+    /// Also measure over a line of 1 Gbit/s. Needs root
+    #[arg(long)]
+    line: bool,
+    /// Draw the main rows into this SVG file
+    #[arg(long, value_name = "FILE", requires = "line", conflicts_with = "rows")]
     plot: Option<PathBuf>,
     /// Passed by `cargo bench`
     #[arg(long, hide = true)]
@@ -55,22 +80,17 @@ fn main() -> Result<()> {
         return worker::respond(&Traffic::measure(traffic, contender, seconds)?);
     }
     let args = Args::parse();
-    let mut tables = [throughput_rows(), latency_rows()];
-    for rows in &mut tables {
-        rows.retain(|row| row.name.contains(&args.rows));
+    let mut rows = throughput_rows();
+    if args.line {
+        rows.extend(line_rows());
     }
-    ensure!(!tables.iter().all(Vec::is_empty), "no row contains {:?}", args.rows);
-    let [throughput, latency] = tables;
-    if !throughput.is_empty() {
-        let table = measure(&throughput, &args)?;
-        println!("Deliveries per second:\n\n{table}");
-        if let Some(path) = &args.plot {
-            let title = "raft-cluster without keys: times as fast as raw libzmq";
-            plot::draw_ratios(path, title, &table.ratios())?;
-        }
-    }
-    if !latency.is_empty() {
-        println!("Latency and CPU time:\n\n{}", measure(&latency, &args)?);
+    rows.extend(latency_rows());
+    rows.retain(|row| row.name.contains(&args.rows));
+    ensure!(!rows.is_empty(), "no row contains {:?}", args.rows);
+    let table = measure(&rows, &args)?;
+    println!("Deliveries per second, bits of payload per second on a line, and times:\n\n{table}");
+    if let Some(path) = &args.plot {
+        PLOT.draw(&table, path)?;
     }
     Ok(())
 }
@@ -86,10 +106,10 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
                 fastrand::shuffle(&mut contenders);
             }
             for contender in contenders {
-                let mut worker = Worker::spawn(&(traffic, contender, args.seconds))?;
+                let mut worker = spawn(*traffic, contender, args.seconds)?;
                 for (figure, sample) in worker.receive::<Vec<(String, Sample)>>()? {
                     let row = match traffic {
-                        Traffic::Flood(_) => name.clone(),
+                        Traffic::Flood(_) | Traffic::Line { .. } => name.clone(),
                         Traffic::Paced { .. } | Traffic::PingPong => format!("{name}: {figure}"),
                     };
                     table.record(&row, contender.name(), sample);
@@ -105,6 +125,14 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
     Ok(table)
 }
 
+fn spawn(traffic: Traffic, contender: Contender, seconds: f64) -> Result<Worker> {
+    let spawn = || Worker::spawn(&(traffic, contender, seconds));
+    let Traffic::Line { .. } = traffic else { return spawn() };
+    let network = Namespace::new()?;
+    network.run(LIMIT_LOOPBACK)?;
+    network.enter(spawn)
+}
+
 fn throughput_rows() -> Vec<Row> {
     let row = |name: &str, servers, senders, message_bytes| {
         let traffic = Traffic::Flood(Layout { servers, senders, message_bytes });
@@ -116,10 +144,18 @@ fn throughput_rows() -> Vec<Row> {
         row("broadcast to 4 peers, 1 KiB", 5, 1, 1 << 10),
         row("broadcast to 4 peers, 64 KiB", 5, 1, 64 << 10),
         row("broadcast to 4 peers, 1 MiB", 5, 1, 1 << 20),
+        row("broadcast to 4 peers, 4 MiB", 5, 1, 4 << 20),
         row("broadcast to 32 peers, 64 B", 33, 1, 64),
         row("all five broadcast, 64 B", 5, 5, 64),
         row("one to one, 64 B", 2, 1, 64),
     ]
+}
+
+fn line_rows() -> [Row; 3] {
+    [("64 B", 64), ("1 KiB", 1 << 10), ("64 KiB", 64 << 10)].map(|(size, message_bytes)| Row {
+        name: format!("line of 1 Gbit/s, {size}"),
+        traffic: Traffic::Line { message_bytes },
+    })
 }
 
 fn latency_rows() -> Vec<Row> {
@@ -138,7 +174,7 @@ fn contenders(traffic: Traffic) -> Vec<Contender> {
     let mut contenders = match traffic {
         // With keys, 33 servers in one process need about a thousand handshakes for each turn.
         Traffic::Flood(Layout { servers: 33.., .. }) => vec![Contender::Library],
-        Traffic::Flood(_) => vec![Contender::Library, Contender::WithKeys],
+        Traffic::Flood(_) | Traffic::Line { .. } => vec![Contender::Library, Contender::WithKeys],
         Traffic::Paced { .. } | Traffic::PingPong => vec![
             Contender::Library,
             Contender::Sleep,
@@ -146,10 +182,14 @@ fn contenders(traffic: Traffic) -> Vec<Contender> {
             Contender::LibzmqBehindThreads,
         ],
     };
+    let is_throughput = matches!(traffic, Traffic::Flood(_) | Traffic::Line { .. });
+    if is_throughput && traffic.layout().message_bytes <= batching::MAX_MESSAGE_BYTES {
+        contenders.push(Contender::LibzmqBatching);
+    }
     #[cfg(feature = "rivals")]
     contenders.extend(rivals::settings_for(traffic).iter().copied().map(Contender::Rival));
     contenders.push(match traffic {
-        Traffic::Flood(_) | Traffic::Paced { .. } => Contender::Libzmq,
+        Traffic::Flood(_) | Traffic::Line { .. } | Traffic::Paced { .. } => Contender::Libzmq,
         Traffic::PingPong => Contender::LibzmqPair,
     });
     contenders

@@ -26,7 +26,7 @@ pub enum Rival {
 }
 
 impl Rival {
-    pub fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             BATCHING => "zenoh, batching",
             LOW_LATENCY => "zenoh, low latency",
@@ -46,7 +46,7 @@ impl Rival {
 /// Returns the settings that can be the fastest for this traffic. Each takes its own turns.
 pub fn settings_for(traffic: Traffic) -> &'static [Rival] {
     match traffic {
-        Traffic::Flood(Layout { senders: 1, .. }) => &[BATCHING, ONE_WAY],
+        Traffic::Flood(Layout { senders: 1, .. }) | Traffic::Line { .. } => &[BATCHING, ONE_WAY],
         // Without batches, zenoh cannot keep up with such rates.
         Traffic::Flood(_) | Traffic::Paced { per_second: 100_000.. } => {
             &[BATCHING, ONE_WAY, TWO_WAY]

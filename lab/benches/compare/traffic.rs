@@ -19,6 +19,8 @@ const PAIR: Layout = Layout { servers: 2, senders: 2, message_bytes: 64 };
 pub enum Traffic {
     /// Each sender sends at full speed.
     Flood(Layout),
+    /// One server sends to another at full speed, over a line of 1 Gbit/s.
+    Line { message_bytes: usize },
     /// Round trips begin at a fixed rate.
     Paced { per_second: u32 },
     /// Each round trip begins when the previous one ends.
@@ -28,13 +30,27 @@ pub enum Traffic {
 type Figures = Vec<(&'static str, Sample)>;
 
 impl Traffic {
+    pub fn layout(self) -> Layout {
+        match self {
+            Self::Flood(layout) => layout,
+            Self::Line { message_bytes } => Layout { servers: 2, senders: 1, message_bytes },
+            Self::PingPong | Self::Paced { .. } => PAIR,
+        }
+    }
+
     pub fn measure(self, contender: Contender, seconds: f64) -> Result<Figures> {
-        let mut endpoints = match self {
-            Self::Flood(layout) => contender.connect(layout)?,
-            Self::PingPong | Self::Paced { .. } => contender.connect(PAIR)?,
-        };
+        let layout = self.layout();
+        let mut endpoints = contender.connect(layout)?;
         let figures = match self {
-            Self::Flood(layout) => measure_flood(&mut endpoints, layout, seconds),
+            Self::Flood(_) => {
+                let deliveries = deliveries_per_second(&mut endpoints, layout, seconds);
+                vec![("deliveries per second", Sample::PerSecond(deliveries))]
+            }
+            Self::Line { message_bytes } => {
+                let deliveries = deliveries_per_second(&mut endpoints, layout, seconds);
+                let bits = deliveries * 8.0 * message_bytes as f64;
+                vec![("bits per second", Sample::PerSecond(bits))]
+            }
             Self::Paced { per_second } => measure_paced(&mut endpoints, per_second, seconds)?,
             Self::PingPong => {
                 let typical = percentile(&mut ping_pong(&mut endpoints, 200), 50);
@@ -53,7 +69,7 @@ impl Traffic {
     }
 }
 
-fn measure_flood(endpoints: &mut [Endpoint], layout: Layout, seconds: f64) -> Figures {
+fn deliveries_per_second(endpoints: &mut [Endpoint], layout: Layout, seconds: f64) -> f64 {
     let links = (layout.senders * (layout.servers - 1)) as f64;
     // Waits for the connections.
     flood(endpoints, layout, 1);
@@ -69,7 +85,7 @@ fn measure_flood(endpoints: &mut [Endpoint], layout: Layout, seconds: f64) -> Fi
     }
     let count = (count as f64 * seconds / elapsed).ceil();
     let elapsed = flood(endpoints, layout, count as u64).as_secs_f64();
-    vec![("deliveries per second", Sample::PerSecond(count * links / elapsed))]
+    count * links / elapsed
 }
 
 fn measure_paced(endpoints: &mut [Endpoint], per_second: u32, seconds: f64) -> Result<Figures> {
@@ -110,11 +126,12 @@ fn flood(endpoints: &mut [Endpoint], layout: Layout, count: u64) -> Duration {
             });
             if is_sender {
                 scope.spawn(move || {
-                    let mut send = outbox.lock();
+                    let mut sink = outbox.lock();
                     start.wait();
                     for number in 0..count {
-                        send(number).unwrap();
+                        sink.send(number).unwrap();
                     }
+                    sink.flush().unwrap();
                 });
             }
         }
@@ -143,10 +160,10 @@ fn paced(endpoints: &mut [Endpoint], interval: Duration, count: u32) -> Vec<Dura
     thread::scope(|scope| {
         scope.spawn(echo(peer, count.into()));
         scope.spawn(|| {
-            let mut send = outbox.lock();
+            let mut sink = outbox.lock();
             for number in 0..count {
                 thread::sleep(due(number).saturating_duration_since(Instant::now()));
-                send(number.into()).unwrap();
+                sink.send(number.into()).unwrap();
             }
         });
         receive_all();
@@ -157,13 +174,13 @@ fn paced(endpoints: &mut [Endpoint], interval: Duration, count: u32) -> Vec<Dura
 /// Returns the latencies of a thread that sends a request, and then waits for the response.
 fn ping_pong(endpoints: &mut [Endpoint], count: u64) -> Vec<Duration> {
     let [Endpoint { outbox, inbox, .. }, peer] = endpoints else { panic!("not a pair") };
-    let mut send = outbox.lock();
+    let mut sink = outbox.lock();
     thread::scope(|scope| {
         scope.spawn(echo(peer, count));
         let latency = |number| {
             let receive = inbox.expect(1, move |received| check(&received, number));
             let sent = Instant::now();
-            send(number).unwrap();
+            sink.send(number).unwrap();
             receive();
             sent.elapsed()
         };
@@ -177,7 +194,7 @@ fn echo(endpoint: &mut Endpoint, count: u64) -> impl FnOnce() + Send {
     let mut number = 0;
     endpoint.inbox.expect(count, move |received| {
         check(&received, number);
-        outbox.lock()(number).unwrap();
+        outbox.lock().send(number).unwrap();
         number += 1;
     })
 }

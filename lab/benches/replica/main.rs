@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Parser, ValueEnum};
+use lab::plot::Plot;
 use lab::table::{Sample, Table};
-use lab::{plot, worker};
+use lab::worker;
 use nix::sys::signal::Signal;
 
 use cluster::Cluster;
@@ -26,6 +27,17 @@ const BASELINE: &str = "openraft";
 const SMALL_BYTES: usize = 16;
 const LARGE_BYTES: usize = 64 << 10;
 const WARM_UP: Duration = Duration::from_millis(200);
+
+const PLOT: Plot = Plot {
+    rows: &[
+        ("writes per second, 64 threads", "Writes per second, 64 threads"),
+        ("reads per second, 64 threads", "Reads per second, 64 threads"),
+        ("a write, one client", "One write: less is better"),
+        ("a linearizable read, one client", "One linearizable read: less is better"),
+    ],
+    ours: &[("no keys", "raft-replica"), ("keys", "with keys")],
+    theirs: &[(BASELINE, "openraft")],
+};
 
 /// Compares raft-replica with openraft, if the feature `openraft` is enabled.
 #[derive(Parser)]
@@ -41,7 +53,7 @@ struct Args {
     seconds: Option<f64>,
     #[command(flatten)]
     options: Options,
-    /// Draw the ratios to openraft without keys into this SVG file
+    /// Draw the main rows of the part `small` into this SVG file
     #[arg(long, value_name = "FILE")]
     plot: Option<PathBuf>,
     /// Passed by `cargo bench`
@@ -138,8 +150,7 @@ fn main() -> Result<()> {
         println!("{table}");
     }
     if let Some(path) = &args.plot {
-        let title = "raft-replica without keys: times as fast as openraft";
-        plot::draw_ratios(path, title, &table.ratios())?;
+        PLOT.draw(&table, path)?;
     }
     Ok(())
 }

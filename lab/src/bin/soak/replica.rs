@@ -48,7 +48,8 @@ fn run_rounds(
     faults: &[Fault],
     random: &mut Rng,
 ) -> Result<()> {
-    let (pauses, mut gaps) = (PauseMeter::start()?, Table::default());
+    let pauses = PauseMeter::start()?;
+    let mut gaps = Table::default();
     while Instant::now() < end {
         let leader = cluster.settle()?;
         let plan = plan(cluster.all().collect(), leader, faults, random);
