@@ -13,6 +13,15 @@ const PAGES: [&str; 2] = [
     include_str!("../../../docs/messaging/monitoring.md"),
 ];
 
+/// Stands in for the node_exporter of a machine whose scheduled backups succeed.
+const RECENT_BACKUP: &str = "
+groups:
+  - name: backups
+    rules:
+      - record: raft_backup_timestamp_seconds
+        expr: vector(time())
+";
+
 #[test]
 fn healthy_servers_raise_no_alert_and_killing_all_of_them_does() {
     Deployment::run(|deployment| {
@@ -29,7 +38,7 @@ fn healthy_servers_raise_no_alert_and_killing_all_of_them_does() {
 }
 
 fn start_prometheus(site: &Site) -> Process {
-    let mut rule_files = Vec::new();
+    let mut rule_files = vec![site.write("backup.yaml", RECENT_BACKUP)];
     for block in PAGES.iter().flat_map(|page| page.split("```yaml\n").skip(1)) {
         let (code, _) = block.split_once("```").unwrap();
         if code.starts_with("groups:") {

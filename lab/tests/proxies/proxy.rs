@@ -13,6 +13,8 @@ use crate::deployment::Deployment;
 /// Where clients reach either proxy.
 pub const PROXY: &str = "https://10.0.0.4:443";
 
+const ADMIN_SOCKET: &str = "/run/haproxy/admin.sock";
+
 const PAGE: &str = include_str!("../../../docs/operating/proxies.md");
 
 /// Hides the directories that the proxies change, and installs the certificate.
@@ -53,6 +55,7 @@ pub fn start_haproxy(site: &Site, sections: &str) -> Process {
     let defaults = fs::read_to_string("/etc/haproxy/haproxy.cfg").unwrap();
     let file = site.write("haproxy.cfg", [&defaults, code_block("haproxy"), sections].join("\n"));
     let haproxy = await_listening(Process::spawn(command("haproxy").args(["-db", "-f"]).arg(file)));
+    wait_until(|| UnixStream::connect(ADMIN_SOCKET).is_ok());
     await_checks("bookings", ["UP L7OK"; 3]);
     haproxy
 }
@@ -67,7 +70,7 @@ pub fn await_checks(backend: &str, wanted: [&str; 3]) {
 fn checks(backend: &str) -> Vec<String> {
     /// Selects the rows of servers in `show stat`.
     const SERVERS: u8 = 4;
-    let mut socket = UnixStream::connect("/run/haproxy/admin.sock").unwrap();
+    let mut socket = UnixStream::connect(ADMIN_SOCKET).unwrap();
     socket.write_all(format!("show stat {backend} {SERVERS} -1\n").as_bytes()).unwrap();
     let table = io::read_to_string(socket).unwrap();
     let rows: Vec<Vec<_>> = table.trim().lines().map(|row| row.split(',').collect()).collect();
