@@ -68,13 +68,21 @@ impl Worker {
         self.receive().with_context(|| format!("no response to {request:?}"))
     }
 
-    pub fn send(&self, request: &impl Serialize) -> Result<()> {
-        write_line(self.socket.get_ref(), request).context("the worker has ended")
+    pub fn send(&mut self, request: &impl Serialize) -> Result<()> {
+        let outcome = write_line(self.socket.get_ref(), request);
+        outcome.with_context(|| self.describe_end())
     }
 
     pub fn receive<T: DeserializeOwned>(&mut self) -> Result<T> {
-        let line = (&mut self.socket).lines().next().context("the worker has ended")??;
+        let line = (&mut self.socket).lines().next();
+        let line = line.with_context(|| self.describe_end())??;
         Ok(serde_json::from_str(&line)?)
+    }
+
+    /// Says how the worker ended after it closed its socket. A fatal signal leaves no other trace.
+    fn describe_end(&mut self) -> String {
+        let status = self.process.kill();
+        format!("a worker ended with {status}")
     }
 
     pub fn process_id(&self) -> u32 {

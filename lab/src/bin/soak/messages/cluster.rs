@@ -42,6 +42,12 @@ struct Listing {
     removals: u32,
 }
 
+impl Listing {
+    fn url(self, peer: usize, machines: &[Machine]) -> String {
+        if self.is_by_name { format!("{}:4000", name(peer)) } else { machines[peer].url() }
+    }
+}
+
 impl Cluster {
     pub fn start() -> Result<Self> {
         let mut cluster = Self {
@@ -69,7 +75,7 @@ impl Cluster {
         for peer in &mut peers[..at] {
             peer.is_by_name = true;
         }
-        let urls = (0..SERVERS).map(|peer| self.url(peer, peers[peer]));
+        let urls = (0..SERVERS).map(|peer| peers[peer].url(peer, &self.machines));
         let servers = Servers::at(urls).with_keys_on_request();
         let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&Role::Messages))?;
         worker.send(&Setup { servers, index: at, generation })?;
@@ -117,12 +123,8 @@ impl Cluster {
         let Some(process) = self.processes.get_mut(&at) else { return Ok(()) };
         change(&mut process.peers[peer]);
         let listing = process.peers[peer];
-        let url = if listing.is_removed { None } else { Some(self.url(peer, listing)) };
-        self.processes[&at].worker.send(&Request::Reconfigure { peer, url })
-    }
-
-    fn url(&self, at: usize, listing: Listing) -> String {
-        if listing.is_by_name { format!("{}:4000", name(at)) } else { self.machines[at].url() }
+        let url = (!listing.is_removed).then(|| listing.url(peer, &self.machines));
+        process.worker.send(&Request::Reconfigure { peer, url })
     }
 
     /// Waits until all servers hear each other, and lets them exchange their final messages.
@@ -137,7 +139,7 @@ impl Cluster {
                 try_poll(&what, heard, |heard| *heard == Some(current))?;
             }
         }
-        for process in self.processes.values() {
+        for process in self.processes.values_mut() {
             process.worker.send(&Request::Finish)?;
         }
         let processes = mem::take(&mut self.processes);
