@@ -5,14 +5,18 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use anyhow::Result;
-use harness::{BOUND, free_address, poll, try_poll};
+use harness::{BOUND, free_address, try_poll};
 use lab::network::Namespace;
 use lab::servers::{ONE, THREE, TWO};
 use lab::waits::receive;
+use lab::worker::{self, Worker};
 use raft_cluster::Envelope;
 use socket2::SockRef;
 
 use crate::{Running, exchange, servers_at};
+
+const SOCKET_TYPES: [zmq::SocketType; 5] =
+    [zmq::REP, zmq::ROUTER, zmq::DEALER, zmq::PUB, zmq::PULL];
 
 /// `occupy` holds the port of server 2 until server 1 connects. Its result stays open.
 fn assert_delivered_after<T>(occupy: impl FnOnce(SocketAddr) -> Result<T>) -> Result<()> {
@@ -38,23 +42,37 @@ fn listen(address: SocketAddr) -> Result<TcpListener> {
     Ok(listener)
 }
 
+/// The socket has its own process, which is killed. If a `PUB` or `ROUTER` socket is closed while
+/// it reads the start of a TLS handshake, libzmq may abort.
 #[test]
 fn messages_wait_while_another_zmq_socket_holds_the_port() -> Result<()> {
-    for kind in [zmq::REP, zmq::ROUTER, zmq::DEALER, zmq::PUB, zmq::PULL] {
+    for kind in 0..SOCKET_TYPES.len() {
         assert_delivered_after(|address| {
-            let context = zmq::Context::new();
-            let socket = context.socket(kind)?;
-            let monitor = context.socket(zmq::PAIR)?;
-            socket.monitor("inproc://monitor", zmq::SocketEvent::ACCEPTED as i32)?;
-            monitor.connect("inproc://monitor")?;
-            socket.bind(&format!("tcp://{address}"))?;
+            let mut occupant = Worker::spawn(&(kind, address))?;
             for _ in 0..4 {
-                poll("a connection", || monitor.recv_multipart(zmq::DONTWAIT), Result::is_ok)?;
+                occupant.receive::<()>()?;
             }
-            Ok(())
+            occupant.kill()
         })?;
     }
     Ok(())
+}
+
+/// Binds a socket of libzmq, and reports each connection that it accepts.
+#[test]
+#[ignore = "the test above runs it as the other program"]
+fn worker() -> Result<()> {
+    let Some((kind, address)) = worker::role::<(usize, SocketAddr)>()? else { return Ok(()) };
+    let context = zmq::Context::new();
+    let socket = context.socket(SOCKET_TYPES[kind])?;
+    let monitor = context.socket(zmq::PAIR)?;
+    socket.monitor("inproc://monitor", zmq::SocketEvent::ACCEPTED as i32)?;
+    monitor.connect("inproc://monitor")?;
+    socket.bind(&format!("tcp://{address}"))?;
+    loop {
+        monitor.recv_multipart(0)?;
+        worker::respond(&())?;
+    }
 }
 
 #[test]
