@@ -90,7 +90,11 @@ enum Scenario {
 fn worker() -> Result<()> {
     let Some((servers, scenario)) = worker::role::<(Servers, _)>()? else { return Ok(()) };
     setrlimit(Resource::RLIMIT_NOFILE, MAX_FILES, MAX_FILES)?;
-    let (_mailbox, server) = servers.start(TWO)?;
+    // The server starts without its peer. An attempt to connect would hold a descriptor, and free
+    // it after all the others have been taken.
+    let mut alone = servers.clone();
+    alone.urls.remove(&ONE.as_u32());
+    let (_mailbox, server) = alone.start(TWO)?;
     match scenario {
         Scenario::Fork => shut_down_in_child(server),
         Scenario::CountFreeDescriptors => loop {
@@ -101,6 +105,7 @@ fn worker() -> Result<()> {
         Scenario::ExhaustDescriptors => {
             let files = exhaust_descriptors();
             assert!(servers.start(ONE).is_err(), "libzmq would abort the process");
+            server.reconfigure(&servers.config()?)?;
             worker::respond(&())?;
             worker::request::<()>()?;
             drop(files);
