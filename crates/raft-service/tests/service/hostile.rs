@@ -2,6 +2,7 @@
 //! served.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -10,12 +11,13 @@ use harness::http::{
 };
 use harness::{Server, Site, example, in_shell, wait_until};
 use raft_replica::{Pid, Replica};
-use raft_service::{Access, Api};
+use raft_service::{Access, Api, Entry, StateMachine};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tower_service::Service;
 
-use crate::tally::{Tally, add, start};
+use crate::tally::{add, start};
 
 pub const MEBIBYTE: usize = 1 << 20;
 
@@ -161,25 +163,52 @@ fn unread_answers_make_a_server_busy_for_large_ones_only() {
 
 /// Posts a body of the largest size, and returns the code of the error.
 async fn code_for_large_body(mut router: Router, path: &str) -> Value {
+    let mut json = b"null".to_vec();
+    json.resize(MEBIBYTE, b' ');
     let request = axum::http::Request::post(path).header("content-type", "application/json");
-    let request = request.body(Body::from(vec![b' '; MEBIBYTE])).unwrap();
+    let request = request.body(Body::from(json)).unwrap();
     let Ok(response) = router.call(request).await;
     let body = to_bytes(response.into_body(), MEBIBYTE).await.unwrap();
     serde_json::from_slice::<Value>(&body).unwrap()["code"].take()
 }
 
+/// A service whose queries block until [`RELEASED`] is set.
+#[derive(Clone, Serialize, Deserialize)]
+struct Blocked;
+
+static RELEASED: AtomicBool = AtomicBool::new(false);
+
+impl StateMachine for Blocked {
+    type Command = ();
+    type Response = ();
+
+    fn apply(&mut self, (): (), _: &Entry) {}
+}
+
+impl raft_service::Service for Blocked {
+    type Query = ();
+    type Answer = ();
+
+    fn query(&self, (): &()) {
+        wait_until(|| RELEASED.load(Ordering::Relaxed));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn waiting_queries_leave_room_for_commands() {
-    // The other servers never start, so the queries wait.
-    let site = Site::with_clients(3);
+    let site = Site::with_clients(1);
     let config = site.config();
-    let replica = Replica::builder(&config, Pid::new(1), site.data(1)).start(Tally::default());
-    let router = Api::new(Arc::new(replica.unwrap()), &config, Access::Anyone).unwrap().router();
+    let replica = Replica::start(&config, Pid::new(1), site.data(1), Blocked).unwrap();
+    wait_until(|| replica.read(|_| ()).is_ok());
+    let router = Api::new(Arc::new(replica), &config, Access::Anyone).unwrap().router();
 
     let mut queries = JoinSet::new();
     for _ in 0..33 {
         queries.spawn(code_for_large_body(router.clone(), "/v1/query"));
     }
-    assert_eq!(queries.join_next().await.unwrap().unwrap(), "busy");
-    assert_ne!(code_for_large_body(router, "/v1/command").await, "busy");
+    let last_query = queries.join_next().await.unwrap().unwrap();
+    let command = code_for_large_body(router.clone(), "/v1/command").await;
+    RELEASED.store(true, Ordering::Relaxed);
+    assert_eq!(last_query, "busy");
+    assert_ne!(command, "busy");
 }
