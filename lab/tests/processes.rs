@@ -90,11 +90,13 @@ enum Scenario {
 fn worker() -> Result<()> {
     let Some((servers, scenario)) = worker::role::<(Servers, _)>()? else { return Ok(()) };
     setrlimit(Resource::RLIMIT_NOFILE, MAX_FILES, MAX_FILES)?;
-    // The server starts without its peer. An attempt to connect would hold a descriptor, and free
-    // it after all the others have been taken.
-    let mut alone = servers.clone();
-    alone.urls.remove(&ONE.as_u32());
-    let (_mailbox, server) = alone.start(TWO)?;
+    let mut initial = servers.clone();
+    if matches!(scenario, Scenario::ExhaustDescriptors) {
+        // The peer is added later. An attempt to connect would hold a descriptor, and free it
+        // after all the others have been taken.
+        initial.urls.remove(&ONE.as_u32());
+    }
+    let (_mailbox, server) = initial.start(TWO)?;
     match scenario {
         Scenario::Fork => shut_down_in_child(server),
         Scenario::CountFreeDescriptors => loop {
