@@ -175,6 +175,12 @@ fn a_release_that_crashes_everywhere_is_rolled_back_after_a_warning() {
 
         let errors = site.run_to_failure("./cluster await 1 ready");
         assert!(errors.contains("keeps failing") && errors.contains("panicked"), "{errors}");
+
+        // At this level, systemd does not log its restarts.
+        site.run("on 1 'systemctl log-level warning && journalctl --rotate --vacuum-time 1us'");
+        let errors = site.run_to_failure("./cluster await 1 ready");
+        assert!(errors.contains("The end of the journal of server 1:\n    "), "{errors}");
+
         let question = site.run_to_failure("./cluster rollback");
         assert!(question.contains("RESULTS MAY CHANGE"), "{question}");
         site.follow("Roll back");
