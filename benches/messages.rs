@@ -13,7 +13,7 @@ const TWO: Pid = Pid::new(2);
 /// Starts servers, and waits until all of them are connected.
 fn start(total: u16) -> Vec<(Mailbox, Server)> {
     let config = Config::local(total);
-    let start = |pid: &Pid| Server::builder(&config, *pid).idle_timeout(None).start();
+    let start = |pid: &Pid| Server::start(&config, *pid);
     let servers: Vec<_> = config.pids().iter().map(|pid| start(pid).expect("it starts")).collect();
     for (_, server) in &servers {
         let mut absent = total - 1;

@@ -25,18 +25,16 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     println!("server 2 receives from server {}: {}", greeting.from, text(&greeting));
     two.outbox.send(Envelope::to(greeting.from, "hello yourself"))?;
 
-    // A server leaves when its outbox is dropped. An inbox ends after all servers leave, and so
-    // does this loop.
+    // An inbox ends once all servers have dropped their outboxes, and so does this loop.
     drop(one.outbox);
     drop(two.outbox);
     for answer in one.inbox {
         println!("server 1 receives from server {}: {}", answer.from, text(&answer));
     }
 
-    // The report tells what became of the messages.
-    for report in [server_one.join(), server_two.join()] {
-        println!("{} messages were not delivered", report.undelivered());
-    }
+    // This fails if a message was lost.
+    server_one.finish()?;
+    server_two.finish()?;
     Ok(())
 }
 

@@ -20,8 +20,8 @@ const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let config = Config::local(2);
-    let (mailbox_one, server_one) = start(&config, ONE)?;
-    let (mailbox_two, server_two) = start(&config, TWO)?;
+    let (mailbox_one, server_one) = Server::start(&config, ONE)?;
+    let (mailbox_two, server_two) = Server::start(&config, TWO)?;
     let ask_one = server_one.asker();
     let ask_two = server_two.asker();
     thread::scope(|scope| {
@@ -47,10 +47,6 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         server_one.shutdown();
     });
     Ok(())
-}
-
-fn start(config: &Config, pid: Pid) -> Result<(Mailbox, Server), Box<dyn Error>> {
-    Ok(Server::builder(config, pid).idle_timeout(None).start()?)
 }
 
 /// Answers questions until the server ends. Do long work on other threads, which can

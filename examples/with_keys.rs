@@ -22,7 +22,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
 
     let start = |config, pid, key: &SecretKey| {
         // With a linger time of zero, an ending server does not wait for acknowledgements.
-        let builder = Server::builder(config, pid).idle_timeout(None).linger(Duration::ZERO);
+        let builder = Server::builder(config, pid).linger(Duration::ZERO);
         builder.secret_key(key.clone()).start()
     };
     // A server does not start with the secret key of another server.
@@ -41,7 +41,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     if let Some(Event::Rejected { reason, .. }) = rejected {
         println!("rejected: {reason}");
     }
-    drop(intruder_server);
+    intruder_server.shutdown();
 
     // Server 1 accepts the real server 2. An attacker can neither read nor change its messages.
     let (two, server_two) = start(&config, TWO, &key_two)?;

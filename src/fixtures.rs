@@ -8,7 +8,8 @@ use fastrand::Rng;
 
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{
-    Acknowledgement, ClusterId, Epoch, Header, Kind, Payload, Position, Sequence, Stamp, StreamId,
+    Acknowledgement, ClusterId, Epoch, Header, Kind, Payload, Phase, Position, Sequence, Stamp,
+    StreamId,
 };
 use crate::link::wire::BatchBuilder;
 use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits, OnOutage};
@@ -64,6 +65,7 @@ pub(crate) fn header(sequence: u64) -> Header {
         max_message: 1_000,
         wants_ack: false,
         stamp: Stamp::ZERO,
+        phase: Phase::Running,
         settled: false,
         resumed: false,
         // The process that receives the frames.

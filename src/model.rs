@@ -1,7 +1,7 @@
 //! Checks every state that two servers can reach, within a small scope.
 //!
 //! One server sends, and its peer acknowledges. Each can restart once or be partitioned, and
-//! the sender can leave. A partition lasts until the other server counts as down or the connection
+//! the sender can end in any way. A partition lasts until the other server counts as down or the connection
 //! is replaced. The network holds the last few frames of each direction. It can lose, delay or
 //! repeat any of them. States contain no times, so each timer can fire at any moment.
 //!
@@ -30,12 +30,10 @@ use crate::model::cache::Cache;
 use crate::model::scope::{Faults, HEARTBEAT, PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
 use crate::model::server::{Server, Turn};
 use crate::model::state::{Action, Search, State};
+use crate::threads::ending::Ending;
 
 /// When a delayed acknowledgement is due.
 const ACK_DELAY: Duration = Duration::from_millis(10);
-
-/// How long an ending server waits for its peers to leave.
-const PARTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Search {
     /// Returns the steps that a server can take without a fault.
@@ -51,15 +49,12 @@ impl Search {
         if let Some(output) = &server.output {
             actions.push(Action::Run(Turn::Output, Duration::ZERO));
             actions.push(Action::Run(Turn::Output, HEARTBEAT));
-            if output.stage.lingers() {
+            if output.ending.is_some() {
                 actions.push(Action::Run(Turn::Output, self.scope.linger));
             }
         }
-        if let Some(input) = &server.input {
+        if server.input.is_some() {
             actions.push(Action::Run(Turn::Input, ACK_DELAY));
-            if input.parting {
-                actions.push(Action::Run(Turn::Input, PARTING_TIMEOUT));
-            }
             actions.extend(deliveries(side, state, Duration::ZERO));
         }
         actions
@@ -69,7 +64,11 @@ impl Search {
     fn faults(&self, side: Side, state: &State) -> Vec<Action> {
         match (self.scope.faults, side) {
             _ if state.faulted[side] || !state.servers[side].is_open() => Vec::new(),
-            (Faults::Leaving, Side::Sender) => vec![Action::Leave, Action::Stop],
+            (Faults::Leaving, Side::Sender) => {
+                [Ending::Leave, Ending::Finish, Ending::Drop, Ending::Shutdown]
+                    .map(Action::End)
+                    .into()
+            }
             (Faults::LateFrame, Side::Receiver) => deliveries(side, state, PEER_TIMEOUT),
             (Faults::Restarts | Faults::Leaving | Faults::LateFrame, _) => vec![Action::Restart],
             (Faults::Partitions, _) => {

@@ -8,8 +8,8 @@
 //! - Processes are killed, paused or replaced. They stop cleanly and restart, and remove their
 //!   peers for a while.
 //! - The input thread reports to the output thread in the middle of that thread's turn.
-//! - Applications stop reading, flood their outboxes, drop their inboxes and shut down. Some ask
-//!   each other questions.
+//! - Applications stop reading, flood their outboxes, drop their inboxes, and end their servers in
+//!   any way. Some ask each other questions. Others are the finite [`programs`] of the book.
 //!
 //! The [`audit`] tracks every envelope and every question, and checks each step. After the last
 //! fault, the servers must settle within a bounded time and a bounded number of frames.
@@ -28,6 +28,7 @@ mod outages;
 mod peer_state;
 mod plan;
 mod process;
+mod programs;
 mod runner;
 mod world;
 

@@ -22,7 +22,7 @@ pub struct Stats {
     /// Messages to a pid that is not a peer of this server.
     pub no_such_peer: u64,
     /// Envelopes that were lost because the application went on sending while the server
-    /// [shut down](crate::Server::shutdown). They are not returned. A broadcast counts as one.
+    /// [ended](crate::Server#ending). They are not returned. A broadcast counts as one.
     pub discarded: u64,
     /// Undelivered messages to peers that were [removed](crate::Server::reconfigure) since. All of
     /// them were returned.
@@ -97,15 +97,16 @@ pub struct PeerStats {
     pub window_bytes: u64,
     /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the
     /// stream block. This is the [window](crate::Builder::window). While the peer is up, it can be
-    /// less: what the peer acknowledges within some milliseconds, but at least the
-    /// [minimum](crate::Builder::min_window).
+    /// less: what the peer acknowledges within some milliseconds, but at least 1 MiB. Envelopes with
+    /// [`or_return`](crate::Envelope::or_return) may always use the whole window.
     ///
     /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size,
     /// and the stream to a peer that is away accepts the message that crosses the limit.
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
-    /// Messages that entered the peer's inbox.
+    /// Messages that entered the peer's inbox. While the peer reads slowly, this grows by whole
+    /// batches. The final statistics count each message.
     pub acknowledged: u64,
     /// The bytes of the accepted messages, plus up to 12 for each message in a batch.
     pub accepted_bytes: u64,
@@ -125,7 +126,7 @@ pub struct PeerStats {
     pub received: u64,
     /// Messages to this server that the peer dropped.
     pub missed: u64,
-    /// The total time that the peer blocked an outbox of this server.
+    /// The total time that the peer blocked an outbox of this server, or delayed its end.
     pub blocked: Duration,
     /// Failed attempts to connect to the peer.
     pub connection_failures: ConnectionFailures,

@@ -67,8 +67,9 @@
 //!     for envelope in &keeping.inbox {
 //!         apply(&mut disk, &envelope);
 //!     }
-//!     server_1.join();
-//!     server_2.join();
+//!     // Server 1 has noticed the crash, so its `finish` would fail.
+//!     server_1.shutdown();
+//!     server_2.finish()?;
 //!     Ok(disk.count)
 //! }
 //!

@@ -7,15 +7,16 @@
 //! work that is due and never blocks. Because the threads wait only between turns, the simulation
 //! can run the same turns in virtual time, without real threads.
 
+mod absence;
 mod back_off;
 pub(crate) mod busy_poll;
 pub(crate) mod change;
 pub(crate) mod clock;
 pub(crate) mod counters;
+pub(crate) mod ending;
 pub(crate) mod events;
 pub(crate) mod feedback;
 pub(crate) mod input;
-pub(crate) mod lifecycle;
 pub(crate) mod output;
 pub(crate) mod pause;
 pub(crate) mod peers;

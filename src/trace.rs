@@ -4,10 +4,12 @@
 //!
 //! | target | events |
 //! |---|---|
-//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, shuts down, ends |
-//! | `raft_cluster::peer` | a peer comes up, goes down, leaves, restarts, blocks an outbox |
+//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, ends, or is dropped with undelivered messages |
+//! | `raft_cluster::peer` | a peer comes up, goes down, leaves, restarts, makes messages wait |
 //! | `raft_cluster::connection` | connections are made or fail, messages are resent |
 //! | `raft_cluster::refusal` | a frame or a connection was rejected |
+
+use std::io::{self, Write};
 
 use crate::id::{Incarnation, Pid};
 
@@ -31,6 +33,18 @@ macro_rules! log {
 }
 
 pub(crate) use log;
+
+/// Logs a warning of the server that must not go unnoticed. If no subscriber takes it, the warning
+/// goes to standard error instead.
+pub(crate) fn warn_loudly(warning: &str) {
+    #[cfg(feature = "tracing")]
+    if tracing::enabled!(target: "raft_cluster::server", tracing::Level::WARN) {
+        tracing::warn!(target: "raft_cluster::server", "{warning}");
+        return;
+    }
+    // `eprintln!` would panic if standard error is closed, and there is no other place to report.
+    let _ = io::stderr().write_all(format!("raft-cluster: {warning}\n").as_bytes());
+}
 
 /// Returns a field that is displayed, or left out if it is `None`.
 #[cfg(feature = "tracing")]

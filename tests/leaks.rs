@@ -37,7 +37,7 @@ fn ended_servers_with_keys_leave_no_threads_and_no_files() {
 fn connect_and_shut_down(config: &Config, keys: &[SecretKey]) {
     let mut running = Vec::new();
     for (&pid, key) in config.pids().iter().zip(keys) {
-        let builder = Server::builder(config, pid).idle_timeout(None).secret_key(key.clone());
+        let builder = Server::builder(config, pid).secret_key(key.clone());
         running.push(builder.start().unwrap());
     }
     for (_, server) in &running {

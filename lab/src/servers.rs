@@ -68,7 +68,7 @@ impl Servers {
         options: impl FnOnce(Builder<'_>) -> Builder<'_>,
     ) -> Result<(Mailbox, Server)> {
         let config = self.config()?;
-        let mut builder = Server::builder(&config, pid).idle_timeout(None);
+        let mut builder = Server::builder(&config, pid);
         if self.has_keys {
             builder = builder.secret_key(secret_key(pid));
         }

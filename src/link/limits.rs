@@ -10,6 +10,9 @@ pub(crate) const FRAME_OVERHEAD: usize = 128;
 /// The value is part of the protocol, because sender and receiver must agree on it.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
+/// The value of [`Limits::min_window`], unless the window is smaller.
+pub(crate) const MIN_WINDOW: usize = 1 << 20;
+
 /// What an outbox does when the [window](crate::Builder::window) of a peer is full because that
 /// peer is away. See [`Builder::on_outage`](crate::Builder::on_outage).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

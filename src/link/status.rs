@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::id::IncarnationNumber;
-use crate::link::frame::Acknowledgement;
+use crate::link::frame::{Acknowledgement, Phase};
 
 /// A report about one peer, which the input thread sends to the output thread. The sending half of
 /// the link relies on it, because only the input thread sees the peer's frames.
@@ -26,6 +26,7 @@ pub(crate) struct PeerStatus {
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.
     pub(crate) max_message: u32,
+    pub(crate) phase: Phase,
     /// Whether the peer has left and expects no further acknowledgement.
     pub(crate) settled: bool,
 }
@@ -42,6 +43,7 @@ impl PeerStatus {
             ack_to_send: Acknowledgement::NONE,
             ack_timing: AckTiming::Immediate,
             max_message: u32::MAX,
+            phase: Phase::Running,
             settled: false,
         }
     }
@@ -68,10 +70,6 @@ impl Presence {
     /// sends the peer only heartbeats.
     pub(crate) fn listens(self) -> bool {
         matches!(self, Self::Up | Self::Left)
-    }
-
-    pub(crate) fn is_down(self) -> bool {
-        matches!(self, Self::Down | Self::Gone)
     }
 
     pub(crate) fn has_left(self) -> bool {

@@ -56,7 +56,7 @@ impl Role {
     }
 }
 
-/// The delivery options of an envelope: three bits, in the same places as in a batch. They are all
+/// The delivery options of an envelope: two bits, in the same places as in a batch. They are both
 /// clear in a received envelope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Delivery(u8);
@@ -66,19 +66,17 @@ impl Delivery {
     pub(crate) const BOUND: Self = Self(1 << 3);
     /// [`Envelope::or_return`](crate::Envelope::or_return)
     pub(crate) const OR_RETURN: Self = Self(1 << 4);
-    /// [`Envelope::with_receipt`](crate::Envelope::with_receipt)
-    pub(crate) const RECEIPT: Self = Self(1 << 5);
 
     pub(crate) const NONE: Self = Self(0);
-    const ALL: Self = Self::BOUND.or(Self::OR_RETURN).or(Self::RECEIPT);
+    const ALL: Self = Self::BOUND.or(Self::OR_RETURN);
 
-    /// Returns the options as bits 3 to 5 of a byte.
+    /// Returns the options as bits 3 and 4 of a byte.
     #[inline]
     pub(crate) const fn to_wire(self) -> u8 {
         self.0
     }
 
-    /// Reads bits 3 to 5 of a byte.
+    /// Reads bits 3 and 4 of a byte.
     #[inline]
     pub(crate) const fn from_wire(bits: u8) -> Self {
         Self(bits & Self::ALL.0)
@@ -100,10 +98,6 @@ impl Delivery {
 
     pub(crate) const fn never_waits(self) -> bool {
         self.has_any_of(Self::OR_RETURN)
-    }
-
-    pub(crate) const fn wants_receipt(self) -> bool {
-        self.has_any_of(Self::RECEIPT)
     }
 
     /// Returns whether only one process of the peer may receive the envelope.

@@ -2,7 +2,9 @@
 
 use crate::event::{Event, Rejection};
 use crate::model::scope::Side;
-use crate::model::threads::Effects;
+use crate::model::threads::{Effects, Report};
+use crate::report::Loss;
+use crate::threads::ending::Ending;
 
 /// The history of the envelopes. Each process of the sender numbers its envelopes from zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -50,10 +52,19 @@ impl Audit {
         let Some(unacknowledged) = effects.unacknowledged else { return };
         self.acknowledged = self.pushed - unacknowledged;
         self.require(self.acknowledged <= self.delivered, "acknowledged, but not delivered");
-        if let Some(undelivered) = effects.undelivered {
-            self.undelivered = undelivered;
-            self.require(undelivered == unacknowledged, "the final report is wrong");
+        if let Some(report) = &effects.report {
+            self.check_report(report, unacknowledged);
         }
+    }
+
+    fn check_report(&mut self, report: &Report, unacknowledged: u64) {
+        self.undelivered = report.undelivered;
+        self.require(report.undelivered == unacknowledged, "the final report is wrong");
+        let loss = Loss::Unacknowledged { peer: Side::Receiver.pid(), count: unacknowledged };
+        self.require(report.losses.contains(&loss) == (unacknowledged > 0), "the losses are wrong");
+        // In the scopes in which the sender ends, its peer is never lost.
+        let may_give_up = matches!(report.ending, Some(Ending::Drop | Ending::Shutdown));
+        self.require(unacknowledged == 0 || may_give_up, "gave up on a peer that is up");
     }
 
     /// Checks a turn of the sender whose acknowledgements all came from the current receiver. Call

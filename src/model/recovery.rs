@@ -10,6 +10,7 @@ use crate::model::interned::Interned;
 use crate::model::scope::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::model::server::Server;
 use crate::model::threads::{Effects, Threads};
+use crate::threads::ending::{Command, Ending};
 use crate::threads::output::Output;
 
 /// A linger time that never runs out while the network works.
@@ -70,7 +71,7 @@ impl Recovery {
     }
 
     /// Whether two running servers end soon after their applications drop their outboxes. Each
-    /// application must learn that its peer left, unless a linger time ran out first.
+    /// application must learn that its peer left.
     fn shuts_down(&mut self) -> bool {
         if self.running().count() < 2 {
             return true;
@@ -78,10 +79,13 @@ impl Recovery {
         for server in &mut self.servers {
             server.outbox = None;
         }
-        let gave_up = self.running().any(Output::has_given_up);
-        let timeout = if gave_up { PEER_TIMEOUT + HEARTBEAT } else { HEARTBEAT / 2 };
-        let ended = self.reaches(|it| it.running().count() == 0, timeout);
-        ended && self.audit.is_complete() && (gave_up || self.saw_goodbye == [true; 2])
+        // The inbox would stay open for the next process of a peer that has stopped.
+        if self.running().any(|output| output.ending() == Some(Ending::Shutdown)) {
+            let stop = &self.servers[Side::Receiver].stop;
+            stop.try_send(Command::End(Ending::Finish)).unwrap();
+        }
+        let ended = self.reaches(|it| it.running().count() == 0, HEARTBEAT / 2);
+        ended && self.audit.is_complete() && self.saw_goodbye == [true; 2]
     }
 
     /// Runs until all threads wait and `goal` holds. Returns `false` after the timeout.

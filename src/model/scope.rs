@@ -40,7 +40,7 @@ pub(super) enum Faults {
     /// Each server suffers at most one fault: it hears nothing for the peer timeout, or its
     /// connection is replaced.
     Partitions,
-    /// The sender leaves or is shut down. The receiver restarts at most once.
+    /// The sender ends in any way. The receiver restarts at most once.
     Leaving,
     /// The sender restarts at most once. At most one frame reaches the receiver later than the peer
     /// timeout.

@@ -9,9 +9,9 @@ use crate::message::Envelope;
 use crate::model::interned::Interned;
 use crate::model::scope::{NOW, Scope, Side};
 use crate::model::threads::{Effects, Threads};
+use crate::threads::ending::{Command, Ending};
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
-use crate::threads::lifecycle::Stage;
 use crate::threads::output;
 
 /// A server between two turns of its threads: their data, and the contents of the channels.
@@ -27,11 +27,9 @@ pub(super) struct Server {
     /// Holds one envelope at most.
     pub(super) inbox: Vec<i64>,
     pub(super) feedback: Vec<PeerStatus>,
-    control: Vec<Stage>,
-    /// Whether the application dropped its outbox.
-    pub(super) leaving: bool,
-    /// Whether the application shut the server down.
-    pub(super) stopping: bool,
+    control: Vec<Ending>,
+    /// How the application has ended the server.
+    pub(super) ending: Option<Ending>,
 }
 
 /// A turn of one of the threads.
@@ -55,14 +53,13 @@ impl Server {
             inbox: Vec::new(),
             feedback: Vec::new(),
             control: Vec::new(),
-            leaving: false,
-            stopping: false,
+            ending: None,
         }
     }
 
     /// Whether the application can still send.
     pub(super) fn is_open(&self) -> bool {
-        !self.leaving && !self.stopping
+        self.ending.is_none()
     }
 
     /// The process of the peer that payloads are sent to, if there is one.
@@ -99,11 +96,11 @@ impl Server {
         for id in &self.outbox {
             threads.outbox.as_ref().unwrap().try_send(envelope(self.side.other(), id)).unwrap();
         }
-        if self.leaving {
-            threads.outbox = None;
-        }
-        if self.stopping {
-            threads.stop = None;
+        let is_known = self.output.as_ref().is_none_or(|output| output.ending.is_some());
+        match self.ending {
+            Some(Ending::Leave) => threads.outbox = None,
+            Some(ending) if !is_known => threads.stop.try_send(Command::End(ending)).unwrap(),
+            _ => {}
         }
         threads
     }

@@ -10,6 +10,7 @@ use crate::model::interned::Interned;
 use crate::model::scope::{PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
 use crate::model::server::{Server, Turn};
 use crate::model::threads::Effects;
+use crate::threads::ending::Ending;
 
 /// Two servers, and the network between them. Each array is indexed by [`Side`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -29,10 +30,8 @@ pub(super) enum Action {
     Push,
     /// The application takes the envelope out of the inbox.
     Read,
-    /// The application drops its outbox.
-    Leave,
-    /// The application shuts the server down.
-    Stop,
+    /// The application ends the server.
+    End(Ending),
     /// A thread runs one turn, this long after the last one.
     Run(Turn, Duration),
     Restart,
@@ -64,8 +63,7 @@ impl State {
                 self.update(side, cache, |server| server.outbox.push(id));
             }
             Action::Read => self.update(side, cache, |server| server.inbox.clear()),
-            Action::Leave => self.update(side, cache, |server| server.leaving = true),
-            Action::Stop => self.update(side, cache, |server| server.stopping = true),
+            Action::End(ending) => self.update(side, cache, |server| server.ending = Some(ending)),
             Action::Run(turn, after) => self.run(side, turn, after, search),
             Action::Restart => {
                 self.faulted[side] = true;

@@ -11,9 +11,10 @@ use crate::link::frame::Frame;
 use crate::link::{FrameSizes, Limits, PeerStatus};
 use crate::message::Envelope;
 use crate::model::scope::{Scope, Side};
+use crate::report::Loss;
+use crate::threads::ending::{Command, Ending};
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
-use crate::threads::lifecycle::{Command, Stage};
 use crate::threads::output::{self, Output};
 use crate::threads::shared::Plan;
 use crate::transport::memory::{Arrivals, Departures, Sent};
@@ -24,7 +25,7 @@ pub(super) struct Threads {
     pub(super) output: Option<Output>,
     pub(super) input: Option<Input>,
     pub(super) outbox: Option<Sender<Envelope>>,
-    pub(super) stop: Option<Sender<Command>>,
+    pub(super) stop: Sender<Command>,
     pub(super) arrivals: Arrivals,
     pub(super) feedback: Receiver<Feedback>,
     inbox: Receiver<Envelope>,
@@ -47,8 +48,16 @@ pub(super) struct Effects {
     pub(super) unacknowledged: Option<u64>,
     /// The process of the peer that the output thread sends payloads to after its turn.
     pub(super) listener: Option<IncarnationNumber>,
-    /// How many envelopes the server reported as undelivered, if it ended.
-    pub(super) undelivered: Option<u64>,
+    /// What the server reported, if it ended.
+    pub(super) report: Option<Report>,
+}
+
+/// The final report of the output thread.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) ending: Option<Ending>,
+    pub(super) undelivered: u64,
+    pub(super) losses: Vec<Loss>,
 }
 
 impl Threads {
@@ -81,7 +90,7 @@ impl Threads {
             output: Some(parts.output),
             input: Some(parts.input),
             outbox: Some(parts.mailbox.outbox),
-            stop: Some(parts.stop),
+            stop: parts.stop,
             arrivals,
             feedback,
             inbox: parts.mailbox.inbox,
@@ -106,9 +115,9 @@ impl Threads {
 
     /// Whether the wait of the output thread timed out, or one of its channels is ready.
     pub(super) fn is_output_due(&self, now: Duration) -> bool {
-        let Some(stage) = self.output.as_ref().map(Output::stage) else { return false };
-        let outbox = self.outbox.as_ref().map_or(stage == Stage::Open, |it| !it.is_empty());
-        let stop = self.stop.is_none() && !matches!(stage, Stage::Stopping | Stage::Ending);
+        let Some(ending) = self.output.as_ref().map(Output::ending) else { return false };
+        let outbox = ending.is_none() && self.outbox.as_ref().is_none_or(|it| !it.is_empty());
+        let stop = !self.stop.is_empty();
         let feedback = !self.feedback.is_empty() || self.input.is_none();
         now >= self.output_wait.until || self.output_wait.outbox && outbox || stop || feedback
     }
@@ -134,8 +143,10 @@ impl Threads {
             output::Next::Wait(wait) => self.output_wait = wait,
             output::Next::End => {
                 let output = self.output.take().expect("the output thread runs");
-                let report = output.end(now).pop();
-                effects.undelivered = Some(report.map_or(0, |it| it.undelivered.len() as u64));
+                let ending = output.ending();
+                let output::Outcome { peers, losses } = output.end(now);
+                let undelivered = peers[0].undelivered.len() as u64;
+                effects.report = Some(Report { ending, undelivered, losses });
             }
         }
         for sent in self.departures.try_iter() {

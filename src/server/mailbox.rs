@@ -9,11 +9,12 @@ use crate::message::Envelope;
 ///
 /// Both ends can be moved, cloned and dropped independently, so many threads can fill one outbox,
 /// or share the work of one inbox. When every outbox sender is dropped, the server sends all queued
-/// messages and leaves the cluster. When the inbox is dropped, the messages in it are lost. The
+/// messages and tells its peers that it has [finished](crate::Server#ending). When the inbox is dropped, the messages in it are lost. The
 /// peers keep further ones for the next process of this server, up to their
 /// [window](crate::Builder::window).
 ///
-/// A server that only reads must keep its outbox, too. A closure that uses only `mailbox.inbox`
+/// A server that reads for as long as it runs must keep its outbox, too, or its inbox ends when
+/// its current peers have finished. A closure that uses only `mailbox.inbox`
 /// does not capture the outbox, which may then be dropped elsewhere. To avoid that, move the whole
 /// mailbox:
 ///
@@ -78,7 +79,8 @@ use crate::message::Envelope;
 /// }
 /// ```
 ///
-/// Choose one of these solutions:
+/// The same happens if two servers each send more than fits before they begin to read. Choose one
+/// of these solutions:
 ///
 /// - Ask and answer with an [`Asker`](crate::Asker). Its answers never block, and each question has
 ///   a deadline.
@@ -86,7 +88,7 @@ use crate::message::Envelope;
 ///   `try_send`.
 /// - Send everything in the shared outbox with [`or_return`](Envelope::or_return), and resend the
 ///   questions that are returned.
-/// - Send the answers from a thread that does not read the inbox.
+/// - Send from a thread that does not read the inbox.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Mailbox {
@@ -95,9 +97,8 @@ pub struct Mailbox {
     pub outbox: Sender<Envelope>,
     /// Receives envelopes from the peers.
     ///
-    /// After every outbox of this server is dropped, the inbox ends as soon as all peers have left.
-    /// It also ends then if no envelope arrives for the [idle
-    /// timeout](crate::Builder::idle_timeout).
+    /// After every outbox of this server is dropped and empty, the inbox ends as soon as each peer
+    /// has finished or is lost. [`finish`](crate::Server::finish) then tells you which it was.
     ///
     /// If you drop the inbox, the server notices that at the next envelope, and tells its peers.
     /// There is one exception. If the inbox was left unread until it held two

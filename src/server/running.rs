@@ -6,18 +6,19 @@ use std::process;
 use std::thread::{self, JoinHandle};
 
 use crate::id::Pid;
-use crate::report::{PeerReport, ShutdownCause};
 use crate::threads::busy_poll::BusyPoll;
 use crate::threads::clock::Clock;
-use crate::threads::input::Input;
-use crate::threads::output::Output;
+use crate::threads::input::{self, Input};
+use crate::threads::output::{self, Output};
 use crate::trace::{Scope, log};
 
 /// The threads of a running server.
 #[derive(Debug)]
 pub(super) struct Threads {
-    output: JoinHandle<Vec<PeerReport>>,
-    input: JoinHandle<io::Result<ShutdownCause>>,
+    output: JoinHandle<output::Outcome>,
+    input: JoinHandle<io::Result<input::Outcome>>,
+    /// The span in which they log.
+    pub(super) scope: Scope,
     /// The process that started them. A child process that it forks inherits a copy of the handle,
     /// but not the threads.
     process: u32,
@@ -25,10 +26,8 @@ pub(super) struct Threads {
 
 /// The results of both threads.
 pub(super) struct Joined {
-    /// The unacknowledged envelopes of each peer.
-    pub(super) peers: Vec<PeerReport>,
-    /// Why the inbox ended, or why the input thread failed.
-    pub(super) ending: io::Result<ShutdownCause>,
+    pub(super) output: output::Outcome,
+    pub(super) input: io::Result<input::Outcome>,
 }
 
 impl Threads {
@@ -46,7 +45,7 @@ impl Threads {
         let run_input = move || {
             let ending = input.run(clock);
             match &ending {
-                Ok(cause) => log!(info, "server", "the server has ended", cause = %cause),
+                Ok(outcome) => log!(info, "server", "the server has ended", cause = %outcome.cause),
                 Err(cause) => log!(error, "server", "the server has failed", cause = %cause),
             }
             ending
@@ -54,7 +53,7 @@ impl Threads {
         let input = name("input").spawn(move || of_input.within(run_input))?;
         let output =
             name("output").spawn(move || of_output.within(|| output.run(clock, busy_poll)))?;
-        Ok(Self { output, input, process: process::id() })
+        Ok(Self { output, input, scope: scope.clone(), process: process::id() })
     }
 
     pub(super) fn are_in_this_process(&self) -> bool {
@@ -67,12 +66,12 @@ impl Threads {
             // Wait for the second thread even if the first one panicked.
             let output = self.output.join();
             let input = self.input.join();
-            return Ok(Joined { peers: output?, ending: input? });
+            return Ok(Joined { output: output?, input: input? });
         }
         // The system does not know these threads here.
         mem::forget(self);
         let forked = "this process was forked after the start of the server, which runs only in the \
                       parent process: fork first, and then start the server";
-        Ok(Joined { peers: Vec::new(), ending: Err(io::Error::other(forked)) })
+        Ok(Joined { output: output::Outcome::default(), input: Err(io::Error::other(forked)) })
     }
 }

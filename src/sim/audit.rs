@@ -7,11 +7,12 @@
 //! | 1. Order | each process receives the envelopes of an outbox in order | [`Link::deliver`] |
 //! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for. With `OnOutage::Wait`, no ordinary envelope returns for lack of space | [`Link::deliver`], [`Audit::check_acknowledged`], [`Link::return_to_sender`] |
 //! | 3. Restarts | an envelope waits for the next process while the window has space. What a cleanly stopped process received neither returns nor goes to its successor | [`Link::return_to_sender`], [`Link::check_clean_stops`] |
-//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`] |
+//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed. The losses in the reports name each such envelope, and each crash | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`], `process/ending.rs` |
 //! | 5. Bounded memory | no stream exceeds its window by more than one payload. By default, a silent or stopped peer blocks no outbox | `process/checks.rs` |
 //! | 6. Late start | as for restarts: an envelope waits while the window has space | [`Link::return_to_sender`] |
-//! | 7. Bounded shutdown | `shutdown` and `join` end in time, and not too early | `process/checks.rs`, `world/phases.rs` |
+//! | 7. Bounded shutdown | `shutdown` ends in time, finite programs end, and no server gives up too early | `process/ending.rs`, `programs.rs` |
 
+pub(super) mod endings;
 mod questions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::OnOutage;
+use crate::sim::audit::endings::Endings;
 use crate::sim::audit::questions::QuestionAudit;
 use crate::sim::id::{ProcessId, process_id};
 use crate::sim::message::{Mode, Record};
@@ -29,6 +31,7 @@ use crate::stats::{Dropped, PeerStats};
 pub(super) struct Audit {
     links: BTreeMap<(ProcessId, Pid), Link>,
     pub(super) questions: QuestionAudit,
+    pub(super) endings: Endings,
 }
 
 /// The envelopes from one process to one peer, whichever process of the peer receives them.
@@ -45,6 +48,7 @@ pub(super) struct Link {
     reported_missed: u64,
     /// The number of entries at the last removal, in either direction.
     removed_at: usize,
+    has_had_removal: bool,
     /// Whether the sender may believe that the peer has removed it.
     is_removed_by_peer: bool,
     /// The processes of the peer that closed their inboxes, and whose last acknowledgement reached
@@ -127,6 +131,25 @@ impl Audit {
                 "exactly once: {by} acknowledged {:?} unread",
                 entry.record
             );
+        }
+    }
+
+    /// Returns whether a process of `to` has acknowledged ordinary messages of `from`, and was then
+    /// killed with an open inbox before the goodbye had reached it.
+    pub(super) fn has_lost_inbox(&self, from: ProcessId, to: Pid) -> bool {
+        let Some(link) = self.links.get(&(from, to)) else { return false };
+        let is_lost = |entry: &Entry| {
+            let Outcome::Acknowledged { by } = entry.outcome else { return false };
+            let Some(crash) = self.endings.crashes.get(&by) else { return false };
+            entry.mode == Mode::Plain && crash.was_open && !crash.goodbyes.contains(&from)
+        };
+        !link.has_had_removal && link.entries.iter().any(is_lost)
+    }
+
+    /// Checks that each envelope has entered an inbox.
+    pub(super) fn check_all_delivered(&self) {
+        for Entry { record, delivered_to, .. } in self.links.values().flat_map(|it| &it.entries) {
+            assert!(!delivered_to.is_empty(), "no silent loss: {record:?} has not arrived");
         }
     }
 
@@ -267,6 +290,7 @@ impl Link {
     /// of earlier gaps.
     pub(super) fn note_removal_by_peer(&mut self) {
         self.is_removed_by_peer = true;
+        self.has_had_removal = true;
         self.removed_at = self.entries.len();
     }
 
@@ -278,6 +302,7 @@ impl Link {
     /// Records that the sender removed the peer. Unacknowledged envelopes return, and the peer may
     /// never learn of earlier gaps.
     pub(super) fn remove_peer(&mut self) {
+        self.has_had_removal = true;
         for index in std::mem::take(&mut self.pending) {
             self.entries[index].outcome = Outcome::Returned;
             self.entries[index].met_removal = true;
@@ -341,6 +366,16 @@ impl Link {
             undelivered.sort_unstable();
         }
         assert_eq!(undelivered, pending, "no silent loss: the final report is wrong");
+    }
+
+    /// Returns how many ordinary messages are pending.
+    pub(super) fn ordinary_pending(&self) -> u64 {
+        self.pending.iter().filter(|at| self.entries[**at].mode == Mode::Plain).count() as u64
+    }
+
+    /// Returns how many envelopes are pending, or zero if either server has ever removed the other.
+    pub(super) fn pending_without_removal(&self) -> usize {
+        if self.has_had_removal { 0 } else { self.pending.len() }
     }
 
     /// Checks a quiet link. No envelope is pending, and the receiving process knows exactly how

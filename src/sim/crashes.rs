@@ -10,6 +10,7 @@ use super::plan::{HEARTBEAT, LINGER, NEVER, Plan, RECONNECT_GRACE, up_to};
 use super::runner::{run_seeds, seeds};
 use super::world::World;
 use crate::id::Pid;
+use crate::threads::ending::Ending;
 use crate::transport::memory::network::Route;
 
 const ONE: Pid = Pid::new(1);
@@ -115,7 +116,7 @@ fn firewall_that_outlasts_the_grace_period_causes_one_down_and_one_up() {
 
 /// Whether its goodbye arrived or not, the refused connections show that it is gone.
 #[test]
-fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
+fn process_that_dies_while_it_leaves_delays_others_for_the_linger_time_at_most() {
     with_two_servers(|world| {
         world.run_for(HEARTBEAT * 2);
         world.heal();
@@ -124,7 +125,7 @@ fn process_that_dies_while_it_leaves_does_not_delay_the_shutdown_of_others() {
         world.run_for(soon);
         world.kill(TWO, world.now);
         world.leave_one(ONE);
-        world.end_within(RECONNECT_GRACE + ATTEMPT);
+        world.end_within(RECONNECT_GRACE + ATTEMPT + LINGER);
     });
 }
 
@@ -134,7 +135,7 @@ fn pause_without_a_connection_does_not_use_up_the_linger_time() {
     with_two_servers(|world| {
         world.isolate(ONE, NEVER);
         world.run_for(HEARTBEAT);
-        world.processes[0].shut_down(false, world.now);
+        world.processes[0].end_server(Ending::Shutdown, world.now);
         world.run_for(HEARTBEAT / 10);
         world.processes[0].pause(world.now + LINGER, world.now);
         world.run_for(LINGER + LINGER / 2);

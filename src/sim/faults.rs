@@ -25,8 +25,10 @@ pub(super) enum Fault {
     DropInbox,
     /// The server leaves in order, and starts again later.
     Leave,
-    /// The application calls `join`, whether or not it has dropped its outboxes.
-    Join,
+    /// The application calls `finish`, whether or not it has dropped its outboxes.
+    Finish,
+    /// The application drops its server.
+    DropServer,
     /// The server shuts down without waiting for what its peers still send. The application may
     /// continue to send.
     ShutDown,
@@ -38,7 +40,7 @@ pub(super) enum Fault {
     Reroute,
 }
 
-pub(super) const FAULTS: [Fault; 17] = [
+pub(super) const FAULTS: [Fault; 18] = [
     Fault::PartitionOneWay,
     Fault::Partition,
     Fault::Isolate,
@@ -51,7 +53,8 @@ pub(super) const FAULTS: [Fault; 17] = [
     Fault::StopReading,
     Fault::DropInbox,
     Fault::Leave,
-    Fault::Join,
+    Fault::Finish,
+    Fault::DropServer,
     Fault::ShutDown,
     Fault::Flood,
     Fault::RemovePeer,

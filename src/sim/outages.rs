@@ -12,6 +12,7 @@ use super::runner::{run_seeds, seeds};
 use super::world::World;
 use crate::id::Pid;
 use crate::link::OnOutage;
+use crate::threads::ending::Ending;
 use crate::transport::memory::network::Route;
 
 const ONE: Pid = Pid::new(1);
@@ -49,7 +50,7 @@ fn begin_outage(world: &mut World, until: Duration) {
         2 => world.process(THREE).pause(until, now),
         3 => world.kill(THREE, until),
         _ => {
-            world.process(THREE).shut_down(false, now);
+            world.process(THREE).end_server(Ending::Shutdown, now);
             world.run_for(HEARTBEAT / 2);
             world.start_again_at(THREE, until);
         }
@@ -103,11 +104,13 @@ fn a_stop_beside_a_blocking_peer_changes_nothing_for_a_healthy_one() {
 
         let now = world.now;
         let stopped = world.process(ONE).id;
-        world.process(ONE).shut_down(false, now);
-        world.run_for(LINGER / 2);
+        world.process(ONE).end_server(Ending::Shutdown, now);
+        let two = world.process(TWO).id;
+        world.expect_within(LINGER / 2, |world| {
+            world.processes.iter().any(|it| it.id == two && it.peer_states.has_left(ONE))
+        });
         assert_eq!(world.audit.pending(stopped, TWO), 0);
-        assert!(world.process(TWO).peer_states.has_left(ONE));
         // Each process checks for itself that it ends in time, and what its report contains.
-        world.run_for(LINGER);
+        world.run_for(LINGER * 3 / 2);
     });
 }

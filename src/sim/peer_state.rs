@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use crate::event::Event;
 use crate::id::{IncarnationNumber, Pid};
+use crate::link::frame::Header;
 use crate::link::{Incoming, Presence};
+use crate::report::ShutdownCause;
 use crate::sim::id::{ProcessId, process_id};
 use crate::sim::message::Record;
-use crate::sim::plan::{HEARTBEAT, PEER_TIMEOUT, RECONNECT_GRACE};
+use crate::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT, RECONNECT_GRACE};
 
 /// The state of each peer, and how long the process has been awake.
 pub(super) struct PeerStates {
@@ -47,6 +49,14 @@ struct Peer {
     silence: Duration,
     /// How many times a process of the peer was gone.
     departures: u64,
+    /// Whether the application knows that the peer was not heard in time.
+    is_absent: bool,
+    /// Whether the last goodbye said that the peer has finished.
+    has_finished: bool,
+    /// Whether the last frame said that the process has ended, or has removed this server.
+    has_ended: bool,
+    /// Since when the peer has been absent, down or stopped.
+    away_since: Option<Duration>,
 }
 
 /// The state of a peer.
@@ -108,8 +118,38 @@ impl PeerStates {
     }
 
     /// Records that a frame of the peer's current process was read.
-    pub(super) fn note_frame(&mut self, pid: Pid) {
-        self.peer(pid).silence = Duration::ZERO;
+    pub(super) fn note_frame(&mut self, header: &Header) {
+        let peer = self.peer(header.from);
+        peer.silence = Duration::ZERO;
+        peer.has_ended = header.acknowledgement.intake.is_disconnected();
+    }
+
+    /// Records which peers are away. Call this after the events of each turn.
+    pub(super) fn note_absences(&mut self, now: Duration) {
+        for peer in self.peers.values_mut() {
+            let is_away = match peer.state {
+                State::Unknown => peer.is_absent,
+                State::Restarted | State::Up | State::OneWay => peer.has_ended,
+                State::Down => true,
+                State::Left => !peer.has_finished,
+            };
+            peer.away_since = is_away.then(|| peer.away_since.unwrap_or(now));
+        }
+    }
+
+    /// Whether the application knows that the peer has finished.
+    pub(super) fn has_finished(&self, pid: Pid) -> bool {
+        self.has_left(pid) && self.peers[&pid].has_finished
+    }
+
+    /// Whether the peer has been absent, down or stopped for the linger time.
+    pub(super) fn is_lost(&self, pid: Pid, now: Duration) -> bool {
+        self.peers[&pid].away_since.is_some_and(|since| now >= since + LINGER)
+    }
+
+    /// All processes of the peer whose frames were ever accepted.
+    pub(super) fn accepted(&self, pid: Pid) -> impl Iterator<Item = ProcessId> + '_ {
+        self.peers[&pid].accepted.iter().copied()
     }
 
     /// Records that a peer was removed or added again. Only its processes are remembered.
@@ -196,11 +236,15 @@ impl PeerStates {
             Event::Up { peer, incarnation } => (peer, incarnation, State::Up),
             Event::Down { peer, incarnation } => (peer, incarnation, State::Down),
             Event::Restarted { peer, incarnation } => (peer, incarnation, State::Restarted),
-            Event::Left { peer, incarnation } => (peer, incarnation, State::Left),
+            Event::Left { peer, incarnation, finished } => {
+                self.peer(peer).has_finished = finished;
+                (peer, incarnation, State::Left)
+            }
             Event::OneWay { peer, incarnation } => (peer, incarnation, State::OneWay),
             Event::Absent { peer: pid } => {
                 let peer = self.peer(pid);
                 assert!(peer.state == State::Unknown && peer.silence > PEER_TIMEOUT / 2);
+                peer.is_absent = true;
                 return;
             }
             Event::Stalled { peer: pid } => {
@@ -263,11 +307,23 @@ impl PeerStates {
         self.idle = Duration::ZERO;
     }
 
-    /// Checks why the inbox of a leaving server ended: either all peers are gone, or it was idle.
-    pub(super) fn check_end_of_inbox(&self, id: ProcessId) {
+    /// Checks why the inbox ended by itself: it was idle, or all peers have finished or are lost.
+    pub(super) fn check_end_of_inbox(
+        &self,
+        id: ProcessId,
+        cause: ShutdownCause,
+        members: impl Iterator<Item = Pid>,
+        now: Duration,
+    ) {
         const SLACK: Duration = Duration::from_millis(100);
-        let idle = self.idle_timeout.is_some_and(|timeout| self.idle + SLACK > timeout);
-        let alone = !self.peers.values().any(|peer| peer.up);
-        assert!(idle || alone, "{id}: the inbox ends, idle for {:?}", self.idle);
+        if cause == ShutdownCause::Idle {
+            let is_idle = self.idle_timeout.is_some_and(|timeout| self.idle + SLACK > timeout);
+            assert!(is_idle, "{id}: the inbox ends, idle for {:?}", self.idle);
+            return;
+        }
+        for pid in members {
+            let is_done = self.has_finished(pid) || self.is_lost(pid, now);
+            assert!(is_done, "{id}: the inbox ends, although {pid} may still send");
+        }
     }
 }

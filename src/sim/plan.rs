@@ -12,7 +12,7 @@ pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
 pub(super) const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
 pub(super) const RECONNECT_GRACE: Duration = Limits::TEST.reconnect_grace;
 
-/// How long a server that leaves waits for its peers.
+/// How long a peer is away before it is lost, and how long a shutdown waits.
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 /// "Never", in virtual time.
@@ -169,7 +169,8 @@ impl Plan {
             faults: vec![
                 Fault::ShutDown,
                 Fault::Leave,
-                Fault::Join,
+                Fault::Finish,
+                Fault::DropServer,
                 Fault::DropInbox,
                 Fault::StopReading,
                 Fault::Flood,
@@ -268,7 +269,7 @@ fn draw_window(rng: &mut Rng) -> usize {
     pick(rng, &[600, 2_000, 8_000])
 }
 
-fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+pub(super) fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.usize(..choices.len())]
 }
 

@@ -5,8 +5,10 @@ mod answers;
 mod application;
 mod asking;
 mod checks;
+mod ending;
 mod feedback;
 mod membership;
+mod program;
 mod questions;
 mod state;
 mod traffic;
@@ -17,6 +19,7 @@ use std::time::Duration;
 
 use self::application::Application;
 use self::feedback::FeedbackTap;
+pub(super) use self::program::{Program, Recipe};
 pub(super) use self::state::{Change, Process};
 use self::state::{Connection, Thread};
 use crate::id::{IncarnationNumber, Pid};
@@ -28,7 +31,7 @@ use crate::sim::id::ProcessId;
 use crate::sim::network::SimNetwork;
 use crate::sim::peer_state::PeerStates;
 use crate::sim::plan::{HEARTBEAT, LINGER, NEVER, Plan, up_to};
-use crate::threads::lifecycle::Stage;
+use crate::threads::ending::Ending;
 use crate::threads::shared::Plan as ServerPlan;
 use crate::threads::{input, output};
 use crate::transport::memory::MemoryInlet;
@@ -94,9 +97,8 @@ impl Process {
             paused_until: Duration::ZERO,
             started: now,
             end_by: None,
-            lingered: None,
+            unavailable_since: BTreeMap::new(),
             ran_at: now,
-            is_settled: false,
             shared: parts.shared,
             changes: parts.changes,
             pending_change: None,
@@ -118,7 +120,10 @@ impl Process {
     /// Lets the application read its inbox, write a few envelopes, and then ignore its channels for
     /// a while.
     pub(super) fn use_channels(&mut self, world: &mut Context<'_>) {
-        let taken = self.app.taken;
+        if self.app.program.is_some() {
+            self.run_program(world);
+            return;
+        }
         let floods = world.now < self.app.floods_until;
         let max_wait = if floods { Duration::from_micros(500) } else { world.plan.think_time };
         self.app.busy_until = world.now + up_to(world.rng, max_wait) + Duration::from_micros(100);
@@ -134,9 +139,6 @@ impl Process {
                 _ => 0,
             }
         };
-        if self.app.taken > taken {
-            self.app.taken_at = world.now;
-        }
         for _ in 0..writes {
             self.write(world);
         }
@@ -196,10 +198,10 @@ impl Process {
         for header in self.unread.drain(..before - self.arrivals.len()) {
             // A late frame from before a restart or a removal does not show that the peer is alive.
             if input.links().any(|link| link.is_current(&header)) {
-                self.peer_states.note_frame(header.from);
+                self.peer_states.note_frame(&header);
             }
         }
-        let ending = (was_open && !input.is_inbox_open()).then(|| input.ending());
+        let has_closed = was_open && !input.is_inbox_open();
         match next {
             input::Next::Again => self.input.due = now + up_to(world.rng, WAKES_WITHIN),
             input::Next::Wait(wait) => {
@@ -215,8 +217,9 @@ impl Process {
         self.read_events(world);
         self.check_answers(world);
         self.peer_states.check_silence(self.id);
-        let stage = self.output.logic.as_ref().map(output::Output::stage);
-        if matches!(stage, Some(Stage::Stopping | Stage::Ending)) {
+        self.peer_states.note_absences(now);
+        let ending = self.output.logic.as_ref().and_then(output::Output::ending);
+        if ending.is_some_and(Ending::closes_inbox) {
             assert_eq!(
                 self.app.entered(),
                 entered,
@@ -224,8 +227,8 @@ impl Process {
                 self.id
             );
         }
-        if let Some(ending) = ending {
-            self.check_end_of_inbox(ending, now);
+        if has_closed {
+            self.check_end_of_inbox(world);
         }
         if self.app.entered() > entered || self.app.has_outbox() {
             self.peer_states.note_activity();
@@ -235,10 +238,8 @@ impl Process {
     fn run_output(&mut self, world: &mut Context<'_>) {
         let now = world.now;
         self.output.wait = None;
-        let elapsed = now - self.ran_at;
         self.ran_at = now;
-        let awake = if elapsed > HEARTBEAT * 2 { HEARTBEAT } else { elapsed };
-        self.lingered = self.lingered.map(|lingered| lingered + awake);
+        self.note_goodbye(world.audit);
         let Some(output) = &mut self.output.logic else { return };
         self.feedback.forward_some(self.id, world);
         self.had_late_feedback = false;
@@ -249,6 +250,7 @@ impl Process {
             self.had_late_feedback = has_late_feedback && self.feedback.is_taken();
         }
         self.note_receivers();
+        self.note_unavailable(now);
         match next {
             output::Next::Again => self.output.due = now + up_to(world.rng, WAKES_WITHIN),
             output::Next::Wait(wait) => {
@@ -264,7 +266,7 @@ impl Process {
         let Some(output) = &mut self.output.logic else { return };
         let acknowledged = output.take_acknowledged();
         self.check_output(acknowledged, world);
-        self.check_lingering(world);
+        self.check_shutdown_has_reason_to_wait();
     }
 
     fn note_receivers(&mut self) {

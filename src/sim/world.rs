@@ -2,7 +2,7 @@
 
 mod phases;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
 use std::time::Duration;
 
@@ -15,8 +15,9 @@ use crate::sim::faults::Fault;
 use crate::sim::id::ProcessId;
 use crate::sim::network::SimNetwork;
 use crate::sim::plan::{NEVER, Plan, up_to};
-use crate::sim::process::{Change, Process};
+use crate::sim::process::{Change, Process, Program};
 use crate::sim::runner::trace;
+use crate::threads::ending::Ending;
 use crate::transport::memory::network::Route;
 
 /// The longest time to deliver one frame after the last fault. A window may hold only one frame, so
@@ -34,6 +35,8 @@ pub(super) struct World {
     pub(super) audit: Audit,
     /// All running processes. Of several with the same pid, the last one owns the address.
     pub(super) processes: Vec<Process>,
+    /// The finite program that the next process of each server runs, if any.
+    pub(super) programs: BTreeMap<Pid, Program>,
     /// When to start each server that is not running.
     starts: Vec<(Pid, Duration)>,
     /// The servers that started at least once.
@@ -70,6 +73,7 @@ impl World {
             plan,
             audit: Audit::default(),
             processes: Vec::new(),
+            programs: BTreeMap::new(),
             started: BTreeSet::new(),
             smallest_id: 1_000,
             largest_id: 1_000,
@@ -105,7 +109,7 @@ impl World {
 
     /// Runs until `done` returns `true`, which must happen within this time.
     #[track_caller]
-    fn expect_within(&mut self, time: Duration, done: impl Fn(&Self) -> bool) {
+    pub(super) fn expect_within(&mut self, time: Duration, done: impl Fn(&Self) -> bool) {
         let is_done = self.run_until(self.now + time, done);
         assert!(is_done, "timed out {}", self.describe());
     }
@@ -149,7 +153,8 @@ impl World {
                 let process = self.newest(peer).map(|at| &self.processes[at]);
                 let receives = process.is_some_and(|it| it.is_inbox_open() && it.lists(pid));
                 let is_paused = process.is_some_and(|it| it.paused_until > self.now);
-                if !will_start && !is_paused && !receives {
+                let will_continue = process.is_some_and(Process::is_interrupted);
+                if !will_start && !will_continue && !is_paused && !receives {
                     self.processes[at].change(peer, Change::Remove(self.now), self.now);
                 }
             }
@@ -208,10 +213,16 @@ impl World {
             Fault::StopReading => process.app.busy_until = until,
             Fault::DropInbox => process.drop_inbox(&mut self.audit, self.now),
             Fault::Leave => process.leave(&mut self.audit),
-            Fault::Join => process.join(self.now),
+            Fault::Finish => process.end_server(Ending::Finish, self.now),
+            Fault::DropServer => process.end_server(Ending::Drop, self.now),
             Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
             Fault::Reroute => process.change(peer, Change::Reroute, self.now),
-            Fault::ShutDown => process.shut_down(self.rng.bool(), self.now),
+            Fault::ShutDown => {
+                process.end_server(Ending::Shutdown, self.now);
+                if self.rng.bool() {
+                    process.flood_until_closed(self.now);
+                }
+            }
             _ => process.app.floods_until = self.now + up_to(&mut self.rng, FLOOD),
         }
     }
@@ -224,9 +235,17 @@ impl World {
     fn remove_ended(&mut self) {
         for pid in self.plan.pids() {
             let newest = self.newest(pid).map(|at| &self.processes[at]);
-            if newest.is_some_and(Process::has_ended) {
-                let late = up_to(&mut self.rng, self.plan.longest_fault);
-                self.kill(pid, self.now + late);
+            let Some(ended) = newest.filter(|process| process.has_ended()) else { continue };
+            let program = ended.app.program;
+            let is_interrupted = ended.is_interrupted();
+            let start = self.now + up_to(&mut self.rng, self.plan.longest_fault);
+            self.kill(pid, start);
+            // A program is started again only if it has work left, but then even after the faults.
+            let Some(program) = program else { continue };
+            self.starts.retain(|(starting, _)| *starting != pid);
+            if is_interrupted {
+                self.programs.insert(pid, program);
+                self.starts.push((pid, start));
             }
         }
         self.remove(Process::has_ended);
@@ -279,6 +298,7 @@ impl World {
         let network = &mut self.network;
         let mut process = Process::start(pid, id, limits, &self.plan, network, self.now);
         process.has_predecessor = !self.started.insert(pid);
+        process.app.program = self.programs.get(&pid).copied();
         if self.healed {
             process.app.heal(self.now);
         }

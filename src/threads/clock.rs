@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 /// `Duration::MAX`, it can be added to a time without overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
+/// A time that the clock never reaches.
+pub(crate) const NEVER: Duration = Duration::MAX;
+
 /// Measures the time since the server started.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock(Instant);

@@ -6,9 +6,7 @@ use std::ops::{Deref, Index, IndexMut};
 use std::time::Duration;
 
 use crate::id::Pid;
-
-/// The due time of a peer that has no timer running. The clock never reaches this value.
-const NEVER: Duration = Duration::MAX;
+use crate::threads::clock::NEVER;
 
 /// One peer, as one of the two threads sees it.
 pub(crate) trait Peer {

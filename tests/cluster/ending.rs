@@ -1,11 +1,142 @@
-//! How a server ends: after its last outbox is dropped, by a shutdown, or with a panic.
+//! How a server ends: by `finish`, after its last outbox is dropped, by a drop or a shutdown, or
+//! with a panic. The simulation checks how long each of them waits.
 
 use std::thread;
 use std::time::Duration;
 
-use raft_cluster::{Bytes, Envelope, Event, ReconfigureError, ShutdownCause, StartError};
+use harness::{poll, wait_until};
+use raft_cluster::{
+    Bytes, Envelope, Event, Loss, Mailbox, Pid, ReconfigureError, Server, ShutdownCause, StartError,
+};
 
-use crate::support::{Cluster, ONE, TWO, await_event, join, receive, shut_down, start, until_end};
+use crate::support::{
+    Cluster, DAY, ONE, THREE, TWO, await_event, await_stats, fail_to_finish, finish, receive,
+    shut_down, start, until_end,
+};
+
+const SHORT: Duration = Duration::from_millis(10);
+
+fn send_numbered(mailbox: &Mailbox, to: Pid, count: i64) {
+    for id in 0..count {
+        mailbox.outbox.send(Envelope::to(to, "job").with_id(id)).unwrap();
+    }
+}
+
+/// Waits for the goodbye of a peer. Returns whether it says that the peer has finished.
+fn has_finished(server: &Server) -> bool {
+    let left = await_event(server, |event| matches!(event, Event::Left { .. }));
+    matches!(left, Event::Left { finished: true, .. })
+}
+
+/// The sender is stalled only after its linger time is over.
+#[test]
+fn finish_waits_for_a_slow_reader_and_names_it() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, server_two)] =
+        cluster.start_all_with(|builder| builder.inbox_capacity(4).linger(SHORT));
+    let _forgotten = server_one.asker();
+    send_numbered(&one, TWO, 1_000);
+    let events = server_one.events().clone();
+    let sender = thread::spawn(move || finish(server_one));
+    until_end(&events).find(|event| matches!(event, Event::Stalled { peer: TWO, .. })).unwrap();
+
+    drop(two.outbox);
+    assert!(until_end(&two.inbox).map(|envelope| envelope.msg_id).eq(0..1_000));
+    sender.join().unwrap();
+    assert!(has_finished(&server_two));
+    finish(server_two);
+}
+
+#[test]
+fn finish_returns_exactly_the_messages_that_have_not_entered_a_closed_inbox() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, server_two)] =
+        cluster.start_all_with(|builder| builder.inbox_capacity(4).linger(SHORT));
+    send_numbered(&one, TWO, 100);
+    wait_until(|| two.inbox.is_full());
+    finish(server_two);
+
+    let error = fail_to_finish(server_one);
+    assert_eq!(error.to_string(), "peer 2 has not acknowledged 96 messages");
+    assert!(error.report.peers[0].undelivered.iter().map(|envelope| envelope.msg_id).eq(4..100));
+}
+
+#[test]
+fn finish_fails_for_ordinary_messages_that_have_returned() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), _two] = cluster.start_all();
+    send_numbered(&one, ONE, 2);
+    send_numbered(&one, THREE, 1);
+    send_numbered(&one, Pid::new(4), 2);
+    one.outbox.send(Envelope::to(THREE, "this may return").or_return()).unwrap();
+    assert_eq!(
+        fail_to_finish(server_one).to_string(),
+        "2 messages returned, because a server cannot send to itself; \
+         3 messages to 3 returned (no peer of this server has that pid)"
+    );
+}
+
+#[test]
+fn both_sides_learn_of_a_crash_even_if_the_peer_restarts() {
+    for (sender, receiver) in [(ONE, TWO), (TWO, ONE)] {
+        let cluster = Cluster::new(2);
+        let [(one, server_one), (two, server_two)] = cluster.start_all();
+        let (mailbox, server) =
+            if sender == ONE { (&one, &server_one) } else { (&two, &server_two) };
+        send_numbered(mailbox, receiver, 1);
+        await_stats(server, receiver, |peer| peer.acknowledged == 1);
+        server_two.abort();
+        let _restarted = cluster.start(TWO);
+        await_event(&server_one, |event| matches!(event, Event::Restarted { .. }));
+
+        let losses = fail_to_finish(server_one).report.losses;
+        assert!(matches!(losses[..], [Loss::PeerCrashed { peer: TWO, .. }]), "{losses:?}");
+    }
+}
+
+#[test]
+fn an_inbox_that_ends_without_a_stopped_peer_makes_finish_fail() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (_two, server_two)] =
+        cluster.start_all_with(|builder| builder.linger(SHORT));
+    let stopping = thread::spawn(move || shut_down(server_two));
+    drop(one.outbox);
+    assert_eq!(until_end(&one.inbox).count(), 0);
+    let losses = fail_to_finish(server_one).report.losses;
+    assert!(matches!(losses[..], [Loss::PeerLost { peer: TWO, .. }]), "{losses:?}");
+    stopping.join().unwrap();
+}
+
+#[test]
+fn a_goodbye_says_finished_after_a_drop_but_not_after_a_panic() {
+    for panics in [false, true] {
+        let cluster = Cluster::new(2);
+        let [(_one, server_one), (_two, server_two)] = cluster.start_all();
+        let program = thread::spawn(move || {
+            let _server = server_one;
+            assert!(!panics, "this panic is part of a test");
+        });
+        assert_eq!(has_finished(&server_two), !panics);
+        assert_eq!(program.join().is_err(), panics);
+    }
+}
+
+#[test]
+fn a_worker_whose_inbox_has_no_capacity_can_stop_after_any_job() {
+    let cluster = Cluster::new(2);
+    let (one, server_one) = start(cluster.builder(ONE).linger(DAY));
+    send_numbered(&one, TWO, 30);
+    for first in [0, 10, 20] {
+        let (worker, server) = start(cluster.builder(TWO).inbox_capacity(0));
+        for id in first..first + 10 {
+            // A reader that only polls must get its messages too.
+            let job = poll("a job", || worker.inbox.try_recv().ok(), Option::is_some);
+            assert_eq!(job.unwrap().msg_id, id);
+        }
+        shut_down(server);
+    }
+    finish(server_one);
+}
 
 #[test]
 fn a_server_without_an_outbox_leaves_and_still_receives() {
@@ -24,8 +155,7 @@ fn a_server_without_an_outbox_leaves_and_still_receives() {
     let rest: Vec<_> = until_end(&one.inbox).map(|envelope| envelope.msg).collect();
     assert_eq!(rest, ["are you there?"]);
     for server in [server_one, server_two] {
-        let report = join(server);
-        assert!(report.all_acknowledged());
+        let report = finish(server);
         assert_eq!(report.ended, ShutdownCause::PeersLeft);
     }
 }
@@ -48,21 +178,21 @@ fn a_server_runs_until_its_last_outbox_or_asker_is_dropped() {
     assert_eq!(received, ["one more thing"]);
     assert_eq!(until_end(&one.inbox).count(), 0);
     for server in [server_one, server_two] {
-        assert!(join(server).all_acknowledged());
+        finish(server);
     }
 }
 
 #[test]
-fn an_idle_server_ends_although_its_peer_never_started() {
+fn an_idle_server_ends_although_its_peer_has_not_finished() {
     let cluster = Cluster::new(2);
-    let idle = Duration::from_millis(10);
-    let (one, server_one) = start(cluster.builder(ONE).idle_timeout(Some(idle)).linger(idle));
+    let (one, server_one) = start(cluster.builder(ONE).idle_timeout(Some(SHORT)));
+    let _two = cluster.start(TWO);
     drop(one.outbox);
     assert_eq!(until_end(&one.inbox).count(), 0);
-    assert_eq!(until_end(server_one.events()).count(), 0);
+    until_end(server_one.events()).count();
     let change = server_one.reconfigure(&cluster.config);
     assert!(matches!(change, Err(ReconfigureError::Ended)), "{change:?}");
-    assert_eq!(join(server_one).ended, ShutdownCause::Idle);
+    assert_eq!(finish(server_one).ended, ShutdownCause::Idle);
 }
 
 #[test]
@@ -145,11 +275,11 @@ impl Drop for Bomb {
 }
 
 #[test]
-fn a_panic_in_a_thread_ends_the_server_and_is_raised_by_join() {
+fn a_panic_in_a_thread_ends_the_server_and_is_raised_by_finish() {
     let cluster = Cluster::new(2);
     let (one, server_one) = cluster.start(ONE);
     one.outbox.send(Envelope::broadcast(Bytes::from_owner(Bomb))).unwrap();
     assert_eq!(until_end(&one.inbox).count(), 0);
-    let panic = thread::spawn(move || join(server_one)).join().unwrap_err();
+    let panic = thread::spawn(move || finish(server_one)).join().unwrap_err();
     assert_eq!(*panic.downcast::<&str>().unwrap(), "this panic is part of a test");
 }

@@ -11,7 +11,7 @@ use raft_cluster::{
 
 use crate::support::{
     self, Cluster, DAY, ONE, Proxy, THREE, TWO, await_connection, await_event, await_rejection,
-    await_stats, builder, config, join, receive,
+    await_stats, builder, config, finish, receive,
 };
 
 const CONFIDENTIAL: &str = "for your eyes only";
@@ -85,7 +85,7 @@ fn messages_of_all_sizes_arrive() {
         }
         drop(one);
         drop(two);
-        for report in [server_one, server_two].map(join) {
+        for report in [server_one, server_two].map(finish) {
             assert!(report.all_acknowledged() && report.stats.rejected == 0, "{report:?}");
         }
     }

@@ -9,7 +9,7 @@ use raft_cluster::{Envelope, Pid};
 use serde_json::Value;
 use tracing::Level;
 
-use crate::support::{Cluster, ONE, TWO, join, receive, shut_down, start};
+use crate::support::{Cluster, ONE, TWO, finish, receive, shut_down, start};
 
 /// Writes each log line, which is JSON, to a channel of the test.
 #[derive(Clone)]
@@ -73,6 +73,18 @@ fn a_server_logs_state_changes() {
 }
 
 #[test]
+fn a_dropped_server_warns_of_undelivered_messages() {
+    let (_guard, lines) = subscribe();
+    let cluster = Cluster::simulated(2);
+    let (one, server_one) = start(cluster.builder(ONE).linger(Duration::ZERO));
+    one.outbox.send(Envelope::to(TWO, "is anyone there?")).unwrap();
+    drop(server_one);
+    let warning = "server 1 was dropped with undelivered messages: peer 2 has not acknowledged 1 \
+                   message. Call `Server::finish` to wait longer, and to get an error instead";
+    assert_eq!(await_line(&lines, ONE, warning)["level"], "WARN");
+}
+
+#[test]
 fn single_messages_are_not_logged() {
     const MESSAGES: usize = 200;
     let (_guard, lines) = subscribe();
@@ -83,7 +95,7 @@ fn single_messages_are_not_logged() {
     }
     drop(one);
     drop(two);
-    assert!(join(server_one).all_acknowledged());
-    join(server_two);
+    finish(server_one);
+    finish(server_two);
     assert!(lines.len() < MESSAGES / 2, "{} lines", lines.len());
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_cluster::{Envelope, Event, Mailbox, Pid};
 
 use crate::support::{
-    Cluster, DAY, ONE, TWO, await_connection, await_event, await_stats, join, receive, start,
+    Cluster, DAY, ONE, TWO, await_connection, await_event, await_stats, finish, receive, start,
     until_end,
 };
 
@@ -80,8 +80,8 @@ fn frames_lost_by_a_reset_are_resent() {
     assert_eq!(receive(&two).msg, "lost at first");
     drop(one);
     drop(two);
-    assert!(join(server_one).stats.peer(TWO).unwrap().resent > 0);
-    join(server_two);
+    assert!(finish(server_one).stats.peer(TWO).unwrap().resent > 0);
+    finish(server_two);
 }
 
 #[test]
@@ -97,8 +97,8 @@ fn lost_frames_are_resent() {
     drop(one);
     drop(two);
     // With this seed, the network loses some of the twenty messages.
-    assert!(join(server_one).stats.peer(TWO).unwrap().resent > 0);
-    join(server_two);
+    assert!(finish(server_one).stats.peer(TWO).unwrap().resent > 0);
+    finish(server_two);
 }
 
 #[test]

@@ -5,9 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use harness::BOUND;
-use raft_cluster::{AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason};
+use raft_cluster::{AnswerError, AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason};
 
-use crate::support::{Cluster, ONE, THREE, TWO, receive, shut_down, until_end};
+use crate::support::{Cluster, ONE, THREE, TWO, receive, shut_down, start, until_end};
 
 /// Answers questions until the inbox ends. Returns how many other envelopes arrived.
 fn serve(mailbox: &Mailbox, asker: &Asker) -> usize {
@@ -134,6 +134,22 @@ fn an_unanswered_question_returns_the_reason() {
     assert!(receive(&two).is_question());
     shut_down(server_one);
     assert_eq!(question.join().unwrap(), Err(NoAnswer::Ended));
+}
+
+#[test]
+fn an_answer_that_either_server_finds_too_large_is_refused() {
+    for (limit_one, limit_two) in [(1_000, 2_000), (2_000, 1_000)] {
+        let cluster = Cluster::new(2);
+        let (_one, server_one) = start(cluster.builder(ONE).max_message(limit_one));
+        let (two, server_two) = start(cluster.builder(TWO).max_message(limit_two));
+        let asker = server_one.asker();
+        let asking = thread::spawn(move || asker.ask(TWO, "all rows", BOUND));
+        let question = receive(&two);
+        let refused = server_two.asker().answer(&question, vec![0; 1_001]);
+        assert!(matches!(refused, Err(AnswerError::TooLarge { limit: 1_000, .. })), "{refused:?}");
+        server_two.asker().answer(&question, "too many rows").unwrap();
+        assert_eq!(asking.join().unwrap().unwrap().msg, "too many rows");
+    }
 }
 
 #[test]

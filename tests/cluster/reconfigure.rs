@@ -6,7 +6,8 @@ use harness::BOUND;
 use raft_cluster::{Config, Envelope, Event, NoAnswer, ReconfigureError, ReturnReason};
 
 use crate::support::{
-    Cluster, ONE, THREE, TWO, await_event, await_returned, builder, join, receive, start, until_end,
+    Cluster, ONE, THREE, TWO, await_event, await_returned, builder, finish, receive, start,
+    until_end,
 };
 
 #[test]
@@ -32,7 +33,7 @@ fn an_added_server_receives_messages_sent_before_it_starts() {
     drop(two);
     drop(three);
     for server in [server_one, server_two, server_three] {
-        assert!(join(server).all_acknowledged());
+        finish(server);
     }
 }
 
@@ -73,7 +74,7 @@ fn adding_a_removed_peer_again_reports_no_restart() {
             .any(|event| matches!(event, Event::Restarted { peer: TWO, .. }))
     );
     for server in [server_one, server_two] {
-        join(server);
+        finish(server);
     }
 }
 

@@ -9,8 +9,8 @@ use harness::{BOUND, Site, free_address, poll, within_bound};
 use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Config, Envelope, Event, Mailbox, PeerStats, Pid, Receiver, Rejection, ReturnReason,
-    SecretKey, Server, ServerEntry, ShutdownReport,
+    Builder, Config, Envelope, Event, FinishError, Mailbox, PeerStats, Pid, Receiver, Rejection,
+    ReturnReason, SecretKey, Server, ServerEntry, ShutdownReport,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
@@ -134,11 +134,11 @@ impl Cluster {
     }
 }
 
-/// Returns the builder of a server in which neither the inbox nor a peer times out. Its short
+/// Returns the builder of a server in which no peer times out. Its short
 /// heartbeat reveals a lost frame soon.
 pub fn builder(config: &Config, pid: Pid) -> Builder<'_> {
     let heartbeat = Duration::from_millis(100);
-    Server::builder(config, pid).idle_timeout(None).peer_timeout(DAY).heartbeat(heartbeat)
+    Server::builder(config, pid).peer_timeout(DAY).heartbeat(heartbeat)
 }
 
 /// Starts a server that logs to the output of the test.
@@ -227,9 +227,14 @@ pub fn await_connection(server: &Server, (one, two): (&Mailbox, &Mailbox)) {
     await_stats(server, TWO, |peer| peer.acknowledged == 1);
 }
 
-/// Waits until the server ends without a shutdown.
-pub fn join(server: Server) -> ShutdownReport {
-    within_bound("the server ends", move || server.join())
+/// Finishes the server, which must not have lost anything.
+pub fn finish(server: Server) -> ShutdownReport {
+    within_bound("the server finishes", move || server.finish()).unwrap()
+}
+
+/// Finishes the server, which must fail. Returns the error.
+pub fn fail_to_finish(server: Server) -> FinishError {
+    within_bound("the server finishes", move || server.finish()).unwrap_err()
 }
 
 /// Shuts the server down.

@@ -14,8 +14,8 @@ use raft_config_edit::Keygen;
 /// Runs the servers of a cluster, and shows the messages that arrive.
 ///
 /// At a terminal, each line that you type is broadcast, and `@3 text` goes to server 3 only. The
-/// end of the input (Ctrl-D) shuts the program down. `--stdin` does the same with a pipe or a file.
-/// Otherwise, a server broadcasts its `--message` and ends when its peers have left.
+/// end of the input (Ctrl-D) ends the program. `--stdin` does the same with a pipe or a file.
+/// Otherwise, a server broadcasts its `--message` and ends when its peers have finished.
 ///
 /// SIGHUP makes a server read its configuration and its secret key again. The server reports the
 /// changes. If either file is invalid, it reports the error and changes nothing.
@@ -23,7 +23,7 @@ use raft_config_edit::Keygen;
 #[command(name = "node", version = VERSION.as_str(), max_term_width = 100)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 #[command(
-    after_help = "Exit status: 0 if all messages were acknowledged, 1 if some were not or a \
+    after_help = "Exit status: 0 if all messages were acknowledged, 1 if some may be lost or a \
                         server died, 2 if the arguments or the configuration are wrong."
 )]
 pub struct Args {
@@ -50,8 +50,8 @@ pub struct Args {
     #[arg(long, value_name = "TEXT", default_value = "hello there")]
     pub message: String,
 
-    /// Send the lines of the standard input even if it is not a terminal, and leave when it ends.
-    /// The server then still receives until its peers have left too, for `--linger` at most.
+    /// Send the lines of the standard input even if it is not a terminal, and finish when it ends.
+    /// The server then still receives until its peers have finished too, for `--linger` at most.
     #[arg(long)]
     pub stdin: bool,
 
@@ -60,7 +60,7 @@ pub struct Args {
     #[arg(value_parser = parse_timeout)]
     pub idle_timeout: Timeout,
 
-    /// How long to wait for acknowledgements at the end.
+    /// How long to wait at the end for a peer that is away, or after a signal for any peer.
     #[arg(long, value_name = "SECONDS", default_value = "5", allow_negative_numbers = true)]
     #[arg(value_parser = parse_seconds)]
     pub linger: Duration,

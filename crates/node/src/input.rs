@@ -20,8 +20,10 @@ use crate::threads;
 pub enum Command {
     /// Sends a typed line.
     Send(Vec<u8>),
-    /// Lets the server stop after its peers leave.
+    /// Lets the server end once its peers have finished.
     CloseOutbox,
+    /// Ends the server once its peers have received its lines.
+    Finish,
     Shutdown,
     Reload,
 }
@@ -61,13 +63,13 @@ pub fn start(
             return;
         }
         if runs_all || !is_interactive {
-            // A server that shut down at once could miss the last lines of the others, whose input
+            // A server that finished at once could miss the last lines of the others, whose input
             // ends at the same time. Without their outboxes, all of them end as soon as those lines
             // have arrived.
             execute(Command::CloseOutbox);
             thread::sleep(linger);
         }
-        execute(Command::Shutdown);
+        execute(Command::Finish);
     })?;
     Ok(())
 }

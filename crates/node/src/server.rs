@@ -1,4 +1,4 @@
-//! `--pid`: runs one server until its peers leave, or until it is shut down.
+//! `--pid`: runs one server until it has finished, or until it is shut down.
 //!
 //! The main thread prints. A control thread owns the [`Server`], so that events are still printed
 //! while the shutdown blocks.
@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Envelope, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server, ShutdownReport,
-    StartError, prometheus,
+    Envelope, FinishError, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server,
+    ShutdownReport, StartError, prometheus,
 };
 
 use self::files::{Files, Settings};
@@ -30,6 +30,7 @@ const HINT: &str = "a line typed goes to all, `@3 text` to server 3";
 pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let files = Files::new(args, pid);
     let settings = files.load()?;
+    let finish = Trigger::new();
     let shutdown = Trigger::new();
     let reload = Trigger::new();
     signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
@@ -47,14 +48,21 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
 
     // A server does not stop by itself while an outbox is open.
     let _open_outbox = if args.stay { Some(outbox.clone()) } else { None };
-    let has_dropped_line =
-        read_input(args, outbox, server.monitor(), shutdown.clone(), reload.clone())?;
+    let has_dropped_line = read_input(
+        args,
+        outbox,
+        server.monitor(),
+        finish.clone(),
+        shutdown.clone(),
+        reload.clone(),
+    )?;
     let reloads = files.watch(settings, reload)?;
     let mut events = server.events().clone();
     let (sender, results) = bounded(0);
     let control = threads::spawn("control", {
+        let finish = finish.clone();
         let shutdown = shutdown.clone();
-        move || control(server, &shutdown, &reloads, &sender)
+        move || control(server, &finish, &shutdown, &reloads, &sender)
     })?;
 
     loop {
@@ -66,7 +74,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Ok(first) => printer.traffic(&queued(Some(first), &inbox), &queued(None, &events)),
                 Err(_) => {
                     inbox = never();
-                    shutdown.fire();
+                    finish.fire();
                 }
             },
             recv(events) -> event => match event {
@@ -80,8 +88,14 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
         }
     }
     printer.traffic(&queued(None, &inbox), &queued(None, &events));
-    let report = control.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
-    let mut exit = printer.stopped(&report).max(exit_status(pid, report));
+    let ended = control.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
+    let mut exit = match ended {
+        Ok(report) => printer.stopped(&report).max(exit_status(pid, report)),
+        Err(error) => {
+            warn(format_args!("server {pid} may have lost messages: {error:?}"));
+            printer.stopped(&error.report).max(Exit::Incomplete)
+        }
+    };
     if args.stdin && has_dropped_line.load(Ordering::Relaxed) {
         exit = exit.max(Exit::Incomplete);
     }
@@ -114,6 +128,7 @@ fn read_input(
     args: &Args,
     outbox: Sender<Envelope>,
     monitor: Monitor,
+    finish: Trigger,
     shutdown: Trigger,
     reload: Trigger,
 ) -> Result<Arc<AtomicBool>> {
@@ -128,6 +143,7 @@ fn read_input(
             }
         }
         Command::CloseOutbox => outbox = None,
+        Command::Finish => finish.fire(),
         Command::Shutdown => shutdown.fire(),
         Command::Reload => reload.fire(),
     })?;
@@ -146,22 +162,20 @@ fn send_line(line: Vec<u8>, outbox: Option<&Sender<Envelope>>, peers: &[Pid]) ->
 
 /// Parses `@3 text` as a message to server 3, and any other line as a broadcast.
 fn parse_line(line: Vec<u8>, peers: &[Pid]) -> Result<Envelope> {
-    let Some(addressed) = line.strip_prefix(b"@") else {
-        return Ok(Envelope::broadcast(line));
-    };
-    let (pid, text) = split_pid(addressed, b' ')
-        .context("a message for one server is typed as `@3 text`, with a pid and a space")?;
+    let addressed = line.strip_prefix(b"@").and_then(|rest| split_pid(rest, b' '));
+    let Some((pid, text)) = addressed else { return Ok(Envelope::broadcast(line)) };
     ensure!(peers.contains(&pid), "server {pid} is not a peer: the peers are {}", list(peers));
     Ok(Envelope::to(pid, text.to_vec()))
 }
 
-/// Applies reloaded settings until the shutdown.
+/// Applies reloaded settings, and then ends the server.
 fn control(
     server: Server,
+    finish: &Trigger,
     shutdown: &Trigger,
     reloads: &Receiver<Result<Settings>>,
     results: &Sender<Result<PeerChanges>>,
-) -> ShutdownReport {
+) -> Result<ShutdownReport, FinishError> {
     let reconfigure = |Settings { config, secret_key }| match secret_key {
         Some(key) => server.reconfigure_with_key(&config, key),
         None => server.reconfigure(&config),
@@ -169,13 +183,14 @@ fn control(
     loop {
         let settings = select_biased! {
             recv(shutdown.fired()) -> _ => break,
+            recv(finish.fired()) -> _ => return server.finish(),
             recv(reloads) -> settings => settings,
         };
         let Ok(settings) = settings else { break };
         let result = match settings {
             Ok(settings) => match reconfigure(settings) {
                 Ok(changes) => Ok(changes),
-                Err(ReconfigureError::Ended) => break,
+                Err(ReconfigureError::Ended) => return server.finish(),
                 Err(error) => Err(error.into()),
             },
             Err(error) => Err(error),
@@ -184,7 +199,7 @@ fn control(
             break;
         }
     }
-    server.shutdown()
+    Ok(server.shutdown())
 }
 
 /// Returns `first`, and the items that are in the channel now.

@@ -43,8 +43,9 @@ impl Trigger {
 
 /// Starts the thread that handles signals.
 ///
-/// The main thread may block on a full pipe. The program therefore ends without it at the second
-/// interrupt, or when the shutdown takes much longer than `linger`.
+/// The main thread may block on a full pipe, or the server may be finishing beside a slow peer. The
+/// program therefore ends without them at the second interrupt, or when the shutdown takes much
+/// longer than `linger`.
 pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<()> {
     let is_leaving = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
@@ -64,7 +65,9 @@ pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<()>
         shutdown.fire();
 
         thread::sleep(linger.saturating_add(STDOUT_TIMEOUT));
-        warn("the shutdown takes too long, probably because nothing reads stdout");
+        warn(
+            "the shutdown takes too long, probably because nothing reads stdout, or a peer is slow",
+        );
         STDERR.drain();
         process::exit(Exit::Incomplete as i32)
     })?;

@@ -63,7 +63,7 @@ impl Traffic {
         // All outboxes are dropped first, so that the servers end together.
         let servers: Vec<_> = endpoints.into_iter().filter_map(|it| it.server).collect();
         for server in servers {
-            ensure!(server.join().all_acknowledged(), "messages were not acknowledged");
+            server.finish()?;
         }
         Ok(figures)
     }

@@ -5,6 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::id::IncarnationNumber;
+use crate::link::frame::Phase;
 use crate::link::{Limits, Presence};
 
 /// Tracks the [`Presence`] of one peer, and queues the events for the application.
@@ -56,7 +57,9 @@ pub(crate) enum ProcessChange {
     Down(DownCause),
     /// Another process took its place.
     Replaced,
-    Left,
+    Left {
+        finished: bool,
+    },
     /// Frames from the process still arrive, but it has received nothing from this server for the
     /// peer timeout.
     OneWay,
@@ -154,10 +157,10 @@ impl FailureDetector {
 
     /// Marks the peer as having left. Call this once every envelope that the peer sent before its
     /// goodbye has entered the inbox, so that the `Left` event follows the peer's last message.
-    pub(super) fn handle_goodbye(&mut self) {
+    pub(super) fn handle_goodbye(&mut self, phase: Phase) {
         if !self.presence.has_left() {
             self.presence = Presence::Left;
-            self.report(ProcessChange::Left);
+            self.report(ProcessChange::Left { finished: phase == Phase::Finished });
         }
     }
 

@@ -55,7 +55,7 @@ fn nack(incoming: &Incoming) -> Option<Epoch> {
 }
 
 const UP: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Up);
-const LEFT: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Left);
+const LEFT: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Left { finished: false });
 const ONE_WAY: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::OneWay);
 
 fn events(incoming: &mut Incoming) -> Vec<PeerEvent> {
@@ -117,20 +117,17 @@ fn closed_inbox_learns_from_the_header_that_the_peer_leaves() {
 }
 
 #[test]
-fn closed_inbox_acknowledges_half_a_batch_and_waits_for_the_confirmation() {
+fn a_part_of_a_batch_is_acknowledged_soon_after_it_has_entered() {
     let entered = |incoming: &Incoming| incoming.ack_to_send().streams[StreamId::MAILBOX].entered;
     let mut incoming = connected();
     incoming.receive(batch(1), 1);
-    assert_eq!(incoming.take_missed(StreamId::MAILBOX), 0);
-    incoming.set_entered(StreamId::MAILBOX, 1);
     assert_eq!(entered(&incoming), None);
+    assert_eq!(incoming.take_missed(StreamId::MAILBOX), 0);
+    incoming.set_entered(StreamId::MAILBOX, 1, at(1));
+    assert_eq!(entered(&incoming), Some(1));
+    assert_eq!(incoming.poll_timeout(), Some(at(1) + schedule::MAX_ACK_DELAY));
     incoming.close();
     assert_eq!(entered(&incoming), Some(1));
-    assert!(incoming.is_parting());
-    let mut confirmation = heartbeat(2);
-    confirmation.header.acknowledgement.knows_closed = true;
-    incoming.receive(confirmation, 2);
-    assert!(!incoming.is_parting());
 }
 
 #[test]

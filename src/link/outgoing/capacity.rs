@@ -4,11 +4,14 @@
 //!
 //! | the peer is | with space | without space | for one process | `or_return` | returns as |
 //! |---|---|---|---|---|---|
-//! | `Receiving` | queued | waits | no difference | returns instead of waiting | `WindowFull` |
+//! | `Receiving` | queued | waits | no difference | returns if the whole window is full | `WindowFull` |
 //! | `Awaited` | queued | waits | no difference | returns | `PeerDown` |
 //! | `Away` | queued | [`OnOutage`] | no difference | returns | `PeerDown` |
 //! | `Closed`, `Stopped` | queued | [`OnOutage`] | returns | returns | `InboxClosed` |
 //! | `Removed` | returns | returns | returns | returns | `InboxClosed` |
+//!
+//! To keep delays short, a stream to a receiving peer runs out of space before its window is full.
+//! An envelope with `or_return` cannot wait for that space, so it may use the whole window.
 //!
 //! In any state, an envelope returns if it is too large, or if it is for a process that another one
 //! has replaced. [`Outgoing::verdict`](super::Outgoing::verdict) checks these two first.
@@ -64,14 +67,21 @@ pub(crate) enum Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub(crate) availability: Availability,
+    /// Whether an ordinary envelope is queued without waiting.
     pub(super) has_space: bool,
+    /// Whether the window would hold the envelope.
+    pub(super) fits: bool,
     pub(super) on_outage: OnOutage,
 }
 
 impl Capacity {
     /// A placeholder until the first measurement.
-    pub(crate) const UNMEASURED: Self =
-        Self { availability: Availability::Awaited, has_space: true, on_outage: OnOutage::Return };
+    pub(crate) const UNMEASURED: Self = Self {
+        availability: Availability::Awaited,
+        has_space: true,
+        fits: true,
+        on_outage: OnOutage::Return,
+    };
 
     /// Looks up an envelope with these options in the table of this module.
     #[inline]
@@ -83,6 +93,7 @@ impl Capacity {
             Closed | Stopped if delivery.is_for_one_process() => returned,
             Awaited | Away if delivery.never_waits() => returned,
             _ if self.has_space => Verdict::Queue,
+            Receiving if delivery.never_waits() && self.fits => Verdict::Queue,
             Receiving if delivery.never_waits() => returned,
             Receiving | Awaited => Verdict::Wait,
             Away | Closed | Stopped => match self.on_outage {
@@ -99,7 +110,7 @@ mod tests {
     use super::*;
 
     fn without_space(availability: Availability, on_outage: OnOutage) -> Capacity {
-        Capacity { availability, has_space: false, on_outage }
+        Capacity { availability, has_space: false, fits: false, on_outage }
     }
 
     #[test]
@@ -126,6 +137,13 @@ mod tests {
             let verdict = without_space(availability, OnOutage::Wait).verdict(Delivery::OR_RETURN);
             assert!(matches!(verdict, Verdict::Return(_)), "{availability:?}");
         }
+    }
+
+    #[test]
+    fn only_an_envelope_with_or_return_uses_the_whole_window_of_a_receiving_peer() {
+        let capacity = Capacity { fits: true, ..without_space(Receiving, OnOutage::Return) };
+        assert_eq!(capacity.verdict(Delivery::OR_RETURN), Verdict::Queue);
+        assert_eq!(capacity.verdict(Delivery::NONE), Verdict::Wait);
     }
 
     #[test]

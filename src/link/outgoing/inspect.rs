@@ -15,6 +15,7 @@ impl Outgoing {
         self.peer.reset_times(now);
         self.streams.reset_times(now);
         self.pacer.reset_times(&self.limits, now);
+        self.progressed_at = now;
         self.heartbeats.handle_sent(now);
         self.heartbeats.handle_progress(now);
     }
@@ -22,7 +23,7 @@ impl Outgoing {
     /// Records the payloads that were just acknowledged, together with the process of the peer that
     /// acknowledged them.
     pub(super) fn record_acknowledged(&mut self) {
-        let by = self.peer_process().expect("the peer was heard");
+        let Some(by) = self.peer_process() else { return };
         for stream in StreamId::all() {
             for payload in self.streams[stream].take_acknowledged() {
                 self.acknowledged.push((by, payload));
@@ -50,9 +51,10 @@ impl Outgoing {
     /// `received_ack`, `came_up` and the timing fields.
     pub(crate) fn knows(&self, status: &PeerStatus) -> bool {
         let state = |status: &PeerStatus| {
-            let PeerStatus { incarnation, presence, max_message, settled, ack_to_send, .. } =
-                *status;
-            (incarnation, presence, max_message, settled, ack_to_send)
+            let PeerStatus {
+                incarnation, presence, max_message, phase, settled, ack_to_send, ..
+            } = *status;
+            (incarnation, presence, max_message, phase, settled, ack_to_send)
         };
         state(self.peer.status()) == state(status)
     }

@@ -148,6 +148,22 @@ impl PeerView {
         self.intake().is_disconnected()
     }
 
+    /// Returns whether the peer is heard, but has not confirmed that it has this server's final
+    /// acknowledgement.
+    pub(super) fn is_parting(&self) -> bool {
+        let is_confirmed = match self.status.presence {
+            Presence::Up => self.knows_closed(),
+            Presence::Left => self.status.settled,
+            Presence::Awaited | Presence::Down | Presence::Gone => return false,
+        };
+        !is_confirmed && !self.is_disconnected()
+    }
+
+    fn knows_closed(&self) -> bool {
+        let ack = &self.status.received_ack;
+        ack.knows_closed && ack.of == Some(self.own)
+    }
+
     pub(super) fn state(&self, now: Duration) -> PeerState {
         match self.status.presence {
             Presence::Awaited => PeerState::Awaited,
@@ -182,8 +198,10 @@ impl PeerView {
     /// compare states.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
+        let knows_closed = self.knows_closed();
+        let intake = self.intake();
         self.status.received_ack =
-            Acknowledgement { of: Some(self.own), intake: self.intake(), ..Acknowledgement::NONE };
+            Acknowledgement { of: Some(self.own), intake, knows_closed, ..Acknowledgement::NONE };
         self.status.came_up = false;
         self.status.heard_at = now;
         self.confirmed = now;

@@ -111,11 +111,32 @@ impl Streams {
         bytes
     }
 
-    /// Handles a peer whose inbox was closed in the middle of a batch: in each stream, counts the
-    /// envelopes that did enter the inbox as acknowledged, and removes them from the batch.
-    pub(super) fn acknowledge_entered(&mut self, ack: &Acknowledgement) {
+    /// Records how much of each stream's first payload has entered the peer's inbox. Returns
+    /// whether further envelopes have entered.
+    pub(super) fn note_entered(&mut self, ack: &Acknowledgement) -> bool {
+        let mut any = false;
         for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
-            queue.acknowledge_entered(progress);
+            any |= queue.note_entered(progress);
+        }
+        any
+    }
+
+    /// Takes the envelopes that have entered the peer's inbox out of their batches.
+    pub(super) fn cut_entered(&mut self) {
+        for queue in &mut self.queues {
+            queue.cut_entered();
+        }
+    }
+
+    /// Returns whether a crash of the peer's current process could destroy acknowledged messages.
+    /// Questions and answers do not count, because an asker notices their loss itself.
+    pub(super) fn have_delivered(&self) -> bool {
+        StreamId::all().any(|stream| !stream.is_for_askers() && self[stream].has_delivered)
+    }
+
+    pub(super) fn forget_delivered(&mut self) {
+        for queue in &mut self.queues {
+            queue.has_delivered = false;
         }
     }
 
@@ -139,10 +160,10 @@ impl Streams {
         }
     }
 
-    /// Forgets which fragments of incomplete payloads were acknowledged.
-    pub(super) fn forget_partial(&mut self) {
+    /// Forgets what the peer's previous process had received.
+    pub(super) fn forget_process(&mut self) {
         for queue in &mut self.queues {
-            queue.forget_partial();
+            queue.forget_process();
         }
     }
 
@@ -189,10 +210,6 @@ impl Streams {
             queue.drop_all(ReturnReason::Removed);
             queue.counts = Counts::default();
         }
-    }
-
-    pub(super) fn poll_receipt(&mut self) -> Option<Payload> {
-        self.queues.iter_mut().find_map(SendQueue::poll_receipt)
     }
 
     pub(super) fn poll_dropped(&mut self) -> Option<Returned> {

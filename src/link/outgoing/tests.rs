@@ -208,16 +208,16 @@ fn peer_that_is_down_is_asked_for_an_acknowledgement() {
 }
 
 #[test]
-fn link_is_finished_once_both_servers_have_left_and_know_it() {
+fn link_is_over_once_both_servers_have_left_and_know_it() {
     let mut outgoing = connected();
-    outgoing.say_goodbye();
+    outgoing.say_goodbye(Phase::Finished);
     assert_eq!(sent(&mut outgoing, 2), [1]);
-    let mut is_finished = |presence, settled| {
+    let mut is_over = |presence, settled| {
         outgoing.handle_status(&PeerStatus { presence, settled, ..ack(3, 2) }).unwrap();
-        outgoing.is_finished()
+        outgoing.is_over()
     };
-    assert!(!is_finished(Presence::Up, true) && !is_finished(Presence::Left, false));
-    assert!(is_finished(Presence::Left, true));
+    assert!(!is_over(Presence::Up, true) && !is_over(Presence::Left, false));
+    assert!(is_over(Presence::Left, true));
 }
 
 /// The last status of a peer that stopped after `entered` envelopes of the first payload.
@@ -246,6 +246,23 @@ fn ended_peer_gets_no_frames_and_its_next_process_gets_the_rest_of_a_batch() {
     assert_eq!(resent.collect::<Vec<_>>(), [1]);
 }
 
+/// Cutting the batch would rewind the stream, and resend it for each acknowledged envelope.
+#[test]
+fn half_a_batch_is_progress_but_is_cut_only_for_the_next_process() {
+    let mut outgoing = connected();
+    outgoing.push(pair(), MAILBOX, None, at(0));
+    assert_eq!(sent(&mut outgoing, 1), [1]);
+    outgoing.handle_status(&stopped(Intake::Open, 1)).unwrap();
+    assert_eq!(outgoing.progressed_at(), at(2));
+    assert_eq!(sent(&mut outgoing, 3), [0; 0]);
+    assert!(!outgoing.has_crashed(at(3)));
+
+    outgoing.handle_status(&restarted(ack(4, 1))).unwrap();
+    let resent = data_frames(&mut outgoing, 5).map(|frame| frame.payload.envelopes());
+    assert_eq!(resent.collect::<Vec<_>>(), [1]);
+    assert!(outgoing.has_crashed(at(5)));
+}
+
 #[test]
 fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
     let mut outgoing = connected();
@@ -255,8 +272,8 @@ fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
     }
     assert_eq!(verdict(&outgoing, MAILBOX, 3), Verdict::Return(ReturnReason::InboxClosed));
     assert_eq!(sent(&mut outgoing, 3), [0; 0]);
-    outgoing.say_goodbye();
-    assert!(outgoing.awaits_nothing());
+    outgoing.say_goodbye(Phase::Finished);
+    assert!(outgoing.is_settled());
     assert!(outgoing.poll_transmit(at(3)).unwrap().header.settled);
 }
 

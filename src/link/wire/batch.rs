@@ -2,7 +2,7 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 4 | bit 0: broadcast; bits 1 and 2: encoding of the `msg_id`; bit 3: bound to an incarnation; bit 4: return instead of blocking; bit 5: receipt requested; bit 6: question; bit 7: answer; bits 8 to 31: length of the message in bytes |
+//! | 4 | bit 0: broadcast; bits 1 and 2: encoding of the `msg_id`; bit 3: bound to an incarnation; bit 4: return instead of blocking; bit 5: unused; bit 6: question; bit 7: answer; bits 8 to 31: length of the message in bytes |
 //! | 8 or 0 | `msg_id` |
 //! | length | the message |
 //!

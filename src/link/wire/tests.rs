@@ -47,6 +47,7 @@ fn any_frame(rng: &mut Rng) -> Frame {
         stream: StreamId::from_wire(rng.u8(..STREAMS as u8)).unwrap(),
         missed: rng.u64(..),
         wants_ack: rng.bool(),
+        phase: rng.choice([Phase::Running, Phase::Stopping, Phase::Finished]).unwrap(),
         settled: rng.bool(),
         resumed: rng.bool(),
         ..golden::header_of_all_fields()

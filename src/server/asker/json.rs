@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use crossbeam_channel::TrySendError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-use super::Asker;
+use super::{AnswerError, Asker};
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::threads::questions::NoAnswer;
@@ -71,7 +70,7 @@ impl Asker {
         answer: &(impl Serialize + ?Sized),
     ) -> Result<(), AnswerError> {
         let answer = serde_json::to_vec(answer).map_err(AnswerError::Encode)?;
-        self.answer(question, answer).map_err(AnswerError::NotSent)
+        self.answer(question, answer)
     }
 }
 
@@ -88,16 +87,4 @@ pub enum AskError {
     /// The peer answered, but not with JSON of the expected type.
     #[error("the answer does not have the expected type")]
     Decode(#[source] serde_json::Error),
-}
-
-/// Why [`Asker::answer_json`] sent no answer.
-#[derive(Error)]
-#[non_exhaustive]
-pub enum AnswerError {
-    /// JSON cannot represent the answer.
-    #[error("the answer cannot be encoded as JSON")]
-    Encode(#[source] serde_json::Error),
-    /// [`Asker::answer`] failed with this error, which contains the answer.
-    #[error("the answer was not sent, because the asker reads too slowly or no longer waits")]
-    NotSent(TrySendError<Envelope>),
 }

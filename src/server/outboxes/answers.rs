@@ -14,6 +14,7 @@ const MIN_BYTES: usize = 64 << 20;
 ///
 /// A limit on their number alone would drop answers whenever many threads ask at once, because
 /// sending an answer must not block.
+#[derive(Debug)]
 pub(crate) struct AnswerOutbox {
     channel: Sender<Envelope>,
     /// How many answers may always wait, however large they are.
@@ -22,7 +23,7 @@ pub(crate) struct AnswerOutbox {
 }
 
 /// The answers that may still be in the channel.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Waiting {
     /// The memory of each, in bytes, oldest first.
     sizes: VecDeque<usize>,

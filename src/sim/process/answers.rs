@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
-use super::asking::REPLIES;
+use crossbeam_channel::TrySendError;
+
+use super::asking::{ANSWERS, REPLIES};
 use super::state::Process;
 use crate::message::Envelope;
+use crate::server::AnswerError;
 use crate::sim::context::Context;
 use crate::sim::message::{self, Mode, QuestionId};
 use crate::sim::plan::up_to;
@@ -65,16 +68,26 @@ impl Process {
             }
             _ => None,
         };
-        let (sent, outbox_id) = match (mailbox, &self.app.asking.asker) {
-            (Some(outbox), _) => (outbox.try_send(question.reply(msg)), REPLIES),
-            (None, Some(asker)) => (asker.answer(question, msg), self.app.asking.answer_outbox()),
+        let (is_sent, outbox_id) = match (mailbox, &self.app.asking.asker) {
+            (Some(outbox), _) => match outbox.try_send(question.reply(msg)) {
+                Err(TrySendError::Full(_)) => return false,
+                sent => (sent.is_ok(), REPLIES),
+            },
+            (None, Some(asker)) => match asker.answer(question, msg) {
+                Err(AnswerError::Full(_)) => return false,
+                Err(AnswerError::TooLarge { limit }) => {
+                    assert!(bytes > limit as usize, "{id:?} has only {bytes} bytes");
+                    return true;
+                }
+                sent => (sent.is_ok(), ANSWERS),
+            },
             (None, None) => return true,
         };
-        if sent.is_ok() {
+        // Otherwise the asker no longer waits, or this server has ended.
+        if is_sent {
             world.audit.questions.answer(id);
             self.note_sent(to.into(), outbox_id, Mode::ForIncarnation(question.incarnation), world);
         }
-        // After a disconnection, the asker no longer waits, or this server ended.
-        !sent.is_err_and(|error| error.is_full())
+        true
     }
 }

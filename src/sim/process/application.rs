@@ -6,10 +6,11 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender};
 
 use super::asking::Asking;
+use super::program::Program;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Mailbox;
-use crate::threads::lifecycle::Command;
+use crate::threads::ending::{Command, Ending};
 
 /// The channels of an application, and its behaviour.
 #[derive(Default)]
@@ -30,10 +31,10 @@ pub(crate) struct Application {
     pub(super) written: u64,
     /// How many envelopes the application read.
     pub(super) taken: usize,
-    /// When it last read one.
-    pub(super) taken_at: Duration,
-    /// When the application called `join`.
-    pub(super) joined_at: Option<Duration>,
+    /// How and when the application has ended the server, other than by dropping its outboxes.
+    pub(super) ended: Option<(Ending, Duration)>,
+    /// The finite program that the application runs. Without one, it acts at random.
+    pub(crate) program: Option<Program>,
     /// Until when the application sends whenever there is space.
     pub(crate) floods_until: Duration,
     /// When the application uses its channels next.
@@ -82,9 +83,10 @@ impl Application {
         self.taken + self.asking.answers + self.inbox.as_ref().map_or(0, Receiver::len)
     }
 
-    /// Makes the application read everything immediately, and do nothing else on its own.
+    /// Makes the application read everything immediately, and do nothing else on its own. A program
+    /// continues at its own pace.
     pub(crate) fn heal(&mut self, now: Duration) {
-        self.reads_all = true;
+        self.reads_all = self.program.is_none();
         self.floods_until = now;
         self.busy_until = now;
     }

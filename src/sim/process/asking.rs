@@ -15,9 +15,10 @@ use crate::sim::plan::NEVER;
 use crate::threads::questions::{Asked, NoAnswer};
 
 /// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
-/// they need numbers of their own. Each asker uses one number for questions and one for answers.
+/// they need numbers of their own. All askers share their outboxes.
 pub(super) const REPLIES: u32 = 1_000_000;
-const ASKERS: u32 = 1_000_001;
+pub(super) const QUESTIONS: u32 = 1_000_001;
+pub(super) const ANSWERS: u32 = 1_000_002;
 
 /// The questions that the application asks, and those that it must answer.
 #[derive(Default)]
@@ -52,8 +53,6 @@ pub(super) struct Question {
     pub(super) asked: Asked,
     /// The question and its outbox, until there is space in it.
     pub(super) unsent: Option<(Envelope, Sender<Envelope>)>,
-    /// The number of the outbox.
-    pub(super) outbox_id: u32,
     /// Its number among all envelopes of the process.
     pub(super) record: Record,
     pub(super) bytes: usize,
@@ -68,19 +67,9 @@ pub(super) struct Question {
 }
 
 impl Asking {
-    /// Whether the asker or a question keeps an outbox open.
+    /// Whether the application holds an asker, which counts as an outbox.
     pub(super) fn holds_outbox(&self) -> bool {
-        self.asker.is_some() || self.open.iter().any(|question| question.unsent.is_some())
-    }
-
-    /// The number of the current asker's outbox for questions.
-    pub(super) fn question_outbox(&self) -> u32 {
-        ASKERS + 2 * self.askers
-    }
-
-    /// The number of the current asker's outbox for answers.
-    pub(super) fn answer_outbox(&self) -> u32 {
-        self.question_outbox() + 1
+        self.asker.is_some()
     }
 
     /// How many questions still await an answer.

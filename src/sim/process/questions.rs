@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use crossbeam_channel::TrySendError;
 
-use super::asking::Question;
+use super::asking::{QUESTIONS, Question};
 use super::state::Process;
 use crate::event::ReturnReason;
 use crate::id::Pid;
@@ -46,15 +46,14 @@ impl Process {
         }
     }
 
-    /// Creates the first asker, for all current peers, and sometimes a new one.
+    /// Creates the first asker, and sometimes a new one.
     fn renew_asker(&mut self, world: &mut Context<'_>) {
         let leaves = self.app.outbox.is_none();
         let renews = self.app.asking.askers == 0 || !world.healed && world.rng.u32(..30) == 0;
         if renews && !leaves {
-            let members: Vec<_> = self.members().collect();
             let questions = self.shared.questions.clone();
             let outboxes = self.outboxes.clone();
-            self.app.asking.asker = Some(Asker::new(questions, outboxes, &members));
+            self.app.asking.asker = Some(Asker::new(questions, outboxes));
             self.app.asking.askers += 1;
             self.wake_both();
         }
@@ -103,7 +102,6 @@ impl Process {
             msg_id: question.msg_id,
             asked,
             unsent: Some((question, outbox)),
-            outbox_id: asking.question_outbox(),
             record: Record::default(),
             bytes,
             until,
@@ -133,7 +131,7 @@ impl Process {
                 question.record = self.next_record();
                 envelope.msg = question.id.write(question.record, question.bytes);
                 match outbox.try_send(envelope) {
-                    Ok(()) => self.note_sent(question.peer.into(), question.outbox_id, mode, world),
+                    Ok(()) => self.note_sent(question.peer.into(), QUESTIONS, mode, world),
                     Err(TrySendError::Full(envelope)) => question.unsent = Some((envelope, outbox)),
                     // The server is shutting down.
                     Err(TrySendError::Disconnected(_)) => {

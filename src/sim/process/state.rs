@@ -52,11 +52,9 @@ pub(crate) struct Process {
     pub(crate) started: Duration,
     /// The time by which the process must end, if there is a limit.
     pub(super) end_by: Option<Duration>,
-    /// How long the process was awake after its application stopped sending.
-    pub(super) lingered: Option<Duration>,
+    /// Since when each peer has been unable to receive, according to the output thread's link.
+    pub(super) unavailable_since: BTreeMap<Pid, Duration>,
     pub(super) ran_at: Duration,
-    /// Whether the output thread has stopped waiting for acknowledgements.
-    pub(super) is_settled: bool,
     pub(super) shared: Shared,
     pub(super) changes: Sender<ThreadChange>,
     pub(super) pending_change: Option<PendingChange>,

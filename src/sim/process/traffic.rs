@@ -1,4 +1,4 @@
-//! Lets the application of a process write envelopes, read envelopes and events, and leave.
+//! Lets the application of a process write envelopes, read envelopes and events, and drop its inbox.
 
 use std::time::Duration;
 
@@ -13,17 +13,19 @@ use crate::sim::audit::{Audit, Circumstances};
 use crate::sim::context::Context;
 use crate::sim::id::process_id;
 use crate::sim::message::{self, Mode, QuestionId, Record};
-use crate::sim::plan::{LINGER, NEVER};
-use crate::threads::lifecycle::Command;
-
-/// How much longer than the linger time a process may take to end. Its peers must leave first, and
-/// its threads need to wake several times.
-const END_SLACK: Duration = Duration::from_millis(1_500);
+use crate::threads::ending::Ending;
 
 impl Process {
     /// Reads the events, and passes them to the checks.
     pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
         for event in self.events.try_iter() {
+            if let Event::Undeliverable { envelope, .. } = &event {
+                let is_ordinary = Mode::of(envelope) == Mode::Plain;
+                *world.audit.endings.returned.entry(self.id).or_default() += u64::from(is_ordinary);
+            }
+            if let Event::Left { incarnation, finished, .. } = event {
+                world.audit.endings.check_goodbye(process_id(incarnation), finished);
+            }
             match event {
                 Event::Missed { from, incarnation, count } => {
                     let sender = process_id(incarnation);
@@ -245,49 +247,20 @@ impl Process {
         // then be ended.
         let is_unnoticed = self.input.logic.as_ref().is_some_and(|it| !it.notices_dropped_inbox());
         if is_unnoticed && self.app.dropped_unread {
-            self.leave(audit);
-            self.join(now);
+            self.end_server(Ending::Finish, now);
         }
         self.wake_both();
+    }
+
+    /// Whether the application will never read its inbox again.
+    pub(crate) fn ignores_inbox(&self) -> bool {
+        self.app.ignores_inbox
     }
 
     /// Keeps the inbox, but never reads it again.
     pub(crate) fn stop_reading(&mut self) {
         self.app.reads_all = false;
         self.app.ignores_inbox = true;
-    }
-
-    /// Drops all outboxes.
-    pub(crate) fn leave(&mut self, audit: &mut Audit) {
-        self.app.outbox = None;
-        self.app.extra_outboxes.clear();
-        self.app.asking.leave(audit);
-        self.app.unsent = None;
-        self.lingered.get_or_insert(Duration::ZERO);
-        self.wake_both();
-    }
-
-    /// Calls `join`. Another thread of the application may still read the inbox.
-    pub(crate) fn join(&mut self, now: Duration) {
-        let Some(stop) = &self.app.stop else { return };
-        if self.app.joined_at.is_none() {
-            self.app.joined_at = Some(now);
-            stop.try_send(Command::Join).expect("the server runs");
-        }
-    }
-
-    /// Shuts the server down. If `floods` is set, the application keeps sending as long as it can.
-    pub(crate) fn shut_down(&mut self, floods: bool, now: Duration) {
-        // `join` has consumed the handle of the server.
-        if self.app.joined_at.is_none() && self.app.stop.take().is_some() {
-            self.lingered.get_or_insert(Duration::ZERO);
-            if floods {
-                self.app.floods_until = NEVER;
-                self.app.busy_until = now;
-            }
-            self.wake_both();
-            self.end_by = Some(now.max(self.paused_until) + LINGER + END_SLACK);
-        }
     }
 
     /// How many of the application's envelopes are still waiting for the server to take them.

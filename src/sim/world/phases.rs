@@ -9,11 +9,12 @@ use crate::sim::network::Traffic;
 use crate::sim::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT};
 use crate::sim::process::Process;
 use crate::stats::PeerState;
+use crate::threads::ending::Ending;
 
 impl World {
     /// Lets faults happen for a while, as the applications send envelopes.
     pub(crate) fn run_with_faults(&mut self) {
-        self.run_until(self.plan.fault_period, |_| false);
+        self.run_until(self.plan.fault_period.max(self.now), |_| false);
     }
 
     pub(crate) fn run_for(&mut self, time: Duration) {
@@ -42,9 +43,8 @@ impl World {
         self.processes.iter().map(|process| process.peer_states.early_downs).sum()
     }
 
-    /// Ends all faults, and runs until everything settles. This must take a bounded time and a
-    /// bounded number of frames.
-    pub(crate) fn heal(&mut self) {
+    /// Ends all faults, and starts the servers that are not running.
+    pub(crate) fn end_faults(&mut self) {
         self.healed = true;
         self.next_fault = NEVER;
         self.remove_replaced();
@@ -56,6 +56,12 @@ impl World {
             process.paused_until = process.paused_until.min(self.now);
             process.app.heal(self.now);
         }
+    }
+
+    /// Ends all faults, and runs until everything settles. This must take a bounded time and a
+    /// bounded number of frames.
+    pub(crate) fn heal(&mut self) {
+        self.end_faults();
         self.network.traffic = Traffic::default();
         let scheduled: usize =
             self.processes.iter().map(|process| process.app.asking.pending_answers()).sum();
@@ -97,7 +103,7 @@ impl World {
         self.run_for(HEARTBEAT / 20);
         if isolated && self.rng.bool() {
             // When it wakes, it still needs to send the envelopes that it lingers for.
-            self.processes[asleep].shut_down(false, self.now);
+            self.processes[asleep].end_server(Ending::Shutdown, self.now);
             self.run_for(HEARTBEAT / 20);
         }
         self.network.traffic = Traffic::default();
@@ -216,15 +222,20 @@ impl World {
         }
         for process in &mut self.processes {
             process.leave(&mut self.audit);
-            process.join(self.now);
+            if process.ignores_inbox() {
+                process.end_server(Ending::Finish, self.now);
+            }
         }
-        // A server that misses a peer waits for the whole linger time.
-        let mut timeout = if healthy { HEARTBEAT / 2 } else { LINGER + PEER_TIMEOUT };
-        if unread {
-            // The application that does not read blocks its peers, until `join` gives up on it.
-            timeout += LINGER;
-        }
-        self.end_within(timeout);
+        // A peer that is missing takes the peer timeout to count as away, and is then awaited for
+        // the linger time.
+        self.end_within(if healthy { HEARTBEAT / 2 } else { PEER_TIMEOUT + LINGER + HEARTBEAT });
+    }
+
+    /// Runs until a program ends its server or drops its outbox, for this long at most.
+    pub(crate) fn run_until_a_server_ends(&mut self, time: Duration) {
+        let open = |world: &Self| world.processes.iter().filter(|it| it.is_open()).count();
+        let before = open(self);
+        self.run_until(self.now + time, |world| open(world) < before);
     }
 
     pub(crate) fn leave_one(&mut self, pid: Pid) {
@@ -236,7 +247,7 @@ impl World {
     /// Checks that all servers end within this time.
     #[track_caller]
     pub(crate) fn end_within(&mut self, time: Duration) {
-        self.expect_within(time, |world| world.processes.is_empty());
+        self.expect_within(time, |world| world.processes.is_empty() && world.starts.is_empty());
     }
 
     fn check_traffic(&self, pending: usize) {

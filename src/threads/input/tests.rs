@@ -23,13 +23,56 @@ fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
     assert_eq!(wait, Wait { timeout: Some(INBOX_POLL_INTERVAL), for_inbox: true });
     // The wait ends when the application takes an envelope. It is not a wait for the network.
     assert_eq!(bench.inbox.recv().unwrap().msg, "one");
-    bench.input.wait(Wait { timeout: Some(Duration::from_secs(600)), ..wait }).unwrap();
+    bench.input.wait(Wait { timeout: Some(Duration::from_secs(600)), ..wait }, at(0)).unwrap();
     assert_eq!(bench.calls.try_iter().collect::<Vec<_>>(), [Call::Rearm]);
     let wait = bench.waits(1);
     assert_eq!(bench.inbox.recv().unwrap().msg, "two");
-    bench.input.wait(wait).unwrap();
+    bench.input.wait(wait, at(1)).unwrap();
     let calls: Vec<_> = bench.calls.try_iter().collect();
     assert_eq!(calls, [Call::Wait(wait.timeout)], "the inbox had space");
+}
+
+/// Returns an input thread with an inbox for one envelope. Server 2 has sent a long batch, and
+/// server 3 has sent `payload`.
+fn beside_a_backlog(payload: Payload) -> Bench {
+    const OTHER: Pid = Pid::new(3);
+    let mut bench = Bench::new(&Bounds { inbox: 1, peers: &[PEER, OTHER], ..Bounds::default() });
+    bench.put(1, batch(&["job"; 20]));
+    bench.waits(0);
+    bench.put_frame(Header { from: OTHER, ..header(1) }, payload);
+    bench
+}
+
+/// Reads this many envelopes, with a turn before each.
+fn read_slowly(bench: &mut Bench, count: usize) -> Vec<Bytes> {
+    let mut messages = Vec::new();
+    for _ in 0..count {
+        bench.waits(1);
+        messages.push(bench.inbox.try_recv().unwrap().msg);
+    }
+    messages
+}
+
+#[test]
+fn peers_take_turns_at_a_full_inbox() {
+    let mut bench = beside_a_backlog(batch(&["one", "two"]));
+    assert_eq!(read_slowly(&mut bench, 6), ["job", "one", "job", "two", "job", "job"]);
+}
+
+#[test]
+fn the_streams_of_a_peer_take_turns_at_a_full_inbox() {
+    let mut bench = beside_a_backlog(Payload::HEARTBEAT);
+    let stream = StreamId::of_outbox(0);
+    bench.put_frame(Header { stream, ..header(1) }, batch(&["one", "two"]));
+    assert_eq!(read_slowly(&mut bench, 6), ["job", "one", "job", "two", "job", "job"]);
+}
+
+#[test]
+fn a_goodbye_passes_the_blocked_batch_of_another_peer() {
+    let mut bench = beside_a_backlog(Payload::GOODBYE);
+    assert!(bench.is_full(1));
+    assert!(bench.is_full(2));
+    assert!(bench.events.try_iter().any(|event| matches!(event, Event::Left { .. })));
 }
 
 #[test]
@@ -252,7 +295,7 @@ fn dropped_inbox_above_its_limit_is_noticed_behind_an_answer() {
         bench.turn(tick * 900);
     }
     assert!(!bench.input.is_inbox_open());
-    assert_eq!(bench.input.ended, ShutdownCause::InboxDropped);
+    assert_eq!(bench.input.outcome.cause, ShutdownCause::InboxDropped);
 }
 
 /// Sends a frame of the process with this number.

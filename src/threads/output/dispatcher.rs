@@ -5,28 +5,23 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
-use crate::event::{Event, ReturnReason};
+use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
 use crate::link::{Availability, Capacity, FRAME_OVERHEAD, Returned, Verdict};
 use crate::message::{Delivery, Envelope, Recipient};
-use crate::report::PeerReport;
+use crate::report::{Loss, PeerReport};
 use crate::threads::change::Change;
 use crate::threads::counters::Counters;
-use crate::threads::events::{EventSink, Quota};
+use crate::threads::events::EventSink;
 use crate::threads::feedback::{Feedback, Refusal};
 use crate::threads::output::packer::{Addressee, Fit, Packer};
 use crate::threads::output::peer_sender::PeerSender;
+use crate::threads::output::returns::Returns;
 use crate::threads::peers::{Peer, Peers};
-use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
 use crate::transport::Outlet;
-
-/// The minimum byte quota for undeliverable messages that the application has not yet read from its
-/// event channel. The quota is normally computed from the size of the send window. If the window is
-/// smaller than this value, the quota is computed from this value.
-const MIN_RETURNED: usize = 1024 * 1024;
 
 /// Owns the sending halves of all links. Queues each envelope in the links of its receivers, or
 /// returns it to the application as undeliverable.
@@ -48,11 +43,16 @@ pub(crate) struct Dispatcher {
     /// event for each of them.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
-    /// Reports undeliverable envelopes and receipts.
-    events: EventSink,
+    returns: Returns,
     rejections: RejectionReporter,
-    questions: Arc<Questions>,
     counters: Arc<Counters>,
+}
+
+/// What the output thread did not deliver, for the final report.
+#[derive(Debug, Default)]
+pub(crate) struct Outcome {
+    pub(crate) peers: Vec<PeerReport>,
+    pub(crate) losses: Vec<Loss>,
 }
 
 /// The result of dispatching an envelope.
@@ -102,9 +102,8 @@ impl Dispatcher {
             applies_backpressure: true,
             has_peer_change: false,
             feedback,
-            events: shared.sink(Quota::Windows(plan.limits.window.max(MIN_RETURNED))),
+            returns: Returns::new(shared),
             rejections: shared.rejection_reporter(),
-            questions: Arc::clone(&shared.questions),
             counters: Arc::clone(&shared.counters),
         }
     }
@@ -118,7 +117,7 @@ impl Dispatcher {
     }
 
     pub(super) fn events(&mut self) -> &mut EventSink {
-        &mut self.events
+        &mut self.returns.events
     }
 
     pub(super) fn feedback(&self) -> &Receiver<Feedback> {
@@ -146,8 +145,8 @@ impl Dispatcher {
     pub(super) fn handle_change(&mut self, change: &mut Change, now: Duration) {
         let peers = &mut self.peers;
         for pid in &change.removed {
-            self.has_peer_change |= self.events.admit_peer_change();
-            peers.remove(*pid, |peer| peer.retire(now, &mut self.events));
+            self.has_peer_change |= self.returns.events.admit_peer_change();
+            peers.remove(*pid, |peer| peer.retire(now, &mut self.returns));
         }
         for (pid, outlet) in change.rerouted.drain(..) {
             if let Some(peer) = peers.get_mut(pid) {
@@ -174,13 +173,14 @@ impl Dispatcher {
                 on_refusal(Refusal { peer: peer.pid(), refuses_for });
             }
             peer.transmit(now);
+            peer.note_absence(now);
             // Publish the counters before reporting events, so that the statistics already include
             // an envelope by the time the application sees an event about it.
             peer.publish(now);
             if peer.poll_availability_change(now) {
-                self.has_peer_change |= self.events.admit_peer_change();
+                self.has_peer_change |= self.returns.events.admit_peer_change();
             }
-            peer.report(&mut self.events);
+            peer.report(&mut self.returns);
             peer.poll_timeout(now)
         });
         self.rejections.report(now);
@@ -201,13 +201,25 @@ impl Dispatcher {
         due.into_iter().flatten().min()
     }
 
-    /// Closes all connections, and returns the unacknowledged envelopes.
-    pub(super) fn end(&mut self, now: Duration) -> Vec<PeerReport> {
-        let mut reports = Vec::with_capacity(self.peers.len());
-        for peer in self.peers.take_all() {
-            reports.push(peer.end(now, &mut self.events));
+    /// Closes all connections, and returns what was not delivered.
+    pub(super) fn end(&mut self, now: Duration) -> Outcome {
+        let mut outcome = Outcome::default();
+        for sender in self.peers.take_all() {
+            let peer = sender.pid();
+            let has_crashed = sender.link.has_crashed(now);
+            let report = sender.end(now, &mut self.returns);
+            let is_ordinary = |envelope: &&Envelope| !envelope.delivery.is_for_one_process();
+            let count = report.undelivered.iter().filter(is_ordinary).count() as u64;
+            if count > 0 {
+                outcome.losses.push(Loss::Unacknowledged { peer, count });
+            }
+            if has_crashed {
+                outcome.losses.push(Loss::PeerCrashed { peer });
+            }
+            outcome.peers.push(report);
         }
-        reports
+        outcome.losses.append(&mut self.returns.losses());
+        outcome
     }
 
     /// Returns whether the peer at index `peer` is a receiver of the envelope, and makes it wait
@@ -307,7 +319,7 @@ impl Dispatcher {
 
     /// Reads pending feedback from the input thread, and measures the peers' capacities again.
     ///
-    /// This is needed because the application may already have seen [`Event::Up`] for a peer that
+    /// This is needed because the application may already have seen `Event::Up` for a peer that
     /// the output thread still believes to be down. If the application reacts by sending to that
     /// peer, the envelope must not be rejected as undeliverable.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
@@ -373,10 +385,7 @@ impl Dispatcher {
         envelope.role = envelope.role.sent();
         let was_removed = self.peers.was_removed(peer);
         let reason = if was_removed { ReturnReason::Removed } else { ReturnReason::NoSuchPeer };
-        if self.questions.return_to_asker(peer, &envelope, reason) {
-            return;
-        }
-        self.events.emit(Event::Undeliverable { peer, envelope, reason });
+        self.returns.hand_back(peer, envelope, reason);
     }
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {

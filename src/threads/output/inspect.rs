@@ -3,14 +3,12 @@
 
 use std::time::Duration;
 
-use crossbeam_channel::never;
-
 use super::{OutboxReceiver, Output, Wait};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::Outgoing;
 use crate::link::wire::Envelopes;
 use crate::message::Envelope;
-use crate::threads::lifecycle::{Stage, Step};
+use crate::threads::ending::{Countdown, Ending};
 
 /// A copy of the output thread's state, for a server with exactly one peer. The model checker
 /// compares these copies to recognize states that it has already visited, and restores them to
@@ -19,7 +17,7 @@ use crate::threads::lifecycle::{Stage, Step};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Snapshot {
     pub(crate) link: Outgoing,
-    pub(crate) stage: Stage,
+    pub(crate) ending: Option<Ending>,
 }
 
 /// An envelope that the sender counts as delivered.
@@ -97,35 +95,24 @@ impl Output {
         assert!(!self.has_deferred(), "a snapshot cannot contain deferred envelopes");
         let mut link = self.link().clone();
         link.reset_times(now);
-        Snapshot { link, stage: self.stage() }
+        Snapshot { link, ending: self.ending() }
     }
 
-    /// Restores a newly created thread to the state in `snapshot`. `control` lists the shutdown
-    /// stages that the output thread had sent and the input thread had not yet received. They are
+    /// Restores a newly created thread to the state in `snapshot`. `control` lists the endings
+    /// that the output thread had sent and the input thread had not yet received. They are
     /// put back into the control channel.
-    pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Stage], now: Duration) {
+    pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Ending], now: Duration) {
         let peer = &mut self.dispatcher.peers_mut()[0];
         peer.link = snapshot.link.clone();
         peer.connector.assume_connected(now);
-        let steps: &[Step] = match snapshot.stage {
-            Stage::Open => &[],
-            Stage::Leaving => &[Step::OutboxEnded],
-            Stage::Stopping => &[Step::Stop],
-            Stage::Settled => &[Step::OutboxEnded, Step::Settled],
-            Stage::Ending => &[Step::Stop, Step::Settled],
-        };
-        for step in steps {
-            self.lifecycle.take(*step, now);
-        }
-        assert_eq!(self.stage(), snapshot.stage);
-        if snapshot.stage != Stage::Open {
+        peer.note_absence(now);
+        if let Some(ending) = snapshot.ending {
+            self.countdown = Some(Countdown::start(ending, self.linger, now));
             self.intake.close();
+            self.poll_end(now);
         }
-        if matches!(snapshot.stage, Stage::Stopping | Stage::Ending) {
-            self.channels.stop = never();
-        }
-        for stage in control {
-            self.channels.control.try_send(*stage).unwrap();
+        for ending in control {
+            self.channels.control.try_send(*ending).unwrap();
         }
     }
 
@@ -134,13 +121,7 @@ impl Output {
         &self.dispatcher.peers()[0].link
     }
 
-    /// Returns whether the shutdown has stopped waiting for acknowledgements while some were still
-    /// outstanding.
-    pub(crate) fn has_given_up(&self) -> bool {
-        matches!(self.stage(), Stage::Settled | Stage::Ending) && !self.link().is_settled()
-    }
-
-    pub(crate) fn stage(&self) -> Stage {
-        self.lifecycle.stage()
+    pub(crate) fn ending(&self) -> Option<Ending> {
+        self.countdown.map(|countdown| countdown.ending)
     }
 }

@@ -83,7 +83,6 @@ impl OutboxIntake {
             }
         }
         self.outboxes.retain(|outbox| !outbox.has_ended());
-        self.report_stalls(dispatcher, now);
     }
 
     /// Returns whether another turn could take more envelopes at once.
@@ -139,9 +138,9 @@ impl OutboxIntake {
         self.outboxes.push(outbox);
     }
 
-    /// Returns whether all outboxes were dropped and emptied.
+    /// Returns whether all outboxes of the application were dropped and emptied.
     pub(super) fn has_ended(&self) -> bool {
-        self.outboxes.is_empty() && self.new_outboxes.is_empty()
+        !self.outboxes.iter().any(OutboxReceiver::keeps_server_open) && self.new_outboxes.is_empty()
     }
 
     /// Closes the outboxes to new envelopes. The envelopes that are already in the outboxes will
@@ -187,7 +186,8 @@ impl OutboxIntake {
         }
     }
 
-    fn report_stalls(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
+    /// Records for each peer whether it blocks an outbox.
+    pub(super) fn report_stalls(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         let is_blocked = self.outboxes.iter().any(OutboxReceiver::is_blocked);
         if !is_blocked {
             if !self.any_stall {

@@ -133,6 +133,12 @@ impl OutboxReceiver {
         self.has_ended
     }
 
+    /// Returns whether the server waits for this outbox to end. The outboxes for questions and
+    /// answers belong to the server itself, so they never end.
+    pub(super) fn keeps_server_open(&self) -> bool {
+        !self.stream.is_for_askers()
+    }
+
     /// Closes the outbox, and moves its envelopes from the channel to `deferred`. The number of
     /// moved envelopes is limited to twice the channel's capacity, because an application that
     /// keeps sending could otherwise keep this method running forever. Any envelopes that remain in

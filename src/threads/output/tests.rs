@@ -1,5 +1,7 @@
 //! The output thread alone, turn by turn.
 
+use std::sync::Arc;
+
 use super::packer::MAX_BATCH;
 use super::*;
 use crate::event::Event;
@@ -8,6 +10,7 @@ use crate::id::{Incarnation, Pid};
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
+use crate::server::Asker;
 use crate::server::assembly::ServerParts;
 use crate::threads::shared::Plan;
 use crate::transport::memory::Departures;
@@ -167,6 +170,22 @@ fn a_reply_does_not_go_to_a_new_process_while_another_peer_is_away() {
     let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
     assert_eq!(stats.dropped.restarted, 1);
     assert_eq!(stats.sent, 0);
+}
+
+#[test]
+fn an_asker_for_each_question_piles_up_no_outboxes_at_a_peer_that_hangs() {
+    let (mut server, _departures) = server(4);
+    server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
+    server.shared.questions.set_incarnation(PEER, Some(Incarnation::of(process(8))));
+    let outboxes = Arc::new(server.outboxes);
+    for _ in 0..50 {
+        let asker = Asker::new(Arc::clone(&server.shared.questions), Arc::clone(&outboxes));
+        asker.ask(PEER, vec![0; 1 << 20], Duration::ZERO).unwrap_err();
+        drop(asker);
+        while server.output.turn(HEARTBEAT) == Next::Again {}
+    }
+    let outboxes = server.output.intake.outboxes();
+    assert_eq!(outboxes.len(), 3, "the mailbox's, one for questions, and one for answers");
 }
 
 #[test]

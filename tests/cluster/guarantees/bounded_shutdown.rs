@@ -1,16 +1,13 @@
-//! **Bounded shutdown.** A server waits for acknowledgements only for its linger time.
+//! **Bounded shutdown.** `shutdown` waits for acknowledgements only for the linger time.
 //!
 //! The simulation checks the times. Here, a linger time of a day shows that a server does not wait
 //! at all.
 
-use std::thread;
 use std::time::Duration;
 
-use raft_cluster::{Envelope, Event, ShutdownCause};
+use raft_cluster::{Envelope, Event};
 
-use crate::support::{
-    Cluster, DAY, ONE, TWO, await_event, await_stats, join, shut_down, start, until_end,
-};
+use crate::support::{Cluster, DAY, ONE, TWO, await_event, shut_down, start};
 
 const SHORT: Duration = Duration::from_millis(10);
 
@@ -49,35 +46,4 @@ fn a_running_peer_without_an_inbox_delays_neither_the_goodbye_nor_the_shutdown()
     drop(one.outbox);
     await_event(&server_two, |event| matches!(event, Event::Left { peer: ONE, .. }));
     assert_eq!(shut_down(server_one).peers[0].undelivered.len(), 1);
-}
-
-#[test]
-fn join_ends_although_the_inbox_is_full() {
-    let cluster = Cluster::new(2);
-    let (one, server_one) = start(cluster.builder(ONE).inbox_capacity(4).linger(SHORT));
-    let (two, server_two) = cluster.start(TWO);
-    for id in 0..100 {
-        two.outbox.send(Envelope::to(ONE, "unread").with_id(id)).unwrap();
-    }
-    harness::wait_until(|| one.inbox.is_full());
-    drop(one.outbox);
-    assert_eq!(join(server_one).ended, ShutdownCause::Unread);
-
-    assert!(until_end(&one.inbox).map(|envelope| envelope.msg_id).eq(0..4));
-    await_stats(&server_two, ONE, |peer| peer.acknowledged == 4);
-}
-
-#[test]
-fn join_waits_for_another_thread_that_reads_the_inbox() {
-    let cluster = Cluster::new(2);
-    let [(one, server_one), (two, _server_two)] =
-        cluster.start_all_with(|builder| builder.inbox_capacity(4).linger(DAY));
-    for id in 0..1_000 {
-        two.outbox.send(Envelope::to(ONE, "read later").with_id(id)).unwrap();
-    }
-    drop(one.outbox);
-    drop(two.outbox);
-    let joined = thread::spawn(move || join(server_one));
-    assert!(until_end(&one.inbox).map(|envelope| envelope.msg_id).eq(0..1_000));
-    assert_eq!(joined.join().unwrap().ended, ShutdownCause::PeersLeft);
 }

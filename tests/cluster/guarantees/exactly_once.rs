@@ -7,7 +7,7 @@ use std::time::Duration;
 use raft_cluster::{Envelope, Event, Mailbox, OnOutage, ReturnReason, Sender, Server};
 
 use crate::support::{
-    Cluster, ONE, Proxy, TWO, await_event, await_returned, join, receive, shut_down, start,
+    Cluster, ONE, Proxy, TWO, await_event, await_returned, finish, receive, shut_down, start,
     until_end,
 };
 
@@ -35,8 +35,8 @@ fn broken_connections_neither_lose_nor_repeat_messages() {
         drop(one.outbox);
         drop(two.outbox);
         assert_eq!(until_end(&two.inbox).count(), 0);
-        assert!(join(server_one).all_acknowledged());
-        join(server_two);
+        finish(server_one);
+        finish(server_two);
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_cluster::{Envelope, Event, ReturnReason};
 
 use crate::support::{
-    Cluster, ONE, TWO, await_event, await_returned, await_stats, join, receive, start,
+    Cluster, ONE, TWO, await_event, await_returned, await_stats, finish, receive, start,
 };
 
 #[test]
@@ -26,8 +26,8 @@ fn a_late_server_receives_earlier_messages() {
     }
     drop(one);
     drop(two);
-    assert!(join(server_one).all_acknowledged());
-    join(server_two);
+    finish(server_one);
+    finish(server_two);
 }
 
 #[test]

@@ -22,9 +22,7 @@ fn undeliverable_messages_are_returned() {
     );
     one.outbox.send(Envelope::to(THREE, "are you there?").with_id(2)).unwrap();
     assert_eq!(await_returned(&server_one), (THREE, 2, ReturnReason::NoSuchPeer));
-    one.outbox.send(Envelope::to(TWO, vec![0; 1_000]).with_id(3).with_receipt()).unwrap();
-    let is_receipt = |event: &Event| matches!(event, Event::Acknowledged { msg_id: 3, .. });
-    await_event(&server_one, is_receipt);
+    one.outbox.send(Envelope::to(TWO, vec![0; 1_000]).with_id(3)).unwrap();
     assert_eq!(receive(&two).msg_id, 3);
     drop(two.inbox);
     one.outbox.send(Envelope::to(TWO, "do you read?").with_id(4).or_return()).unwrap();

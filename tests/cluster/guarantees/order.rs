@@ -4,7 +4,7 @@ use std::thread;
 
 use raft_cluster::{BusyPoll, Envelope, Event, Mailbox, Pid, Recipient};
 
-use crate::support::{Cluster, ONE, THREE, TWO, join, receive, shut_down, until_end};
+use crate::support::{Cluster, ONE, THREE, TWO, finish, receive, shut_down, until_end};
 
 /// Returns the recipient of message `id`. Messages go in rotation to all peers, to the first peer
 /// and to the second.
@@ -33,7 +33,7 @@ fn messages_arrive_in_the_order_they_were_sent() {
             });
             let received: Vec<Envelope> = until_end(&inbox).collect();
             sender.join().unwrap();
-            assert!(join(server).all_acknowledged());
+            finish(server);
             (own, received)
         })
     });

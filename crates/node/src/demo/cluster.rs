@@ -136,7 +136,7 @@ impl Cluster {
     pub fn shut_down(&mut self) -> Result<()> {
         ensure!(self.running.len() == PIDS.len(), "a server has exited too early");
         for child in self.running.values_mut() {
-            child.send(&Command::CloseOutbox);
+            child.send(&Command::Shutdown);
         }
         let is_done = |cluster: &Self| cluster.running.is_empty();
         let is_in_time = self.run_until(TIMEOUT, is_done)?;

@@ -1,6 +1,7 @@
 //! Prints the messages and events of a server, as text or as JSON.
 
 use std::fmt::Display;
+use std::str;
 use std::time::Instant;
 
 use anyhow::Result;
@@ -129,7 +130,9 @@ fn event_fields(event: &Event) -> (&'static str, Vec<Field>) {
         Event::Up { peer: pid, .. } => ("up", vec![peer(pid)]),
         Event::Down { peer: pid, .. } => ("down", vec![peer(pid)]),
         Event::Restarted { peer: pid, .. } => ("restarted", vec![peer(pid)]),
-        Event::Left { peer: pid, .. } => ("left", vec![peer(pid)]),
+        Event::Left { peer: pid, finished, .. } => {
+            ("left", vec![peer(pid), ("finished", json!(finished))])
+        }
         Event::Absent { peer: pid, .. } => ("absent", vec![peer(pid)]),
         Event::OneWay { peer: pid, .. } => ("one_way", vec![peer(pid)]),
         Event::Stalled { peer: pid, .. } => ("stalled", vec![peer(pid)]),
@@ -159,25 +162,41 @@ fn envelope_fields(envelope: &Envelope) -> [Field; 3] {
         Recipient::Broadcast => json!("broadcast"),
         Recipient::Peer(pid) => json!(pid),
     };
-    let msg = String::from_utf8_lossy(&envelope.msg);
-    [("to", to), ("msg_id", json!(envelope.msg_id)), ("msg", json!(msg))]
+    // A JSON string cannot hold other bytes than UTF-8.
+    let msg = match str::from_utf8(&envelope.msg) {
+        Ok(text) => ("msg", json!(text)),
+        Err(_) => ("bytes", json!(envelope.msg[..])),
+    };
+    [("to", to), ("msg_id", json!(envelope.msg_id)), msg]
 }
 
 /// Escapes control characters, so that a message stays on one line and cannot control the terminal.
+/// Bytes that are not UTF-8 are escaped too.
 fn escape(message: &[u8]) -> String {
     let mut text = String::with_capacity(message.len());
-    for character in String::from_utf8_lossy(message).chars() {
-        if character.is_control() {
-            text.extend(character.escape_default());
-        } else {
-            text.push(character);
+    for chunk in message.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if character.is_control() {
+                text.extend(character.escape_default());
+            } else {
+                text.push(character);
+            }
         }
+        text.push_str(&chunk.invalid().escape_ascii().to_string());
     }
     text
 }
 
 #[test]
-fn control_characters_and_invalid_utf8_are_replaced() {
-    assert_eq!(escape(b"two\nlines\r \x1b[2J \xff"), r"two\nlines\r \u{1b}[2J �");
+fn control_characters_and_invalid_utf8_are_escaped() {
+    assert_eq!(escape(b"two\nlines\r \x1b[2J \xff"), r"two\nlines\r \u{1b}[2J \xff");
     assert_eq!(escape("ein schöner Tag".as_bytes()), "ein schöner Tag");
+}
+
+#[test]
+fn json_shows_a_message_that_is_not_utf8_as_its_bytes() {
+    let [.., text] = envelope_fields(&Envelope::broadcast("Mü"));
+    assert_eq!(text, ("msg", json!("Mü")));
+    let [.., bytes] = envelope_fields(&Envelope::broadcast(&b"M\xfc"[..]));
+    assert_eq!(bytes, ("bytes", json!([77, 252])));
 }

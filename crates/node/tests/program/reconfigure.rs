@@ -44,7 +44,7 @@ fn a_server_can_be_added_and_removed() {
     for server in &servers {
         reload(server, "removed 3");
     }
-    third.node.stdout.until_all(&["peer 1 has left", "peer 2 has left"]);
+    third.node.stdout.until_all(&["peer 1 has stopped", "peer 2 has stopped"]);
     servers[0].types("@3 are you there?");
     let error = servers[0].node.stderr.until("");
     assert_eq!(error, ["node: server 3 is not a peer: the peers are 2"]);

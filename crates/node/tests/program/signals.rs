@@ -50,10 +50,10 @@ fn with_stay_a_server_outlives_its_peers_and_ends_at_a_signal() {
     let site = Site::of(&[1, 2]);
     let mut stays = site.server(1, &["--stay"]);
     for _ in 0..2 {
-        let mut leaves = site.server(2, &["--linger=20"]);
+        let mut leaves = site.server(2, &["--stay", "--linger=20"]);
         stays.stdout.until("peer 2 to all: hello there");
         leaves.signal(Signal::TERM);
-        stays.stdout.until("peer 2 has left");
+        stays.stdout.until("peer 2 has stopped");
         assert_eq!(leaves.finish().code, Some(0));
     }
     stays.signal(Signal::TERM);

@@ -1,5 +1,8 @@
 //! Lines that are typed at a terminal, or come from a pipe.
 
+use std::io::{BufRead, BufReader};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 use harness::{Finished, Process, Site, in_shell};
@@ -25,13 +28,12 @@ fn a_typed_line_is_broadcast_or_goes_to_the_addressed_server() {
     let morning = all("good morning");
     let bye = all("good bye");
     let only = (Value::from(3), "only for you".to_owned());
-    assert_eq!(messages_from(1, &second), [hello.clone(), morning.clone(), bye.clone()]);
-    assert_eq!(messages_from(1, &third), [hello, morning, only, bye]);
+    assert_eq!(messages_from(1, &second), [hello.clone(), morning.clone(), all("@x"), bye.clone()]);
+    assert_eq!(messages_from(1, &third), [hello, morning, only, all("@x"), bye]);
 
-    assert_eq!(first.stderr.len(), 3, "{:#?}", first.stderr);
-    assert!(first.stderr[0].contains("`@3 text`"), "{first:#?}");
-    assert!(first.stderr[1].contains("server 9 is not a peer: the peers are 2, 3"), "{first:#?}");
-    assert!(first.stderr[2].contains("server 1 is not a peer"), "{first:#?}");
+    assert_eq!(first.stderr.len(), 2, "{:#?}", first.stderr);
+    assert!(first.stderr[0].contains("server 9 is not a peer: the peers are 2, 3"), "{first:#?}");
+    assert!(first.stderr[1].contains("server 1 is not a peer"), "{first:#?}");
 }
 
 /// Returns the recipients and the texts of the messages that a server received from this peer.
@@ -52,7 +54,7 @@ fn the_end_of_the_input_ends_a_server_whose_peer_stays() {
     let [mut leaves, stays] = Terminal::two_servers(&site, &["--linger=3600"]);
     leaves.ends_input();
     assert_eq!(leaves.node.finish().code, Some(0));
-    stays.node.stdout.until("peer 1 has left");
+    stays.node.stdout.until("peer 1 has finished");
 }
 
 #[test]
@@ -115,6 +117,23 @@ fn piped_lines_are_sent_on_request() {
     listener.stdout.until("peer 1 to 2: two");
 }
 
+/// The listener's inbox is full while its output is blocked, and the sender's linger time is short.
+#[test]
+fn piped_lines_wait_for_a_slow_reader() {
+    let site = Site::of(&[1, 2]);
+    let (reader, writer) = UnixStream::pair().unwrap();
+    let mut listener = site.node_command(&["--pid=2", "--linger=60"]);
+    let _listener = Process::spawn(listener.stdout(OwnedFd::from(writer)));
+    drop(listener);
+    let sender = site.node_command(&["--pid=1", "--stdin", "--linger=0.5"]);
+    let mut sender = Process::spawn(&mut in_shell("seq 30000 >lines; exec <lines", &sender));
+    sender.stdout.until("messages wait for it");
+
+    let lines = BufReader::new(reader).lines().map(Result::unwrap);
+    assert_eq!(lines.filter(|line| line.starts_with("peer 1 to all")).count(), 30_001);
+    assert_eq!(sender.finish().code, Some(0));
+}
+
 #[test]
 fn two_piped_servers_receive_each_others_lines() {
     let site = Site::of(&[1, 2]);
@@ -132,7 +151,7 @@ fn two_piped_servers_receive_each_others_lines() {
 #[test]
 fn a_piped_line_that_cannot_be_sent_sets_the_exit_status() {
     let site = Site::of(&[1]);
-    for (mode, line) in [("--pid=1", "@alice hi"), ("--all", "@alice hi"), ("--all", "9> hi")] {
+    for (mode, line) in [("--pid=1", "@9 hi"), ("--all", "@9 hi"), ("--all", "9> hi")] {
         let node = site.node_command(&[mode, "--stdin", "--linger=60"]);
         let mut node = in_shell(&format!("exec <<END\n{line}\nEND"), &node);
         let Finished { code, stderr, .. } = Process::spawn(&mut node).finish();

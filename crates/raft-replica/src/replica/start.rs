@@ -172,9 +172,7 @@ impl StartOptions {
             .heartbeat(peer_timeout / 4)
             .reconnect_grace(peer_timeout / 5)
             .linger(peer_timeout.min(SHUTDOWN_TIMEOUT) / 5)
-            .min_window(2 * self.settings.raft.max_inflight_bytes)
-            .busy_poll(self.busy_poll)
-            .idle_timeout(None);
+            .busy_poll(self.busy_poll);
         if let Some(key) = &self.secret_key {
             builder = builder.secret_key(key.clone());
         }

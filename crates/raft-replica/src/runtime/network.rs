@@ -19,7 +19,7 @@ pub(crate) struct Network {
     config: Config,
     lanes: Arc<Lanes>,
     mailbox: Mailbox,
-    server: Server,
+    server: Option<Server>,
 }
 
 /// Holds two outboxes for each peer: one for urgent packets such as heartbeats, and one for bulk
@@ -36,7 +36,7 @@ struct Outboxes {
 
 impl Network {
     pub(crate) fn new(config: Config, mailbox: Mailbox, server: Server) -> Self {
-        Self { config, lanes: Arc::default(), mailbox, server }
+        Self { config, lanes: Arc::default(), mailbox, server: Some(server) }
     }
 
     /// Returns a copy of `config` that lists only the server `pid`. The transport starts with this
@@ -67,18 +67,18 @@ impl Network {
     }
 
     pub(super) fn events(&self) -> &Receiver<raft_cluster::Event> {
-        self.server.events()
+        self.server().events()
     }
 
     pub(super) fn stats(&self) -> raft_cluster::Stats {
-        self.server.stats()
+        self.server().stats()
     }
 
     /// Replaces the transport's peers. A peer that the transport rejects, for example because its
     /// entry conflicts with that of another peer, is left out. Returns a warning for each rejected
     /// peer.
     pub(super) fn set_peers(&self, peers: &Servers) -> Result<Vec<Condition>, Box<dyn Error>> {
-        let mut builder = Self::own_config(&self.config, self.server.pid());
+        let mut builder = Self::own_config(&self.config, self.server().pid());
         let mut unusable = Vec::new();
         for (&server, address) in peers {
             match with_peer(builder.clone(), server, address) {
@@ -92,10 +92,10 @@ impl Network {
                 }
             }
         }
-        self.server.reconfigure(&builder.build()?)?;
+        self.server().reconfigure(&builder.build()?)?;
         let mut lanes = self.lanes.0.write();
         let mut former = std::mem::take(&mut *lanes);
-        for pid in self.server.peers() {
+        for pid in self.server().peers() {
             if let Some(outboxes) = former.remove(&pid).or_else(|| self.open_outboxes(pid)) {
                 lanes.insert(pid, outboxes);
             }
@@ -103,10 +103,25 @@ impl Network {
         Ok(unusable)
     }
 
+    fn server(&self) -> &Server {
+        self.server.as_ref().expect("only `drop` takes the server")
+    }
+
     fn open_outboxes(&self, pid: Pid) -> Option<Outboxes> {
-        let urgent = self.server.outbox_to(pid)?;
-        let bulk = self.server.outbox_to(pid)?;
+        let urgent = self.server().outbox_to(pid)?;
+        let bulk = self.server().outbox_to(pid)?;
         Some(Outboxes { urgent, bulk })
+    }
+}
+
+impl Drop for Network {
+    /// Shuts the transport down while the outboxes are still open. Merely dropping it would wait
+    /// for a slow peer without a bound, and tell the peers that no further process will follow.
+    fn drop(&mut self) {
+        if let Some(server) = self.server.take() {
+            // Raft resends whatever is lost, so the report does not matter.
+            server.shutdown();
+        }
     }
 }
 

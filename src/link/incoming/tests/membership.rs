@@ -85,7 +85,7 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
         incoming.receive(batch(sequence), 1);
     }
     incoming.pop_next(at(2));
-    incoming.set_entered(StreamId::MAILBOX, 1);
+    incoming.set_entered(StreamId::MAILBOX, 1, at(1));
     incoming.retire();
     assert!(!incoming.has_arrivals() && incoming.poll_status().is_none());
     assert_eq!(incoming.presence(), Presence::Awaited);
@@ -104,7 +104,7 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
 fn entered_envelopes_are_forgotten_if_their_payload_is_not_resent() {
     let mut incoming = connected();
     incoming.receive(batch(1), 1);
-    incoming.set_entered(StreamId::MAILBOX, 1);
+    incoming.set_entered(StreamId::MAILBOX, 1, at(1));
     incoming.retire();
     incoming.revive(at(10));
     let mut next = batch(2);

@@ -48,7 +48,7 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     assert_eq!(sent(&mut outgoing, 10_002), [0; 0], "the peer is not heard yet");
     outgoing.handle_status(&ack(10_003, 1)).unwrap();
     assert_eq!(sent(&mut outgoing, 10_004), [3]);
-    outgoing.say_goodbye();
+    outgoing.say_goodbye(Phase::Finished);
     outgoing.handle_status(&ack(10_005, 4)).unwrap();
     let goodbye = outgoing.poll_transmit(at(10_005)).unwrap();
     assert!(!goodbye.header.resumed && goodbye.payload == Payload::GOODBYE);

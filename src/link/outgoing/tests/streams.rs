@@ -69,7 +69,7 @@ fn a_full_stream_leaves_room_in_another() {
 fn the_goodbye_follows_all_streams() {
     let mut outgoing = connected();
     outgoing.push(single(10), OTHER, None, at(0));
-    outgoing.say_goodbye();
+    outgoing.say_goodbye(Phase::Finished);
     assert_eq!(sent_on(&mut outgoing, 2), [(OTHER, 10)]);
     assert!(!outgoing.is_settled());
     outgoing.handle_status(&ack_of_streams(3, 1, 2)).unwrap();

@@ -42,19 +42,20 @@ impl Inlet for Script {
     }
 }
 
-/// The input thread of a server with one peer, and the other ends of its channels.
+/// The input thread of a server, and the other ends of its channels.
 pub(super) struct Bench {
     pub(super) input: Input,
     pub(super) frames: Sender<Received>,
     pub(super) calls: Receiver<Call>,
     pub(super) inbox: Receiver<Envelope>,
     pub(super) feedback: Receiver<Feedback>,
-    pub(super) control: Sender<Stage>,
+    pub(super) control: Sender<Ending>,
     pub(super) events: Receiver<Event>,
 }
 
 /// The capacities and timeouts of a bench.
 pub(super) struct Bounds {
+    pub(super) peers: &'static [Pid],
     /// In envelopes.
     pub(super) inbox: usize,
     /// In bytes.
@@ -68,6 +69,7 @@ pub(super) struct Bounds {
 impl Default for Bounds {
     fn default() -> Self {
         Self {
+            peers: &[PEER],
             inbox: 10,
             window: 10_000,
             feedback: 10,
@@ -82,7 +84,8 @@ impl Bench {
     pub(super) fn new(bounds: &Bounds) -> Self {
         let Bounds { inbox, window, idle_timeout, heartbeat, .. } = *bounds;
         let limits = Limits { window, heartbeat, ..Limits::TEST };
-        let plan = Plan { limits, inbox_capacity: inbox, idle_timeout, ..plan() };
+        let peers = bounds.peers.to_vec();
+        let plan = Plan { peers, limits, inbox_capacity: inbox, idle_timeout, ..plan() };
         let (feedback_end, feedback) = bounded(bounds.feedback);
         let (parts, ..) = assemble(plan, (feedback_end, feedback.clone()), at(0));
         let ServerParts { mut input, mailbox, events, .. } = parts;
@@ -123,18 +126,9 @@ impl Bench {
         self.waits(millis).timeout.is_some_and(|timeout| timeout <= INBOX_POLL_INTERVAL)
     }
 
-    /// Says that the application has called `join`, as the output thread does.
-    pub(super) fn join(&mut self) {
-        let (joined, joined_end) = bounded(1);
-        joined.send(()).unwrap();
-        self.input.channels.joined = joined_end;
-    }
-
-    /// Sends these stages of the shutdown, as the output thread does.
-    pub(super) fn reach(&mut self, stages: &[Stage]) {
-        for stage in stages {
-            self.control.send(*stage).unwrap();
-        }
+    /// Announces an ending, as the output thread does.
+    pub(super) fn end(&mut self, ending: Ending) {
+        self.control.send(ending).unwrap();
     }
 }
 

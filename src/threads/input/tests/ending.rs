@@ -1,6 +1,7 @@
 //! When the inbox ends, and when the thread does.
 
 use super::*;
+use crate::link::frame::Phase;
 
 #[test]
 fn the_input_thread_ends_after_the_output_thread() {
@@ -18,45 +19,11 @@ fn the_input_thread_ends_after_the_output_thread() {
 #[test]
 fn a_shutdown_closes_the_inbox_before_further_envelopes_enter() {
     let mut bench = Bench::new(&Bounds::default());
-    bench.reach(&[Stage::Stopping]);
+    bench.end(Ending::Shutdown);
     bench.put(1, batch(&["for the next process"]));
     bench.waits(0);
     assert_eq!(bench.inbox.try_recv(), Err(TryRecvError::Disconnected));
-    assert_eq!(bench.input.ended, ShutdownCause::Shutdown);
-}
-
-/// The thread waits until a peer that left knows that its goodbye arrived. It waits for one second
-/// at most, without pauses of the process.
-#[test]
-fn the_end_waits_briefly_for_parting_peers() {
-    let parting = || {
-        let mut bench = Bench::new(&Bounds { heartbeat: at(100), ..Bounds::default() });
-        bench.put(1, Payload::GOODBYE);
-        bench.reach(&[Stage::Leaving, Stage::Settled]);
-        bench.waits(0);
-        assert_eq!(bench.inbox.try_recv(), Err(TryRecvError::Disconnected));
-        bench.waits(10);
-        bench
-    };
-    let mut bench = parting();
-    for tenth in 1..=9 {
-        assert_eq!(bench.waits(tenth * 100).timeout, Some(at(100)));
-    }
-    assert_eq!(bench.waits(999).timeout, Some(at(1)));
-    assert_eq!(bench.turn(1_000), Next::End);
-
-    let mut bench = parting();
-    // The turn was due after 110 ms, and came ten seconds late.
-    bench.waits(10_110);
-    for tenth in 2..=9 {
-        assert!(!bench.waits(10_000 + tenth * 100).for_inbox);
-    }
-    assert_eq!(bench.waits(10_999).timeout, Some(at(1)));
-    assert_eq!(bench.turn(11_000), Next::End);
-
-    let mut bench = parting();
-    bench.put_frame(Header { settled: true, ..header(2) }, Payload::HEARTBEAT);
-    assert_eq!(bench.turn(20), Next::End);
+    assert_eq!(bench.input.outcome.cause, ShutdownCause::Shutdown);
 }
 
 #[test]
@@ -69,7 +36,7 @@ fn the_idle_timeout_starts_when_the_last_outbox_ends() {
         bench.waits(second * 900);
     }
     assert!(bench.input.is_inbox_open(), "the server has an outbox");
-    bench.reach(&[Stage::Leaving]);
+    bench.end(Ending::Leave);
     bench.waits(9_500);
     // A heartbeat does not restart the timeout.
     bench.put(2, Payload::HEARTBEAT);
@@ -79,14 +46,14 @@ fn the_idle_timeout_starts_when_the_last_outbox_ends() {
     assert!(bench.input.is_inbox_open());
     bench.waits(11_500);
     assert!(!bench.input.is_inbox_open());
-    assert_eq!(bench.input.ended, ShutdownCause::Idle);
+    assert_eq!(bench.input.outcome.cause, ShutdownCause::Idle);
 }
 
 #[test]
 fn each_envelope_restarts_the_idle_timeout() {
     let idle_timeout = Some(at(2_000));
     let mut bench = Bench::new(&Bounds { idle_timeout, ..Bounds::default() });
-    bench.reach(&[Stage::Leaving]);
+    bench.end(Ending::Leave);
     bench.waits(0);
     bench.put(1, batch(&["one"]));
     for millis in [900, 1_800, 2_700, 2_899] {
@@ -98,48 +65,10 @@ fn each_envelope_restarts_the_idle_timeout() {
 }
 
 #[test]
-fn the_inbox_stays_open_for_an_absent_peer_while_the_server_lingers() {
-    let lingering = || {
-        let mut bench = Bench::new(&Bounds { idle_timeout: Some(at(7_000)), ..Bounds::default() });
-        bench.reach(&[Stage::Leaving]);
-        for second in 0..=6 {
-            bench.waits(second * 1_000);
-        }
-        bench
-    };
-    let mut bench = lingering();
-    bench.put(1, batch(&["late"]));
-    bench.waits(6_001);
-    assert_eq!(bench.inbox.try_recv().unwrap().msg, "late");
-
-    let mut bench = lingering();
-    bench.reach(&[Stage::Settled]);
-    assert_eq!(bench.turn(6_001), Next::End);
-    assert_eq!(bench.input.ended, ShutdownCause::PeersLeft);
-
-    let mut bench = lingering();
-    bench.waits(7_000);
-    assert!(!bench.input.is_inbox_open());
-    assert_eq!(bench.input.ended, ShutdownCause::Idle);
-}
-
-#[test]
-fn a_settled_server_waits_for_an_absent_peer_only_for_the_peer_timeout() {
-    let mut bench = Bench::new(&Bounds::default());
-    bench.reach(&[Stage::Leaving, Stage::Settled]);
-    for millis in [0, 900, 1_800, 2_700, 3_600, 4_500, 4_999] {
-        bench.waits(millis);
-        assert!(bench.input.is_inbox_open(), "at {millis}: the peer may still come up");
-    }
-    assert_eq!(bench.turn(5_000), Next::End);
-    assert_eq!(bench.input.ended, ShutdownCause::PeersLeft);
-}
-
-#[test]
 fn the_idle_timeout_does_not_run_during_pauses_or_while_envelopes_wait() {
     let idle_timeout = Some(at(2_000));
     let mut bench = Bench::new(&Bounds { idle_timeout, inbox: 1, ..Bounds::default() });
-    bench.reach(&[Stage::Leaving]);
+    bench.end(Ending::Leave);
     bench.waits(0);
     bench.waits(60_000);
     bench.put(1, batch(&["one"]));
@@ -153,53 +82,79 @@ fn the_idle_timeout_does_not_run_during_pauses_or_while_envelopes_wait() {
     assert_eq!(bench.inbox.recv().unwrap().msg, "two");
 }
 
-/// Returns a server that has dropped its outboxes. Its inbox is over the limit in bytes, so nothing
-/// further enters until the application has taken all of the first three envelopes.
-fn leaving_with_a_full_inbox() -> Bench {
-    let mut bench = Bench::new(&Bounds { window: 4, ..Bounds::default() });
-    bench.put(1, batch(&["one", "two", "three"]));
-    bench.waits(0);
-    bench.put(2, batch(&["four", "five", "six"]));
-    bench.reach(&[Stage::Leaving]);
-    bench.waits(0);
+/// Runs a turn every half second from `start` on. Returns when the inbox ends, in milliseconds.
+fn end_of_inbox(bench: &mut Bench, start: u64) -> u64 {
+    for now in (start..start + 20_000).step_by(500) {
+        bench.waits(now);
+        if !bench.input.is_inbox_open() {
+            return now;
+        }
+    }
+    panic!("the inbox does not end");
+}
+
+fn leaving() -> Bench {
+    let mut bench = Bench::new(&Bounds::default());
+    bench.end(Ending::Leave);
     bench
 }
 
-/// Runs a turn every half second. Returns whether the inbox is still open afterwards.
-fn stays_open(bench: &mut Bench, millis: std::ops::RangeInclusive<u64>) -> bool {
-    for now in millis.step_by(500) {
-        // The second batch enters as a drop check, so the peer keeps resending a third.
-        bench.put(3, batch(&["seven"]));
-        bench.waits(now);
+fn in_phase(phase: Phase, sequence: u64) -> Header {
+    Header { phase, ..header(sequence) }
+}
+
+/// The peer timeout is 5 s, and the linger time 3 s.
+#[test]
+fn a_peer_that_is_absent_or_down_is_lost_after_the_linger_time() {
+    let mut bench = leaving();
+    assert_eq!(end_of_inbox(&mut bench, 0), 8_000);
+    assert_eq!(bench.input.outcome.losses, [Loss::PeerLost { peer: PEER }]);
+
+    let mut bench = leaving();
+    bench.put(1, Payload::HEARTBEAT);
+    assert_eq!(end_of_inbox(&mut bench, 500), 8_500);
+    assert_eq!(bench.input.outcome.losses, [Loss::PeerLost { peer: PEER }]);
+}
+
+#[test]
+fn a_peer_that_has_stopped_gets_the_linger_time_to_restart() {
+    let stopped = || {
+        let mut bench = leaving();
+        bench.put_frame(in_phase(Phase::Stopping, 1), Payload::GOODBYE);
+        bench.waits(0);
+        bench
+    };
+    let mut bench = stopped();
+    assert_eq!(end_of_inbox(&mut bench, 0), 3_000);
+    assert_eq!(bench.input.outcome.losses, [Loss::PeerLost { peer: PEER }]);
+
+    let mut bench = stopped();
+    // This process was paused for 100 s.
+    assert_eq!(end_of_inbox(&mut bench, 100_000), 103_000);
+
+    let mut bench = stopped();
+    let restarted = Header { incarnation: process(9), ..in_phase(Phase::Finished, 1) };
+    bench.put_frame(restarted, Payload::GOODBYE);
+    assert_eq!(end_of_inbox(&mut bench, 500), 500);
+    assert_eq!(bench.input.outcome.losses, []);
+}
+
+#[test]
+fn a_crash_is_a_loss_if_the_peer_had_sent_messages_or_the_inbox_ends_by_itself() {
+    let crashed = [Loss::PeerCrashed { peer: PEER }];
+    for (ending, sent, losses) in [
+        (Ending::Leave, Payload::HEARTBEAT, &crashed[..]),
+        (Ending::Finish, batch(&["one"]), &crashed),
+        (Ending::Finish, Payload::HEARTBEAT, &[]),
+    ] {
+        let mut bench = Bench::new(&Bounds::default());
+        bench.put(1, sent);
+        bench.waits(0);
+        let restarted = Header { incarnation: process(9), ..in_phase(Phase::Finished, 1) };
+        bench.put_frame(restarted, Payload::GOODBYE);
+        bench.waits(1);
+        bench.end(ending);
+        assert_eq!(end_of_inbox(&mut bench, 2), 2);
+        assert_eq!(bench.input.outcome.losses, losses, "{ending:?}");
     }
-    bench.input.is_inbox_open()
-}
-
-#[test]
-fn join_ends_an_inbox_that_is_unread_for_the_linger_time() {
-    let mut bench = leaving_with_a_full_inbox();
-    assert!(stays_open(&mut bench, 0..=20_000), "without `join`, the inbox waits for its reader");
-    bench.join();
-    assert!(stays_open(&mut bench, 20_000..=22_500));
-    assert!(!stays_open(&mut bench, 23_000..=23_000));
-    assert_eq!(bench.input.ended, ShutdownCause::Unread);
-}
-
-#[test]
-fn join_does_not_cut_off_a_slow_reader() {
-    let mut bench = leaving_with_a_full_inbox();
-    bench.join();
-    for (start, expected) in [(0, "one"), (3_000, "two"), (6_000, "three")] {
-        assert!(stays_open(&mut bench, start..=start + 2_500));
-        assert_eq!(bench.inbox.try_recv().unwrap().msg, expected);
-    }
-}
-
-#[test]
-fn join_gives_the_reader_more_time_after_a_pause_of_the_process() {
-    let mut bench = leaving_with_a_full_inbox();
-    bench.join();
-    bench.waits(0);
-    assert!(stays_open(&mut bench, 100_000..=102_500));
-    assert!(!stays_open(&mut bench, 103_000..=103_000));
 }

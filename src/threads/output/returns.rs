@@ -1,0 +1,80 @@
+//! Hands undeliverable envelopes back to the application, and counts them for the final report.
+
+use std::sync::Arc;
+
+use crate::event::{Event, ReturnReason};
+use crate::id::Pid;
+use crate::message::Envelope;
+use crate::report::Loss;
+use crate::threads::events::{EventSink, Quota};
+use crate::threads::questions::Questions;
+use crate::threads::shared::Shared;
+
+/// The minimum byte quota for undeliverable messages that the application has not yet read from its
+/// event channel. The quota is normally computed from the size of the send window. If the window is
+/// smaller than this value, the quota is computed from this value.
+const MIN_RETURNED: usize = 1024 * 1024;
+
+/// The way back to the application for envelopes that cannot be delivered.
+pub(crate) struct Returns {
+    own: Pid,
+    pub(super) events: EventSink,
+    questions: Arc<Questions>,
+    /// One entry for each peer and reason. All unknown pids share an entry, which bounds the list.
+    counts: Vec<Count>,
+}
+
+/// How many ordinary messages to a peer have returned for one reason.
+struct Count {
+    peer: Pid,
+    reason: ReturnReason,
+    messages: u64,
+}
+
+impl Returns {
+    pub(super) fn new(shared: &Shared) -> Self {
+        let window = shared.plan.limits.window;
+        Self {
+            own: shared.plan.own,
+            events: shared.sink(Quota::Windows(window.max(MIN_RETURNED))),
+            questions: Arc::clone(&shared.questions),
+            counts: Vec::new(),
+        }
+    }
+
+    /// Emits an `Undeliverable` event. If the envelope is a question whose asker is still waiting,
+    /// the asker gets an error instead.
+    pub(super) fn hand_back(&mut self, peer: Pid, envelope: Envelope, reason: ReturnReason) {
+        if !envelope.delivery.is_for_one_process() {
+            self.count(peer, reason);
+        }
+        if !self.questions.return_to_asker(peer, &envelope, reason) {
+            self.events.emit(Event::Undeliverable { peer, envelope, reason });
+        }
+    }
+
+    fn count(&mut self, peer: Pid, reason: ReturnReason) {
+        let own = self.own;
+        let is_unknown = |pid| reason == ReturnReason::NoSuchPeer && pid != own;
+        let is_same = |count: &&mut Count| {
+            let is_same_peer = count.peer == peer || is_unknown(count.peer) && is_unknown(peer);
+            count.reason == reason && is_same_peer
+        };
+        match self.counts.iter_mut().find(is_same) {
+            Some(count) => count.messages += 1,
+            None => self.counts.push(Count { peer, reason, messages: 1 }),
+        }
+    }
+
+    /// Returns a loss for each peer and reason.
+    pub(super) fn losses(&self) -> Vec<Loss> {
+        let loss = |&Count { peer, reason, messages: count }| {
+            if peer == self.own {
+                Loss::SentToSelf { count }
+            } else {
+                Loss::Returned { peer, count, reason }
+            }
+        };
+        self.counts.iter().map(loss).collect()
+    }
+}
