@@ -75,9 +75,17 @@ fn run_client(config: &Config) -> Result<()> {
 /// A worker process that is up.
 struct Worker {
     incarnation: Incarnation,
-    /// The client's question that it works on. With one job at a time, faster workers get more
-    /// jobs, and the broker never blocks on its outbox.
-    job: Option<Envelope>,
+    /// With one job at a time, faster workers get more jobs, and the broker never blocks on its
+    /// outbox.
+    job: Option<Job>,
+}
+
+/// A client's question that a worker is working on.
+struct Job {
+    /// The broker's own number for this attempt. The `msg_id` of the question would not do, because
+    /// the questions of two clients can have the same one.
+    id: i64,
+    question: Envelope,
 }
 
 /// Passes questions to idle workers, and their results back, until the client leaves.
@@ -86,6 +94,7 @@ fn run_broker(config: &Config) -> Result<()> {
     let asker = server.asker();
     let mut waiting = VecDeque::new();
     let mut workers = BTreeMap::<Pid, Worker>::new();
+    let mut last_id = 0;
     loop {
         select! {
             // Only events add and remove workers. If workers registered with a message, the `Down`
@@ -101,7 +110,7 @@ fn run_broker(config: &Config) -> Result<()> {
                 | Event::OneWay { peer, .. } => {
                     if let Some(job) = workers.remove(&peer).and_then(|worker| worker.job) {
                         println!("worker {peer} is gone, so its job waits again");
-                        waiting.push_front(job);
+                        waiting.push_front(job.question);
                     }
                 }
                 _ => {}
@@ -112,26 +121,27 @@ fn run_broker(config: &Config) -> Result<()> {
                     waiting.push_back(envelope);
                 } else if let Some(job) = take_job(&mut workers, &envelope) {
                     // This fails only if the client no longer waits, or reads no answers.
-                    if let Err(error) = asker.answer(&job, envelope.msg) {
+                    if let Err(error) = asker.answer(&job.question, envelope.msg) {
                         eprintln!("a result was dropped: {error}");
                     }
                 }
             }
         }
         for (pid, worker) in workers.iter_mut().filter(|(_, worker)| worker.job.is_none()) {
-            let Some(job) = waiting.pop_front() else { break };
+            let Some(question) = waiting.pop_front() else { break };
+            last_id += 1;
+            let envelope = Envelope::to(*pid, question.msg.clone()).with_id(last_id);
             // If this process dies, the broker reassigns the job, so the next one must not get it.
-            let envelope = Envelope::to(*pid, job.msg.clone()).for_incarnation(worker.incarnation);
-            outbox.send(envelope.with_id(job.msg_id))?;
-            worker.job = Some(job);
+            outbox.send(envelope.for_incarnation(worker.incarnation))?;
+            worker.job = Some(Job { id: last_id, question });
         }
     }
 }
 
 /// Returns the job that a result belongs to, unless that job was reassigned in the meantime.
-fn take_job(workers: &mut BTreeMap<Pid, Worker>, result: &Envelope) -> Option<Envelope> {
+fn take_job(workers: &mut BTreeMap<Pid, Worker>, result: &Envelope) -> Option<Job> {
     let worker = workers.get_mut(&result.from)?;
-    worker.job.take_if(|job| job.msg_id == result.msg_id)
+    worker.job.take_if(|job| job.id == result.msg_id)
 }
 
 /// Runs a worker in a process of its own, and starts it again whenever it crashes.

@@ -2,7 +2,8 @@
 //!
 //! The publisher counts votes, and broadcasts each one with a number. It never waits for a
 //! subscriber, so one that is late, slow or cut off misses votes. Such a subscriber asks for the
-//! current tally, and continues with the votes whose numbers follow it.
+//! current tally, and continues with the votes whose numbers follow it. It does the same when the
+//! publisher restarts, since the new process counts from the beginning.
 //!
 //! The servers are threads here, and would be processes in production.
 
@@ -12,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use raft_cluster::crossbeam_channel::{select, tick};
-use raft_cluster::{Config, Envelope, Event, Mailbox, Pid, Recipient, Server};
+use raft_cluster::{Asker, Config, Envelope, Event, Incarnation, Mailbox, Pid, Recipient, Server};
 use serde::{Deserialize, Serialize};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -92,29 +93,37 @@ fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
 fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
     let (mailbox, server) = Server::start(config, pid)?;
     let asker = server.asker();
-    // This waits until the publisher is up. Its answer arrives even if votes fill the inbox.
-    let snapshot = || asker.ask_json::<Tally>(PUBLISHER, &(), TIMEOUT);
-    let mut tally = snapshot()?;
+    let (mut source, mut tally) = snapshot(&asker)?;
     let end = tally.version + 100;
     while tally.version < end {
         select! {
             recv(mailbox.inbox) -> update => {
                 let update = update?;
                 let next = tally.version + 1;
-                // A vote with a lower number is already part of the snapshot.
+                // Skip the votes that are part of the snapshot, and those of another process.
+                if update.incarnation != source || update.msg_id < next {
+                    continue;
+                }
                 if update.msg_id == next {
                     tally.count(update.parse_json()?);
-                } else if update.msg_id > next {
-                    tally = snapshot()?;
+                } else {
+                    (source, tally) = snapshot(&asker)?;
                 }
             }
-            // If the last votes were missed, no later one reveals the gap, but this event does.
+            // If the last votes were missed, no later one reveals the gap, but `Missed` does.
             recv(server.events()) -> event => {
-                if let Event::Missed { .. } = event? {
-                    tally = snapshot()?;
+                if let Event::Missed { .. } | Event::Restarted { peer: PUBLISHER, .. } = event? {
+                    (source, tally) = snapshot(&asker)?;
                 }
             }
         }
     }
     Ok(tally)
+}
+
+/// Returns the process of the publisher, and its current tally. This waits until the publisher is
+/// up. Its answer arrives even if votes fill the inbox.
+fn snapshot(asker: &Asker) -> Result<(Incarnation, Tally)> {
+    let answer = asker.ask(PUBLISHER, "", TIMEOUT)?;
+    Ok((answer.incarnation, answer.parse_json()?))
 }
