@@ -27,6 +27,26 @@ fn output_of(name: &str) -> Vec<String> {
 }
 
 #[test]
+fn the_word_count_counts_each_word_at_one_server() {
+    let mut lines = output_of("word_count");
+    lines.sort();
+    let expected = "be 20000, dream 10000, is 10000, not 10000, or 10000, question 10000, \
+                    sleep 10000, that 10000, the 10000, to 40000";
+    assert_eq!(lines.join(", "), expected);
+}
+
+#[test]
+fn each_server_follows_the_first_leader_and_leads_in_the_end() {
+    let lines = output_of("election");
+    for pid in 1..=3 {
+        let prefix = format!("server {pid}: the leader is ");
+        let leaders: Vec<_> = lines.iter().filter_map(|line| line.strip_prefix(&prefix)).collect();
+        assert_eq!(leaders[0], "1", "{lines:#?}");
+        assert_eq!(leaders[leaders.len() - 1], pid.to_string(), "{lines:#?}");
+    }
+}
+
+#[test]
 fn the_pipeline_adds_up_every_result() {
     assert_eq!(output_of("pipeline"), ["the squares of 1 to 10000 add up to 333383335000"]);
 }
