@@ -121,7 +121,7 @@ impl PeerStates {
     pub(super) fn note_frame(&mut self, header: &Header) {
         let peer = self.peer(header.from);
         peer.silence = Duration::ZERO;
-        peer.has_ended = header.acknowledgement.intake.is_disconnected();
+        peer.has_ended = header.acknowledgement.inbox.is_disconnected();
     }
 
     /// Records which peers are away. Call this after the events of each turn.

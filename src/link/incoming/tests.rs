@@ -134,7 +134,7 @@ fn a_part_of_a_batch_is_acknowledged_soon_after_it_has_entered() {
 fn closed_inbox_of_the_peer_is_confirmed_immediately() {
     let mut incoming = connected();
     let mut closed = heartbeat(1);
-    closed.header.acknowledgement.intake = Intake::Closed;
+    closed.header.acknowledgement.inbox = InboxState::Closed;
     assert_eq!(incoming.receive(closed.clone(), 1), Some(AckTiming::Immediate));
     assert!(incoming.ack_to_send().knows_closed);
     assert_eq!(incoming.receive(closed, 2), Some(AckTiming::Delayed));
@@ -183,13 +183,13 @@ fn changed_header_fields_are_reported() {
 fn closing_the_inbox_is_reported_immediately_unless_the_peer_has_left() {
     let closes = |mut incoming: Incoming| {
         incoming.close();
-        incoming.poll_status().map(|status| (status.ack_timing, status.ack_to_send.intake))
+        incoming.poll_status().map(|status| (status.ack_timing, status.ack_to_send.inbox))
     };
     let mut incoming = incoming(10_000);
-    assert_eq!(closes(incoming.clone()), Some((AckTiming::Immediate, Intake::Closed)));
+    assert_eq!(closes(incoming.clone()), Some((AckTiming::Immediate, InboxState::Closed)));
     incoming.receive(Frame { header: header(1), payload: Payload::GOODBYE }, 0);
     incoming.pop_next(at(1));
-    assert_eq!(closes(incoming), Some((AckTiming::Delayed, Intake::Closed)));
+    assert_eq!(closes(incoming), Some((AckTiming::Delayed, InboxState::Closed)));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Outgoing;
 use crate::id::IncarnationNumber;
 use crate::link::PeerStatus;
-use crate::link::frame::{Intake, Payload, StreamId};
+use crate::link::frame::{InboxState, Payload, StreamId};
 
 impl Outgoing {
     /// Sets all times to `now`, and forgets counters and measurements.
@@ -39,7 +39,7 @@ impl Outgoing {
 
     /// Whether the peer has removed this server.
     pub(crate) fn is_removed_by_peer(&self) -> bool {
-        self.peer.intake() == Intake::Removed
+        self.peer.inbox() == InboxState::Removed
     }
 
     /// Returns the retransmission epoch of the mailbox's stream. Epochs are numbered from 1.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::capacity::Availability;
 use crate::id::IncarnationNumber;
-use crate::link::frame::{Acknowledgement, Intake, Silence};
+use crate::link::frame::{Acknowledgement, InboxState, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
 use crate::stats::PeerState;
 
@@ -92,13 +92,13 @@ impl PeerView {
         let is_reachable = self.is_reachable(now);
         let is_two_way = is_reachable && self.listens();
         let is_awaited = is_reachable && self.status.presence == Presence::Awaited;
-        match self.intake() {
-            Intake::Open if is_two_way => Availability::Receiving,
-            Intake::Open if is_awaited => Availability::Awaited,
-            Intake::Open => Availability::Away,
-            Intake::Closed if is_two_way => Availability::Closed,
-            Intake::Closed | Intake::Ended => Availability::Stopped,
-            Intake::Removed => Availability::Removed,
+        match self.inbox() {
+            InboxState::Open if is_two_way => Availability::Receiving,
+            InboxState::Open if is_awaited => Availability::Awaited,
+            InboxState::Open => Availability::Away,
+            InboxState::Closed if is_two_way => Availability::Closed,
+            InboxState::Closed | InboxState::Ended => Availability::Stopped,
+            InboxState::Removed => Availability::Removed,
         }
     }
 
@@ -131,21 +131,21 @@ impl PeerView {
     /// to this server's current process. Any other such report may be a late frame that was meant
     /// for a previous process, so the peer is treated as open. If both servers obeyed late reports,
     /// both would stop sending, and neither would ever learn that the other is running.
-    pub(super) fn intake(&self) -> Intake {
+    pub(super) fn inbox(&self) -> InboxState {
         let ack = &self.status.received_ack;
-        match ack.intake {
-            intake if intake.is_disconnected() && ack.of != Some(self.own) => Intake::Open,
-            intake => intake,
+        match ack.inbox {
+            inbox if inbox.is_disconnected() && ack.of != Some(self.own) => InboxState::Open,
+            inbox => inbox,
         }
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.intake() == Intake::Open
+        self.inbox() == InboxState::Open
     }
 
     /// Whether the peer has ended, or removed this server.
     pub(super) fn is_disconnected(&self) -> bool {
-        self.intake().is_disconnected()
+        self.inbox().is_disconnected()
     }
 
     /// Returns whether the peer is heard, but has not confirmed that it has this server's final
@@ -199,9 +199,9 @@ impl PeerView {
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         let knows_closed = self.knows_closed();
-        let intake = self.intake();
+        let inbox = self.inbox();
         self.status.received_ack =
-            Acknowledgement { of: Some(self.own), intake, knows_closed, ..Acknowledgement::NONE };
+            Acknowledgement { of: Some(self.own), inbox, knows_closed, ..Acknowledgement::NONE };
         self.status.came_up = false;
         self.status.heard_at = now;
         self.confirmed = now;

@@ -221,9 +221,9 @@ fn link_is_over_once_both_servers_have_left_and_know_it() {
 }
 
 /// The last status of a peer that stopped after `entered` envelopes of the first payload.
-fn stopped(intake: Intake, entered: u32) -> PeerStatus {
+fn stopped(inbox: InboxState, entered: u32) -> PeerStatus {
     let mut status = ack(2, 1);
-    status.received_ack.intake = intake;
+    status.received_ack.inbox = inbox;
     status.received_ack.streams[MAILBOX].entered = Some(entered);
     status
 }
@@ -234,8 +234,8 @@ fn ended_peer_gets_no_frames_and_its_next_process_gets_the_rest_of_a_batch() {
     outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 1), [1]);
     // The same acknowledgement arrives twice.
-    outgoing.handle_status(&stopped(Intake::Closed, 1)).unwrap();
-    outgoing.handle_status(&stopped(Intake::Ended, 1)).unwrap();
+    outgoing.handle_status(&stopped(InboxState::Closed, 1)).unwrap();
+    outgoing.handle_status(&stopped(InboxState::Ended, 1)).unwrap();
     assert_eq!(outgoing.stats(at(3)).acknowledged, 1);
     assert_eq!(dropped(&mut outgoing), []);
     assert_eq!(outgoing.poll_transmit(at(10_000)), None);
@@ -252,7 +252,7 @@ fn half_a_batch_is_progress_but_is_cut_only_for_the_next_process() {
     let mut outgoing = connected();
     outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 1), [1]);
-    outgoing.handle_status(&stopped(Intake::Open, 1)).unwrap();
+    outgoing.handle_status(&stopped(InboxState::Open, 1)).unwrap();
     assert_eq!(outgoing.progressed_at(), at(2));
     assert_eq!(sent(&mut outgoing, 3), [0; 0]);
     assert!(!outgoing.has_crashed(at(3)));
@@ -266,7 +266,7 @@ fn half_a_batch_is_progress_but_is_cut_only_for_the_next_process() {
 #[test]
 fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
     let mut outgoing = connected();
-    outgoing.handle_status(&stopped(Intake::Closed, 0)).unwrap();
+    outgoing.handle_status(&stopped(InboxState::Closed, 0)).unwrap();
     while verdict(&outgoing, MAILBOX, 3) == Verdict::Queue {
         outgoing.push(pair(), MAILBOX, None, at(3));
     }
@@ -281,7 +281,7 @@ fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
 fn half_a_batch_that_was_never_sent_cannot_be_acknowledged() {
     let mut outgoing = outgoing();
     outgoing.push(pair(), MAILBOX, None, at(0));
-    outgoing.handle_status(&stopped(Intake::Closed, 1)).unwrap();
+    outgoing.handle_status(&stopped(InboxState::Closed, 1)).unwrap();
     assert_eq!(outgoing.stats(at(3)).queued, 2);
 }
 
@@ -310,7 +310,7 @@ fn peer_that_left_and_came_back_between_two_statuses_can_receive() {
 fn last_frame_for_the_previous_process_is_ignored() {
     let mut outgoing = outgoing();
     let mut final_frame = ack(1, 1);
-    final_frame.received_ack.intake = Intake::Ended;
+    final_frame.received_ack.inbox = InboxState::Ended;
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
     outgoing.handle_status(&final_frame).unwrap();
     assert!(!outgoing.is_closed());

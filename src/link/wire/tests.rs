@@ -52,8 +52,9 @@ fn any_frame(rng: &mut Rng) -> Frame {
         resumed: rng.bool(),
         ..golden::header_of_all_fields()
     };
-    header.acknowledgement.intake =
-        rng.choice([Intake::Open, Intake::Closed, Intake::Ended, Intake::Removed]).unwrap();
+    header.acknowledgement.inbox = rng
+        .choice([InboxState::Open, InboxState::Closed, InboxState::Ended, InboxState::Removed])
+        .unwrap();
     header.acknowledgement.knows_closed = rng.bool();
     let mut payload = any_payload(rng);
     if payload.len() > 1 && rng.bool() {

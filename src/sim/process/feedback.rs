@@ -2,7 +2,7 @@
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, unbounded};
 
-use crate::link::frame::Intake;
+use crate::link::frame::InboxState;
 use crate::sim::context::Context;
 use crate::sim::id::ProcessId;
 use crate::threads::feedback::Feedback;
@@ -69,9 +69,9 @@ impl FeedbackTap {
         let ack = status.received_ack;
         let is_for_this_process = ack.of.is_some_and(|process| process.to_wire() == own);
         let link = world.audit.link(own, peer);
-        match (ack.intake, status.incarnation) {
-            (Intake::Removed, _) => link.note_removal_by_peer(),
-            (Intake::Closed | Intake::Ended, Some(process)) if is_for_this_process => {
+        match (ack.inbox, status.incarnation) {
+            (InboxState::Removed, _) => link.note_removal_by_peer(),
+            (InboxState::Closed | InboxState::Ended, Some(process)) if is_for_this_process => {
                 link.note_clean_stop(process.to_wire());
             }
             _ => {}

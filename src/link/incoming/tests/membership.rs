@@ -69,12 +69,12 @@ fn goodbye_that_is_read_after_the_peer_has_left_and_fallen_silent_causes_no_even
 fn final_frame_of_a_removal_is_ignored_once_the_peer_has_resumed() {
     let mut incoming = connected();
     incoming.receive(resumed(2), 1);
-    for (goodbye_sequence, expected) in [(1, None), (2, Some(Intake::Removed))] {
+    for (goodbye_sequence, expected) in [(1, None), (2, Some(InboxState::Removed))] {
         let mut frame = heartbeat(goodbye_sequence + 1);
         frame.header.base = base(goodbye_sequence);
-        frame.header.acknowledgement.intake = Intake::Removed;
+        frame.header.acknowledgement.inbox = InboxState::Removed;
         incoming.handle_frame(frame, at(2)).unwrap();
-        assert_eq!(incoming.poll_status().map(|status| status.received_ack.intake), expected);
+        assert_eq!(incoming.poll_status().map(|status| status.received_ack.inbox), expected);
     }
 }
 

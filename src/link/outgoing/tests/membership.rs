@@ -14,7 +14,7 @@ fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
     assert_eq!(goodbye.header.base.to_wire(), 3);
     assert_eq!(goodbye.header.position.sequence.to_wire(), 3);
     assert_eq!(final_frame.payload, Payload::HEARTBEAT);
-    assert_eq!(final_frame.header.acknowledgement.intake, Intake::Removed);
+    assert_eq!(final_frame.header.acknowledgement.inbox, InboxState::Removed);
     assert!(final_frame.header.settled, "the peer must not wait for this server");
     assert_eq!(dropped(&mut outgoing), [ReturnReason::Removed; 2]);
     let stats = outgoing.stats(at(4));
@@ -58,12 +58,12 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
 #[test]
 fn only_a_resumed_link_keeps_sending_heartbeats_to_a_peer_that_removed_this_server() {
     let mut outgoing = connected();
-    outgoing.handle_status(&stopped(Intake::Removed, 0)).unwrap();
+    outgoing.handle_status(&stopped(InboxState::Removed, 0)).unwrap();
     assert!(outgoing.poll_transmit(at(10_000)).is_none());
 
     outgoing.retire(at(10_000));
     outgoing.revive(at(10_001));
-    outgoing.handle_status(&stopped(Intake::Removed, 0)).unwrap();
+    outgoing.handle_status(&stopped(InboxState::Removed, 0)).unwrap();
     assert!(!outgoing.is_dormant());
     assert_eq!(outgoing.poll_transmit(at(20_000)).unwrap().payload, Payload::HEARTBEAT);
 }

@@ -29,7 +29,7 @@ pub(super) fn header_of_all_fields() -> Header {
                 let nack = Epoch::from_wire(0x91 + stream as u32);
                 Progress { next, nack, entered: Some(0xc0 + stream as u32) }
             }),
-            intake: Intake::Closed,
+            inbox: InboxState::Closed,
             knows_closed: true,
             silence: Silence::from_wire(0xa1),
             delay: Stamp::from_wire(0xb1),
