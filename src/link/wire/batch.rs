@@ -387,8 +387,7 @@ impl Iterator for Envelopes {
         let Head { broadcast, msg_id, delivery, role, .. } = head;
         let to = if broadcast && !returned { Recipient::Broadcast } else { Recipient::Peer(peer) };
         let delivery = if returned { delivery } else { Delivery::default() };
-        let incarnation = if delivery.is_bound() { bound_to } else { incarnation };
         let role = if returned { role } else { role.received() };
-        Some(Envelope { to, from, incarnation, msg_id, msg, delivery, role })
+        Some(Envelope { to, from, incarnation, msg_id, msg, bound_to, delivery, role })
     }
 }

@@ -17,7 +17,8 @@ fn any_envelope(rng: &mut Rng) -> Envelope {
     Envelope {
         to: if rng.bool() { Recipient::Broadcast } else { PEER.into() },
         from: OWN,
-        incarnation: Incarnation::of(process(if delivery.is_bound() { 2 } else { 7 })),
+        incarnation: Incarnation::of(process(7)),
+        bound_to: Incarnation::of(process(2)),
         msg_id: rng.choice(ids).unwrap(),
         msg: (0..rng.usize(..40)).map(|_| rng.u8(..)).collect(),
         delivery,
@@ -78,7 +79,7 @@ fn returned_envelopes_equal_the_sent_ones_but_are_addressed_to_the_peer() {
     for_each_seed(|rng| {
         let sent = any_envelopes(rng);
         let returned = Envelopes::returned(pack(&sent), ends(), Some(process(2)));
-        let all_fields = |it: Envelope| (it.incarnation, it.delivery, it.role, it);
+        let all_fields = |it: Envelope| (it.incarnation, it.bound_to, it.delivery, it.role, it);
         let expected = sent.into_iter().map(|it| Envelope { to: PEER.into(), ..it });
         assert!(returned.map(all_fields).eq(expected.map(all_fields)));
     });

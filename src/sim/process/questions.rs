@@ -89,7 +89,7 @@ impl Process {
             }
         };
         assert!(self.peer_states.is_reported_up(peer), "{} asks {peer}, which is not up", self.id);
-        let receiver = process_id(question.incarnation);
+        let receiver = process_id(question.bound_to);
         self.peer_states.check_writer(peer, receiver);
         let bytes = if until == NEVER { QuestionId::LEN } else { self.draw_length(world) };
         let asking = &mut self.app.asking;
@@ -127,7 +127,7 @@ impl Process {
     fn send_questions(&mut self, world: &mut Context<'_>) {
         for mut question in std::mem::take(&mut self.app.asking.open) {
             if let Some((mut envelope, outbox)) = question.unsent.take() {
-                let mode = Mode::ForIncarnation(envelope.incarnation);
+                let mode = Mode::ForIncarnation(envelope.bound_to);
                 question.record = self.next_record();
                 envelope.msg = question.id.write(question.record, question.bytes);
                 match outbox.try_send(envelope) {

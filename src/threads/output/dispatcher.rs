@@ -344,7 +344,7 @@ impl Dispatcher {
     #[inline]
     fn is_for_current_process(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let Addressee::One(peer) = addressee else { return false };
-        let is_current = self.peers[peer].link.peer_process() == envelope.incarnation.number();
+        let is_current = self.peers[peer].link.peer_process() == envelope.bound_to.number();
         is_current && self.capacities[peer].availability == Availability::Receiving
     }
 
@@ -361,13 +361,13 @@ impl Dispatcher {
         if self.applies_backpressure && receivers.clone().any(blocks) {
             return Dispatched::Blocked(Needed::Single);
         }
-        let Envelope { to, incarnation, msg_id, ref msg, delivery, role, .. } = *envelope;
+        let Envelope { to, msg_id, ref msg, delivery, role, .. } = *envelope;
         for peer in receivers {
             let link = &mut self.peers[peer].link;
             let kind = Kind::Single { to, msg_id, role: role.sent() };
             let payload = Payload::single(kind, delivery, msg.clone());
             let bound_to =
-                if delivery.is_bound() { incarnation.number() } else { link.peer_process() };
+                if delivery.is_bound() { envelope.bound_to.number() } else { link.peer_process() };
             match link.verdict(envelope, stream, now) {
                 Verdict::Queue | Verdict::Wait => link.push(payload, stream, bound_to, now),
                 Verdict::Return(reason) => {
