@@ -12,6 +12,7 @@ mod back_off;
 pub(crate) mod busy_poll;
 pub(crate) mod change;
 pub(crate) mod clock;
+pub(crate) mod control;
 pub(crate) mod counters;
 pub(crate) mod ending;
 pub(crate) mod events;

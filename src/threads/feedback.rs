@@ -1,7 +1,5 @@
 //! The channel from the input thread to the output thread.
 
-use std::time::Duration;
-
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::id::Pid;
@@ -18,18 +16,6 @@ pub(crate) struct Feedback {
     pub(crate) peer: Pid,
     pub(crate) status: PeerStatus,
 }
-
-/// A report that a peer refuses connections, which the output thread sends to the input thread.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Refusal {
-    pub(crate) peer: Pid,
-    /// How long ago the peer's side closed the last connection.
-    pub(crate) refuses_for: Duration,
-}
-
-/// How many `Refusal` reports may be queued for the input thread. Further reports are dropped. This
-/// is harmless, because the next failed connection attempt produces a new report.
-pub(crate) const REFUSALS: usize = 64;
 
 /// Creates the channel for this number of peers.
 pub(crate) fn channel(peers: usize) -> (Sender<Feedback>, Receiver<Feedback>) {

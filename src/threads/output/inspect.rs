@@ -8,6 +8,7 @@ use crate::id::{IncarnationNumber, Pid};
 use crate::link::Outgoing;
 use crate::link::wire::Envelopes;
 use crate::message::Envelope;
+use crate::threads::control::Control;
 use crate::threads::ending::{Countdown, Ending};
 
 /// A copy of the output thread's state, for a server with exactly one peer. The model checker
@@ -112,7 +113,7 @@ impl Output {
             self.poll_end(now);
         }
         for ending in control {
-            self.channels.control.try_send(*ending).unwrap();
+            self.channels.control.send(Control::End(*ending));
         }
     }
 

@@ -49,7 +49,7 @@ pub(super) struct Bench {
     pub(super) calls: Receiver<Call>,
     pub(super) inbox: Receiver<Envelope>,
     pub(super) feedback: Receiver<Feedback>,
-    pub(super) control: Sender<Ending>,
+    pub(super) control: Sender<Control>,
     pub(super) events: Receiver<Event>,
 }
 
@@ -128,7 +128,7 @@ impl Bench {
 
     /// Announces an ending, as the output thread does.
     pub(super) fn end(&mut self, ending: Ending) {
-        self.control.send(ending).unwrap();
+        self.control.send(Control::End(ending)).unwrap();
     }
 }
 
