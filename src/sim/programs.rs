@@ -130,6 +130,11 @@ fn with_short_faults(plan: Plan, rng: &mut Rng) -> Plan {
     Plan { faults: vec![Fault::StopReading], longest_fault, ..plan }
 }
 
+/// Only the number of messages limits the inboxes, so each one that is read makes space for another.
+fn with_large_windows(plan: Plan, rng: &mut Rng) -> Plan {
+    Plan { servers: 2, window: Some(60_000), ..without_faults(plan, rng) }
+}
+
 fn with_clean_restarts(plan: Plan, rng: &mut Rng) -> Plan {
     Plan {
         faults: vec![Fault::ShutDown],
@@ -184,8 +189,7 @@ fn finish_succeeds_despite_slow_readers_late_starts_and_a_lost_goodbye() {
 #[test]
 fn a_dropped_server_delivers_everything_to_a_reader_that_makes_progress() {
     run_seeds(seeds() / 10, |seed| {
-        let mut world =
-            World::new(seed, |plan, rng| Plan { servers: 2, ..without_faults(plan, rng) });
+        let mut world = World::new(seed, with_large_windows);
         install_programs(&mut world, &[Ending::Drop], LINGER * 3 / 4);
         world.run_with_faults();
         run_to_the_end(&mut world);
