@@ -24,10 +24,11 @@ use std::time::Duration;
 use crate::link::Outgoing;
 use crate::link::frame::Phase;
 use crate::threads::clock::NEVER;
+use crate::threads::output::peer_sender::PeerSender;
 
 /// The least time that peers get to confirm the final acknowledgement, however short the linger
 /// time is. Without it, a restart with no linger time would repeat messages.
-pub(crate) const MIN_PARTING: Duration = Duration::from_secs(1);
+const MIN_PARTING: Duration = Duration::from_secs(1);
 
 /// How the application ends a server. Any of the others can follow `Leave`, and replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -87,21 +88,26 @@ impl Countdown {
         self.began_at = now;
     }
 
-    pub(crate) fn handle_closed_inbox(&mut self, now: Duration) {
-        self.inbox_closed_at.get_or_insert(now);
-    }
-
     /// Extends the deadlines by `pause`, the time for which the process was paused.
     pub(crate) fn handle_pause(&mut self, pause: Duration) {
         self.began_at += pause;
         self.inbox_closed_at = self.inbox_closed_at.map(|at| at + pause);
     }
 
-    /// Returns until when the server waits for a peer, unless something changes. The peer will be
-    /// lost at `lost_at`.
-    pub(crate) fn waits_until(&self, link: &Outgoing, lost_at: Duration) -> Duration {
-        let delivery = self.delivery_deadline(link).min(lost_at);
-        delivery.max(self.parting_deadline(link))
+    /// Returns when the server ends, unless something changes.
+    pub(crate) fn poll_end(&mut self, peers: &[PeerSender], now: Duration) -> Duration {
+        if !peers.iter().all(|peer| peer.link.has_final_ack()) {
+            return NEVER;
+        }
+        let closed_at = *self.inbox_closed_at.get_or_insert(now);
+        let mut end = Duration::ZERO;
+        for peer in peers {
+            end = end.max(self.delivery_deadline(&peer.link).min(peer.lost_at()));
+            if peer.link.is_parting() {
+                end = end.max(closed_at + self.linger.max(MIN_PARTING));
+            }
+        }
+        end
     }
 
     /// Looks up the peer in the table of this module.
@@ -114,15 +120,6 @@ impl Countdown {
             Ending::Drop if is_awaited => self.began_at.max(link.progressed_at()) + self.linger,
             Ending::Shutdown if is_awaited && !link.is_closed() => self.began_at + self.linger,
             _ => Duration::ZERO,
-        }
-    }
-
-    /// Returns until when the peer may confirm the final acknowledgement.
-    fn parting_deadline(&self, link: &Outgoing) -> Duration {
-        match self.inbox_closed_at {
-            None => NEVER,
-            Some(closed_at) if link.is_parting() => closed_at + self.linger.max(MIN_PARTING),
-            Some(_) => Duration::ZERO,
         }
     }
 }

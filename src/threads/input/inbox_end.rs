@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::peer_receiver::PeerReceiver;
 use crate::report::ShutdownCause;
 use crate::threads::clock::NEVER;
+use crate::threads::peers::Peers;
 
 /// Ends the inbox when every peer has finished or is lost, or after the idle timeout.
 pub(super) struct InboxEnd {
@@ -28,8 +29,8 @@ impl InboxEnd {
     }
 
     /// Restarts the idle timeout if any payload waits to enter the inbox.
-    pub(super) fn note_arrivals(&mut self, peers: &[PeerReceiver], now: Duration) {
-        if self.has_started() && has_arrivals(peers) {
+    pub(super) fn note_arrivals(&mut self, peers: &Peers<PeerReceiver>, now: Duration) {
+        if self.has_started() && has_arrivals(peers, now) {
             self.idle_since = Some(now);
         }
     }
@@ -40,9 +41,13 @@ impl InboxEnd {
     }
 
     /// Returns when the inbox ends unless something changes, and why.
-    pub(super) fn due(&self, peers: &[PeerReceiver]) -> Option<(Duration, ShutdownCause)> {
+    pub(super) fn due(
+        &self,
+        peers: &Peers<PeerReceiver>,
+        now: Duration,
+    ) -> Option<(Duration, ShutdownCause)> {
         let idle_since = self.idle_since?;
-        if has_arrivals(peers) {
+        if has_arrivals(peers, now) {
             return None;
         }
         let alone_at = peers.iter().map(PeerReceiver::awaited_until).max().unwrap_or_default();
@@ -55,6 +60,6 @@ impl InboxEnd {
     }
 }
 
-fn has_arrivals(peers: &[PeerReceiver]) -> bool {
-    peers.iter().any(|peer| peer.link.has_arrivals())
+fn has_arrivals(peers: &Peers<PeerReceiver>, now: Duration) -> bool {
+    peers.due(now).any(|peer| peer.link.has_arrivals())
 }
