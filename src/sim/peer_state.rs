@@ -33,6 +33,8 @@ struct Peer {
     process: Option<ProcessId>,
     /// All processes whose frames were ever accepted.
     accepted: BTreeSet<ProcessId>,
+    /// The processes that have addressed a frame to this one.
+    aware: BTreeSet<ProcessId>,
     /// All processes that were ever replaced by another one.
     replaced: BTreeSet<ProcessId>,
     /// The process that the last event named.
@@ -118,9 +120,13 @@ impl PeerStates {
     }
 
     /// Records that a frame of the peer's current process was read.
-    pub(super) fn note_frame(&mut self, header: &Header) {
+    pub(super) fn note_frame(&mut self, header: &Header, own: ProcessId) {
         let peer = self.peer(header.from);
         peer.silence = Duration::ZERO;
+        let sender = header.incarnation.to_wire();
+        if header.acknowledgement.of.is_some_and(|process| process.to_wire() == own) {
+            peer.aware.insert(sender);
+        }
         peer.has_ended = header.acknowledgement.inbox.is_disconnected();
     }
 
@@ -147,9 +153,9 @@ impl PeerStates {
         self.peers[&pid].away_since.is_some_and(|since| now >= since + LINGER)
     }
 
-    /// All processes of the peer whose frames were ever accepted.
-    pub(super) fn accepted(&self, pid: Pid) -> impl Iterator<Item = ProcessId> + '_ {
-        self.peers[&pid].accepted.iter().copied()
+    /// The processes of the peer that have been in contact with this one, in both directions.
+    pub(super) fn senders(&self, pid: Pid) -> impl Iterator<Item = ProcessId> + '_ {
+        self.peers[&pid].aware.iter().copied()
     }
 
     /// Records that a peer was removed or added again. Only its processes are remembered.

@@ -198,7 +198,7 @@ impl Process {
         for header in self.unread.drain(..before - self.arrivals.len()) {
             // A late frame from before a restart or a removal does not show that the peer is alive.
             if input.links().any(|link| link.is_current(&header)) {
-                self.peer_states.note_frame(&header);
+                self.peer_states.note_frame(&header, self.id);
             }
         }
         let has_closed = was_open && !input.is_inbox_open();

@@ -102,7 +102,7 @@ impl Process {
             if outcome.losses.iter().any(|loss| names(loss, link.peer)) {
                 continue;
             }
-            for sender in self.peer_states.accepted(link.peer) {
+            for sender in self.peer_states.senders(link.peer) {
                 let pending = world.audit.link(sender, self.pid).pending_without_removal();
                 assert_eq!(pending, 0, "no silent loss: {} lacks messages of {sender}", self.id);
             }

@@ -1,7 +1,7 @@
 //! When the inbox ends, and when the thread does.
 
 use super::*;
-use crate::link::frame::Phase;
+use crate::link::frame::{Acknowledgement, Phase};
 
 #[test]
 fn the_input_thread_ends_after_the_output_thread() {
@@ -157,4 +157,17 @@ fn a_crash_is_a_loss_if_the_peer_had_sent_messages_or_the_inbox_ends_by_itself()
         assert_eq!(end_of_inbox(&mut bench, 2), 2);
         assert_eq!(bench.input.outcome.losses, losses, "{ending:?}");
     }
+}
+
+/// Two servers restart at the same time, so this process hears the last frame of the peer's old one.
+#[test]
+fn a_peer_that_stops_before_it_has_heard_this_process_has_not_crashed() {
+    let mut bench = leaving();
+    let last = Header { acknowledgement: Acknowledgement::NONE, ..in_phase(Phase::Stopping, 1) };
+    bench.put_frame(last, Payload::HEARTBEAT);
+    bench.waits(0);
+    let restarted = Header { incarnation: process(9), ..in_phase(Phase::Finished, 1) };
+    bench.put_frame(restarted, Payload::GOODBYE);
+    assert_eq!(end_of_inbox(&mut bench, 1), 1);
+    assert_eq!(bench.input.outcome.losses, []);
 }
