@@ -79,10 +79,10 @@ impl Recovery {
         for server in &mut self.servers {
             server.outbox = None;
         }
-        // The inbox would stay open for the next process of a peer that has stopped.
+        // The receiver would wait for the next process of a peer that has stopped.
         if self.running().any(|output| output.ending() == Some(Ending::Shutdown)) {
             let stop = &self.servers[Side::Receiver].stop;
-            stop.try_send(Command::End(Ending::Finish)).unwrap();
+            stop.try_send(Command::End(Ending::Drop)).unwrap();
         }
         let ended = self.reaches(|it| it.running().count() == 0, HEARTBEAT / 2);
         ended && self.audit.is_complete() && self.saw_goodbye == [true; 2]

@@ -5,8 +5,8 @@
 //!
 //! | ending | the inbox | peers learn | waits for a peer that lacks messages | or only the goodbye |
 //! |---|---|---|---|---|
-//! | `Leave` | [ends by itself](super::input) | finished | without a limit | the same |
-//! | `Finish` | closes | finished | without a limit | the same |
+//! | `Leave` | [ends by itself](super::input) | finished | without a limit | the same, also across a restart |
+//! | `Finish` | closes | finished | without a limit | the same, also across a restart |
 //! | `Drop` | closes | finished | for the linger time after its last progress | the same, if it is heard |
 //! | `Shutdown` | closes | stopping | for the linger time, unless its inbox is closed | the same, if it is heard |
 //!
@@ -113,8 +113,9 @@ impl Countdown {
     /// Looks up the peer in the table of this module.
     fn delivery_deadline(&self, link: &Outgoing) -> Duration {
         let lacks_messages = link.has_unacknowledged();
-        let lacks_goodbye = !link.is_settled();
-        let is_awaited = lacks_messages || lacks_goodbye && link.hears_peer();
+        let is_awaited = lacks_messages || !link.is_settled() && link.hears_peer();
+        // The next process of a peer that has stopped needs a goodbye of its own.
+        let lacks_goodbye = !link.is_settled() || link.expects_restart();
         match self.ending {
             Ending::Leave | Ending::Finish if lacks_messages || lacks_goodbye => NEVER,
             Ending::Drop if is_awaited => self.began_at.max(link.progressed_at()) + self.linger,

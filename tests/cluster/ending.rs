@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use harness::{poll, wait_until};
+use raft_cluster::crossbeam_channel::TryRecvError;
 use raft_cluster::{
     Bytes, Envelope, Event, Loss, Mailbox, Pid, ReconfigureError, Server, ShutdownCause, StartError,
 };
@@ -135,7 +136,12 @@ fn a_worker_whose_inbox_has_no_capacity_can_stop_after_any_job() {
         }
         shut_down(server);
     }
-    finish(server_one);
+    // The source waits for the next process, although it has nothing left for it but its goodbye.
+    let source = thread::spawn(move || finish(server_one));
+    wait_until(|| one.inbox.try_recv() == Err(TryRecvError::Disconnected));
+    let (_worker, server) = cluster.start(TWO);
+    assert!(has_finished(&server));
+    source.join().unwrap();
 }
 
 #[test]

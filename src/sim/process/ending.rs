@@ -116,9 +116,12 @@ impl Process {
             self.abandon_change(world);
         }
         let ending = output.ending().expect("the server was ending");
-        let given_up: Vec<_> = output.links().filter(|it| it.has_unacknowledged()).collect();
-        for link in given_up {
-            self.check_may_give_up(link, ending, world.now);
+        for link in output.links() {
+            let lacks_goodbye = !link.is_settled() || link.expects_restart();
+            let waits_with_goodbye = matches!(ending, Ending::Leave | Ending::Finish);
+            if link.has_unacknowledged() || lacks_goodbye && waits_with_goodbye {
+                self.check_may_give_up(link, ending, world.now);
+            }
         }
         let has_all_goodbyes = output.links().all(Outgoing::is_settled);
         let acknowledged = output.take_acknowledged();
@@ -139,7 +142,7 @@ impl Process {
         self.kill(world.audit);
     }
 
-    /// Checks that the server has waited long enough for a peer that lacks messages.
+    /// Checks that the server has waited long enough for a peer that lacks something.
     fn check_may_give_up(&self, link: &Outgoing, ending: Ending, now: Duration) {
         let peer = link.ends().peer;
         let is_lost = self.unavailable_since.get(&peer).is_some_and(|since| now >= *since + LINGER);
