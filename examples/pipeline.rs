@@ -76,15 +76,16 @@ fn run_worker(config: &Config, pid: Pid) -> Result<()> {
 /// Squares numbers until the source has finished. The inbox cannot end to say so, because the
 /// worker still needs its outbox.
 fn work(mailbox: &Mailbox, server: &Server) -> Result<()> {
+    let square = |job: Envelope| -> Result<()> {
+        let number: u64 = job.parse_json()?;
+        Ok(mailbox.outbox.send(Envelope::json(SINK, &(number * number))?)?)
+    };
     let mut end_of_patience = never();
     loop {
         select! {
-            recv(mailbox.inbox) -> job => {
-                let number: u64 = job?.parse_json()?;
-                mailbox.outbox.send(Envelope::json(SINK, &(number * number))?)?;
-            }
+            recv(mailbox.inbox) -> job => square(job?)?,
             recv(server.events()) -> event => match event? {
-                Event::Left { peer: SOURCE, finished: true, .. } => return Ok(()),
+                Event::Left { peer: SOURCE, finished: true, .. } => break,
                 Event::Left { peer: SOURCE, .. }
                 | Event::Down { peer: SOURCE, .. }
                 | Event::Absent { peer: SOURCE, .. } => end_of_patience = after(PATIENCE),
@@ -94,6 +95,12 @@ fn work(mailbox: &Mailbox, server: &Server) -> Result<()> {
             recv(end_of_patience) -> _ => return Err("the source is gone".into()),
         }
     }
+    // `Left` says that the last job has entered the inbox. Unless that has no capacity, jobs may
+    // still be waiting there.
+    for job in mailbox.inbox.try_iter() {
+        square(job)?;
+    }
+    Ok(())
 }
 
 /// Adds up the results, until all other servers have finished.
