@@ -22,6 +22,9 @@ pub(super) struct PeerView {
     confirmed: Duration,
     /// When the peer came up.
     up_since: Duration,
+    /// Whether the peer has said that it needs no further acknowledgement. A late frame does not
+    /// revoke that.
+    has_parted: bool,
 }
 
 /// How a status differs from the previous one.
@@ -46,6 +49,7 @@ impl PeerView {
             status: PeerStatus::awaited(now),
             confirmed: now,
             up_since: now,
+            has_parted: false,
         }
     }
 
@@ -66,7 +70,11 @@ impl PeerView {
         self.status = PeerStatus { ack_timing, ..*status };
         if change.restarted || change.returned {
             self.up_since = status.heard_at;
+            self.has_parted = false;
         }
+        let ack = &status.received_ack;
+        self.has_parted |= ack.knows_closed && ack.of == Some(self.own);
+        self.has_parted |= status.presence.has_left() && status.settled;
         change
     }
 
@@ -151,17 +159,7 @@ impl PeerView {
     /// Returns whether the peer is heard, but has not confirmed that it has this server's final
     /// acknowledgement.
     pub(super) fn is_parting(&self) -> bool {
-        let is_confirmed = match self.status.presence {
-            Presence::Up => self.knows_closed(),
-            Presence::Left => self.status.settled,
-            Presence::Awaited | Presence::Down | Presence::Gone => return false,
-        };
-        !is_confirmed && !self.is_disconnected()
-    }
-
-    fn knows_closed(&self) -> bool {
-        let ack = &self.status.received_ack;
-        ack.knows_closed && ack.of == Some(self.own)
+        self.listens() && !self.has_parted && !self.is_disconnected()
     }
 
     pub(super) fn state(&self, now: Duration) -> PeerState {
@@ -198,10 +196,8 @@ impl PeerView {
     /// compare states.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
-        let knows_closed = self.knows_closed();
-        let inbox = self.inbox();
         self.status.received_ack =
-            Acknowledgement { of: Some(self.own), inbox, knows_closed, ..Acknowledgement::NONE };
+            Acknowledgement { of: Some(self.own), inbox: self.inbox(), ..Acknowledgement::NONE };
         self.status.came_up = false;
         self.status.heard_at = now;
         self.confirmed = now;

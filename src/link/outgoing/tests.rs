@@ -220,6 +220,19 @@ fn link_is_over_once_both_servers_have_left_and_know_it() {
     assert!(is_over(Presence::Left, true));
 }
 
+#[test]
+fn late_frame_does_not_revoke_the_confirmation_of_a_closed_inbox() {
+    let mut outgoing = connected();
+    assert!(outgoing.is_parting());
+    let mut confirmation = ack(2, 1);
+    confirmation.received_ack.knows_closed = true;
+    outgoing.handle_status(&confirmation).unwrap();
+    outgoing.handle_status(&ack(3, 1)).unwrap();
+    assert!(!outgoing.is_parting());
+    outgoing.handle_status(&restarted(ack(4, 1))).unwrap();
+    assert!(outgoing.is_parting());
+}
+
 /// The last status of a peer that stopped after `entered` envelopes of the first payload.
 fn stopped(inbox: InboxState, entered: u32) -> PeerStatus {
     let mut status = ack(2, 1);
