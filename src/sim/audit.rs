@@ -140,8 +140,8 @@ impl Audit {
         let Some(link) = self.links.get(&(from, to)) else { return false };
         let is_lost = |entry: &Entry| {
             let Outcome::Acknowledged { by } = entry.outcome else { return false };
-            let Some(crash) = self.endings.crashes.get(&by) else { return false };
-            entry.mode == Mode::Plain && crash.was_open && !crash.goodbyes.contains(&from)
+            let was_open = self.endings.crashes.get(&by) == Some(&true);
+            entry.mode == Mode::Plain && was_open && !self.endings.goodbyes.contains(&(from, by))
         };
         !link.has_had_removal && link.entries.iter().any(is_lost)
     }

@@ -17,7 +17,10 @@ pub(crate) struct Endings {
     /// How many ordinary messages have returned to each process.
     pub(crate) returned: BTreeMap<ProcessId, u64>,
     pub(crate) ended: BTreeMap<ProcessId, Ended>,
-    pub(crate) crashes: BTreeMap<ProcessId, Crash>,
+    /// The processes that were killed, and whether their inboxes were open.
+    pub(crate) crashes: BTreeMap<ProcessId, bool>,
+    /// Each goodbye that has arrived: its sender, and its receiver.
+    pub(crate) goodbyes: BTreeSet<(ProcessId, ProcessId)>,
 }
 
 /// A process whose server has ended in order.
@@ -32,18 +35,10 @@ pub(crate) struct Ended {
     pub(crate) receivers: BTreeMap<Pid, ProcessId>,
 }
 
-/// A process that was killed.
-#[derive(Debug)]
-pub(crate) struct Crash {
-    /// Whether its inbox was open.
-    pub(crate) was_open: bool,
-    /// The processes whose goodbyes it had received.
-    pub(crate) goodbyes: BTreeSet<ProcessId>,
-}
-
 impl Endings {
-    /// Checks what the goodbye of a process says.
-    pub(crate) fn check_goodbye(&self, process: ProcessId, finished: bool) {
+    /// Records the goodbye of a process, and checks what it says.
+    pub(crate) fn note_goodbye(&mut self, process: ProcessId, to: ProcessId, finished: bool) {
+        self.goodbyes.insert((process, to));
         let senders = if finished { &self.finished } else { &self.stopped };
         assert!(senders.contains(&process), "{process} says goodbye with finished = {finished}");
     }

@@ -7,7 +7,7 @@ use crate::link::{Availability, Outgoing};
 use crate::message::Recipient;
 use crate::report::{Loss, PeerReport, ShutdownCause};
 use crate::sim::audit::Audit;
-use crate::sim::audit::endings::{Crash, Ended, names};
+use crate::sim::audit::endings::{Ended, names};
 use crate::sim::context::Context;
 use crate::sim::message::{Record, UNKNOWN_PID};
 use crate::sim::plan::{LINGER, NEVER};
@@ -196,10 +196,7 @@ impl Process {
     /// Reads the rest of the inbox, since an envelope that entered it counts as received.
     pub(crate) fn kill(&mut self, audit: &mut Audit) {
         if !self.has_ended() {
-            let has_left = |peer: &_| self.peer_states.has_left(*peer);
-            let left = self.peers().filter(has_left).map(|peer| self.peer_states.process_of(peer));
-            let crash = Crash { was_open: self.is_inbox_open(), goodbyes: left.collect() };
-            audit.endings.crashes.insert(self.id, crash);
+            audit.endings.crashes.insert(self.id, self.is_inbox_open());
         }
         self.read(usize::MAX, audit);
         if !self.app.dropped_unread {

@@ -24,7 +24,7 @@ impl Process {
                 *world.audit.endings.returned.entry(self.id).or_default() += u64::from(is_ordinary);
             }
             if let Event::Left { incarnation, finished, .. } = event {
-                world.audit.endings.check_goodbye(process_id(incarnation), finished);
+                world.audit.endings.note_goodbye(process_id(incarnation), self.id, finished);
             }
             match event {
                 Event::Missed { from, incarnation, count } => {
