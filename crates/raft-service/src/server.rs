@@ -74,7 +74,7 @@ type BuilderStep<S> = dyn Fn(Builder<S>) -> Builder<S> + Send + Sync;
 
 impl<S: Service> Server<S> {
     /// Binds the address for clients, and starts the replica. `state` is the state before the first
-    /// command, or an `OnDisk`.
+    /// command.
     ///
     /// From now on, the process catches SIGTERM and SIGINT, and SIGHUP reloads the certificate and
     /// the tokens. This also raises its soft limit of open files, if the connections need that.

@@ -46,7 +46,7 @@ struct Report {
     /// Each change in the result of the state machine's `deadline` method: the index of the entry
     /// before which the change was seen, and the new deadline.
     deadlines: Vec<(u64, Option<SystemTime>)>,
-    /// A checksum for each field or table of the final state, by name.
+    /// A checksum for each field of the final state, by name.
     state: BTreeMap<String, u64>,
     /// The index of the first command that this program cannot decode in the encoding of the other.
     undecodable: Option<u64>,

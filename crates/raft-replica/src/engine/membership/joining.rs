@@ -39,7 +39,7 @@ pub(in crate::engine) struct Joining {
 enum State {
     /// The server has never stored data of a cluster, so it may take part in creating a new one.
     /// The voter with the lowest pid bootstraps the cluster once all listed servers are in this
-    /// state, have the same server list, and run the same kind of state machine.
+    /// state, and have the same server list.
     MayBootstrap,
     /// The server waits for an existing cluster.
     JoinOnly,
