@@ -25,10 +25,6 @@ const MAGIC: &[u8] = b"RAFT#BAK";
 const VERSION: u32 = 1;
 const BLOCK_BYTES: usize = 64 << 10;
 
-/// The magic bytes of the formats that were used before the first release. Such a backup is
-/// rejected as format version 0.
-const UNRELEASED_MAGICS: [&[u8]; 4] = [b"RAFTBKUP", b"RAFTBACK", b"RAFT-BAK", b"RAFT:BAK"];
-
 /// The maximum size of a record, which is larger than the largest command. The limit keeps a
 /// corrupt length field from making the reader allocate more memory than this.
 const MAX_RECORD_BYTES: u64 = 16 << 20;
@@ -120,10 +116,8 @@ impl<R: Read> Reader<R> {
         let mut magic = Vec::new();
         let mut start = stream.by_ref().take(MAGIC.len() as u64);
         start.read_to_end(&mut magic).map_err(BackupError::Read)?;
-        match &magic[..] {
-            MAGIC => {}
-            old if UNRELEASED_MAGICS.contains(&old) => return Err(BackupError::UnknownFormat(0)),
-            _ => return Err(BackupError::NotABackup),
+        if magic != MAGIC {
+            return Err(BackupError::NotABackup);
         }
         let mut records = Records::new(stream);
         let version = records.read()?;

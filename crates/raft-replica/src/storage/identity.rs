@@ -29,10 +29,6 @@ pub(super) const IDENTITY: &str = "identity";
 const MAGIC: &[u8] = b"RAFT#DIR";
 const VERSION: u32 = 1;
 
-/// The magic bytes of the formats that were used before the first release. Such a file is refused,
-/// and reported as format version 0.
-const UNRELEASED_MAGICS: [&[u8]; 4] = [b"RAFTREPL", b"RAFTDATA", b"RAFT-DIR", b"RAFT:DIR"];
-
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity {
     pub pid: Pid,
@@ -63,15 +59,11 @@ impl Identity {
 
     /// Returns `None` if the content is corrupt.
     fn decode(content: &[u8], files: &impl Files) -> Result<Option<Self>, OpenError> {
-        let unknown = |version| OpenError::UnknownFormat { path: files.path(IDENTITY), version };
-        if UNRELEASED_MAGICS.iter().any(|magic| content.starts_with(magic)) {
-            return Err(unknown(0));
-        }
         let Some(mut rest) = content.strip_prefix(MAGIC) else { return Ok(None) };
         let Some(version) = record::take(&mut rest, 0) else { return Ok(None) };
         match version.value {
             VERSION => Ok(record::read(rest, 0)),
-            other => Err(unknown(other)),
+            version => Err(OpenError::UnknownFormat { path: files.path(IDENTITY), version }),
         }
     }
 

@@ -217,12 +217,10 @@ fn the_directory_of_another_server_or_cluster_is_rejected() {
 }
 
 #[test]
-fn other_formats_and_a_foreign_identity_are_rejected_unchanged() {
+fn a_later_format_and_a_foreign_identity_are_rejected_unchanged() {
     let version = record::to_vec(&2_u32, 0);
-    let older = [&b"RAFT-DIR"[..], &version].concat();
     let newer = [&b"RAFT#DIR"[..], &version].concat();
-    for (content, text) in [(older, "format 0"), (newer, "format 2"), (b"a key".into(), "move it")]
-    {
+    for (content, text) in [(newer, "format 2"), (b"a key".into(), "move it")] {
         let disk = SimulatedDisk::new(1024);
         disk.put("identity", &content);
         let error = open(disk.start_process(), &owner(1)).unwrap_err();

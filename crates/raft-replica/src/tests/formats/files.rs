@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::*;
 use crate::RequestId;
-use crate::backup::{self, BackupError, Source};
+use crate::backup::{self, Source};
 use crate::entry::{HardState, LogEntry, Payload};
 use crate::id::{Index, LogId, Term};
 use crate::machine::{
@@ -188,8 +188,6 @@ fn a_backup_keeps_its_encoding_and_its_effects() {
     // The sample contains copies of entries, which no leader would append.
     cluster.server(PID).process.as_mut().unwrap().audit.expect_forgeries();
     assert_frozen("calls.txt", cluster.read(PID, |calls| calls.lines.concat()).unwrap());
-    let unreleased = backup::verify(b"RAFT-BAK".chain(&bytes[8..]));
-    assert!(matches!(unreleased, Err(BackupError::UnknownFormat(0))));
 }
 
 /// The snapshot in the directory consists of only one block, and lacks some kinds of outcome.
