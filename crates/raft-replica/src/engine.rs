@@ -313,9 +313,20 @@ impl Engine {
             &self.raft,
             &self.applying,
             &self.snapshots,
-            &self.space,
             self.proposer.pending(),
+            self.full_logs(),
         );
+    }
+
+    /// Returns the reachable voters whose logs are full, and this server if its own log is.
+    fn full_logs(&self) -> Vec<Pid> {
+        let membership = self.raft.log().membership();
+        let mut members: Vec<MemberId> = self.leadership.members_with_full_log().collect();
+        members.retain(|&id| membership.is_voter(id) && self.router.reaches_member(id));
+        if self.router.announced_fitness() == Fitness::LogFull {
+            members.push(self.raft.id());
+        }
+        membership.pids(members)
     }
 
     /// Queues a batch of this process's commands, which the engine will propose to the leader.
@@ -488,9 +499,8 @@ impl Engine {
 
     fn handle_message(&mut self, from: MemberId, message: Message) {
         match message.body {
-            Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {
-                self.problems.handle_entries_dropped();
-            }
+            // Drop entries for which the log has no room. The leader will retransmit them.
+            Body::AppendEntries { .. } if !self.has_space_for(Work::Replication) => {}
             // Ignore the leader's request to take over if this server cannot lead, because it is
             // stopping or its log is full. The leader may have chosen this server based on outdated
             // information, and will try another voter.
@@ -874,9 +884,16 @@ impl Engine {
         let is_draining = self.conditions.remembered().any(|it| it.kind == ConditionKind::Stopping);
         let announced =
             if is_draining { fitness.min(Fitness::Unhealthy { has_space }) } else { fitness };
+        let was_log_full = self.router.announced_fitness() == Fitness::LogFull;
         self.router.handle_fitness(announced);
 
         let free_space = self.space.own_free_space();
+        // Followers rarely send each other packets, but each of them must know whether a full log
+        // explains a stall. So send all members a report, which carries the new fitness.
+        if was_log_full != (announced == Fitness::LogFull) {
+            let report = Content::FreeSpace(free_space);
+            self.router.send_to_members(self.raft.log().membership(), &report);
+        }
         if let Some(successor) = self.leadership.poll(fitness, free_space, &self.raft) {
             self.raft.transfer_leadership(successor);
         }

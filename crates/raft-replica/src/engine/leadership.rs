@@ -116,6 +116,11 @@ impl Leadership {
         self.members.iter().filter(|(_, fitness)| fitness.is_unhealthy()).map(|(id, _)| *id)
     }
 
+    /// Returns the members whose latest packet said that their log is full.
+    pub(super) fn members_with_full_log(&self) -> impl Iterator<Item = MemberId> {
+        self.members.iter().filter(|(_, fitness)| **fitness == Fitness::LogFull).map(|(id, _)| *id)
+    }
+
     /// Returns the voter to which this server should transfer the leadership now, or `None` if no
     /// transfer is due. `own` and `space` are this server's fitness and its level of free space.
     pub(super) fn poll(&mut self, own: Fitness, space: FreeSpace, raft: &Raft) -> Option<MemberId> {

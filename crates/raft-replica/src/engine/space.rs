@@ -92,11 +92,6 @@ impl Space {
         self.disk.level() == Level::AlmostFull
     }
 
-    /// Returns whether the log is at its limit, and a snapshot is due.
-    pub(super) fn awaits_snapshot(&self) -> bool {
-        self.log_wait.is_some()
-    }
-
     /// Returns the error with which this server currently refuses ordinary commands, or `None` if
     /// it accepts them. The result does not apply to commands that free space.
     ///
@@ -324,7 +319,7 @@ impl Space {
     pub(super) fn check_invariants(&self) {
         assert_eq!(self.reported, self.own_free_space(), "the others were not told of a change");
         let is_log_full = self.log_free_space != FreeSpace::Enough;
-        assert!(!is_log_full || self.awaits_snapshot(), "a shortage outlasts the full log");
+        assert!(!is_log_full || self.log_wait.is_some(), "a shortage outlasts the full log");
     }
 }
 

@@ -108,9 +108,7 @@ impl Engine {
         // the cause.
         if first_problem(&all).is_none() {
             let outside = self.members.problem(raft);
-            all.extend(
-                outside.or_else(|| self.problems.cluster_condition(raft, router, space, &faults)),
-            );
+            all.extend(outside.or_else(|| self.problems.cluster_condition(raft, router, &faults)));
         }
         all.extend(snapshots.conditions());
         all.extend(space.conditions(raft, router));

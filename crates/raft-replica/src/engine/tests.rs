@@ -8,6 +8,7 @@ use std::time::Duration;
 use raft_cluster::Pid;
 
 use super::packet::PeerIdentity;
+use super::space::Work;
 use super::{Engine, Settings, Setup};
 use crate::consensus::{Attempt, Body, Config, Log, Message, Raft};
 use crate::entry::{HardState, LogEntry, Payload};
@@ -20,9 +21,9 @@ use crate::timestamp::Timestamp;
 pub(super) const INSTANT: Duration = Duration::from_nanos(1);
 
 impl Engine {
-    /// Returns whether the log is full. The status says so only once that has lasted for a while.
-    pub(crate) fn awaits_snapshot(&self) -> bool {
-        self.space.awaits_snapshot()
+    /// Returns whether the log is too full even for the entries of a leader.
+    pub(crate) fn drops_entries(&self) -> bool {
+        !self.has_space_for(Work::Replication)
     }
 
     /// Returns whether the server could lead well. Its packets do not show that while it drains its

@@ -79,7 +79,7 @@ condition_kinds! {
     NoQuorum = "no_quorum",
     /// There is no leader, although a majority may be connected. Usually an election is under way.
     NoLeader = "no_leader",
-    /// No commands are being committed, although there is a leader.
+    /// No commands are being committed, although there is a leader and no voter's log is full.
     NoProgress = "no_progress",
     /// A packet revealed a violation of Raft's safety in the last ten seconds, so answered commands
     /// may be lost. The usual cause is an old or copied data directory.
@@ -122,7 +122,7 @@ condition_kinds! {
     ApplyLagging = "apply_lagging",
     /// The state machine is loading a snapshot.
     LoadingSnapshot = "loading_snapshot",
-    /// Commands wait for a slow snapshot.
+    /// Commands wait until a snapshot makes room in a full log. Queries are still answered.
     SnapshotOverdue = "snapshot_overdue",
     /// The last snapshot [failed](crate::State#failed-snapshots), so the log grows until one
     /// succeeds.

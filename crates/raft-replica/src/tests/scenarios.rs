@@ -18,6 +18,7 @@ mod fixture;
 mod flow_control;
 mod health;
 mod identity;
+mod imports;
 mod keys;
 mod leadership;
 mod learners;

@@ -10,7 +10,7 @@
 //! | what must hold after each turn | the fields of [`Checks`] |
 //! | what must happen while the faults last | `promises`, `stops` |
 //! | what must happen after them | `recovery`, `health`, `clocks`, `space`, `overload` |
-//! | what some seeds add at their end | `restores`, `application`, `mistakes`, `catch_up`, `large`, `directories`, `speeds` |
+//! | what some seeds add at their end | `restores`, `application`, `mistakes`, `catch_up`, `large`, `directories`, `speeds`, `imports` |
 //!
 //! [`harness::seeds`] lists the variables that select the seeds. The trace has all packets, and the
 //! actions of the operator.
@@ -31,6 +31,7 @@ mod faults;
 mod feeds;
 mod health;
 mod history;
+mod imports;
 mod inquiries;
 mod interceptor;
 mod keys;
@@ -137,6 +138,7 @@ fn run_extra_scenario(seed: u64, limits: RequestLimits, random: &mut Rng) {
         5 => catch_up::run(limits, random),
         6 if seed % 128 == 6 => large::run(random),
         7 if seed % 32 == 7 => speeds::run(limits, random),
+        0 | 8 => imports::run(limits, random),
         _ => {}
     }
 }

@@ -9,6 +9,9 @@
 //! counted as a problem, all servers would become unhealthy at once. A state machine therefore
 //! counts as lagging only if it is behind the state machine of a healthy, reachable voter. The
 //! voter that is furthest ahead stays healthy as long as it makes progress.
+//!
+//! For the same reason, a full log is backpressure and not a problem. Commands wait until a snapshot
+//! has made room, but the servers still answer queries, so they must stay ready.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -49,11 +52,8 @@ pub(in crate::engine) struct Problems {
     read: Stall,
     /// The error of the last write to the log, or `None` if that write succeeded.
     write_error: Option<String>,
-    /// Whether this follower's log is so full that it has had to drop entries which the leader
-    /// sent. The flag is cleared when the log has space again.
-    lacks_entries: bool,
-    /// Whether the log was full and waiting for a snapshot when this turn began.
-    awaited_snapshot: bool,
+    /// The servers whose full logs may be the reason why nothing is committed.
+    full_logs: Vec<Pid>,
 }
 
 /// Measures how long one stage of processing has been stuck, meaning that it has work to do but
@@ -124,32 +124,30 @@ impl Problems {
     }
 
     /// Advances the stall and lag measurements. `pending` is the number of this process's commands
-    /// that are not committed yet.
+    /// that are not committed yet, and `full_logs` are the servers that such commands may have to
+    /// wait for, because their logs are full.
     pub(in crate::engine) fn tick(
         &mut self,
         elapsed: Duration,
         raft: &Raft,
         applying: &ApplyQueue,
         snapshots: &SnapshotCoordinator,
-        space: &Space,
         pending: usize,
+        full_logs: Vec<Pid>,
     ) {
         let commit = raft.commit();
         let progress = applying.progress();
         let is_commit_awaited = commit < raft.log().last().index || pending > 0;
         // Commits can only resume once a snapshot has made room in the log. The time before that
         // must not count against the leader or the other voters.
-        if self.awaited_snapshot && !space.awaits_snapshot() {
+        if !self.full_logs.is_empty() && full_logs.is_empty() {
             self.commit = Stall::default();
         }
-        self.awaited_snapshot = space.awaits_snapshot();
+        self.full_logs = full_logs;
         self.commit.tick(elapsed, is_commit_awaited.then_some(commit.0));
         self.apply.tick(elapsed, (progress < commit).then_some(progress.0));
         self.lag.tick(elapsed, progress, commit);
         self.read.tick(elapsed, snapshots.awaited_read());
-        if space.pressure(snapshots.compaction(), raft).admits(Work::Replication) {
-            self.lacks_entries = false;
-        }
     }
 
     /// Records how far another member applied the log.
@@ -166,10 +164,6 @@ impl Problems {
     pub(in crate::engine) fn keep_pace_setters(&mut self, raft: &Raft, router: &Router) {
         let membership = raft.log().membership();
         self.lag.applied.retain(|&id, _| membership.is_voter(id) && router.reaches_member(id));
-    }
-
-    pub(in crate::engine) fn handle_entries_dropped(&mut self) {
-        self.lacks_entries = true;
     }
 
     pub(in crate::engine) fn has_write_error(&self) -> bool {
@@ -217,8 +211,10 @@ impl Problems {
             let message = "the state machine is blocked: `apply`, `snapshot` or a read closure does not return";
             return Some(Condition::problem(ConditionKind::ApplyStalled, message));
         }
-        if self.lacks_entries && space.is_low_on_space() {
-            let message = "the log is full and has used up its reserved space, so this server drops new entries \
+        // A server that drops entries can still answer queries until the others commit without it.
+        let pressure = space.pressure(snapshots.compaction(), raft);
+        if !pressure.admits(Work::Replication) && !raft.is_caught_up() && space.is_low_on_space() {
+            let message = "the log is full and has used up its reserved space, so this server cannot catch up \
                            until a snapshot succeeds";
             return Some(Condition::problem(ConditionKind::LogFull, message));
         }
@@ -236,7 +232,6 @@ impl Problems {
         &self,
         raft: &Raft,
         router: &Router,
-        space: &Space,
         faults: &[ConnectivityFault],
     ) -> Option<Condition> {
         let membership = raft.log().membership();
@@ -255,15 +250,16 @@ impl Problems {
         if !self.is_stalled(self.commit.time) {
             return None;
         }
-        // If commits have stalled because commands wait for a snapshot to shrink the log, report
-        // only a warning. Heavy load fills the logs of all servers at the same time, so a problem
-        // would make all of them fail their readiness checks at once. If the wait goes on for long,
-        // `Space` reports the full log separately.
-        let is_log_full = self.awaited_snapshot || space.awaits_snapshot();
-        if is_log_full && !space.is_low_on_space() {
-            let message = "commands wait until a snapshot is written; if this lasts, the disk or the state machine \
-                           is too slow";
-            return Some(Condition::warning(ConditionKind::SnapshotOverdue, message));
+        // Report only a warning if commands wait for a snapshot to shrink a log. Every server sees
+        // the same stall, so a problem would make all of them fail their readiness checks at once.
+        if !self.full_logs.is_empty() {
+            let message = format!(
+                "commands wait until a snapshot makes room in the log of {}; if this lasts, the snapshots fail or \
+                 are too slow for the load",
+                list(&self.full_logs)
+            );
+            let warning = Condition::warning(ConditionKind::SnapshotOverdue, message);
+            return Some(warning.about(self.full_logs.clone()));
         }
         if !raft.is_leader() {
             let message = format!(

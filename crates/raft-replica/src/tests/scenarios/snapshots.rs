@@ -136,7 +136,7 @@ fn slow_snapshots_on_all_servers_do_not_let_the_leadership_circle() {
         cluster.server(server).snapshot_delay = seconds(20);
     }
     cluster.load(&[ONE], seconds(3));
-    assert_eq!(cluster.warnings(ONE), [(Kind::SnapshotOverdue, vec![])]);
+    assert_eq!(cluster.warnings(ONE), [(Kind::SnapshotOverdue, ALL.to_vec())]);
     assert_eq!(cluster.problem(ONE), None);
     cluster.load(&[ONE], seconds(12));
     cluster.assert_status(ONE, "snapshots fail or take too long");

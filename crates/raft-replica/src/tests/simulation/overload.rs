@@ -32,9 +32,8 @@ pub(super) fn slow_down_commands(site: &mut Site, random: &mut Rng) {
     let mut failed_rounds = 0;
     let end = site.cluster.now() + site.cluster.settings.election_timeouts(40);
     while site.cluster.now() < end {
-        let committed = site.checks.borrow().model.index;
         site.cluster.run(site.cluster.settings.election_timeouts(1));
-        if has_ready_server(site, &members) || !commits(site, committed) {
+        if has_ready_server(site, &members) || !confirms_reads(&site.cluster) {
             failed_rounds = 0;
         } else {
             failed_rounds += 1;
@@ -119,21 +118,13 @@ fn has_ready_server(site: &mut Site, members: &[Pid]) -> bool {
     answers.any(|answer| answer.verdict.is_ok())
 }
 
-/// Returns whether the leader makes progress: it committed beyond `committed`, or it has no entry
-/// waiting and room for more.
-///
-/// A backlog can fill the small logs of the simulation, reserve included: that of the leader, or of
-/// a voter that it needs.
-fn commits(site: &Site, committed: Index) -> bool {
-    let Some(leader) = site.cluster.leader() else { return false };
-    let engine = &site.cluster.process(leader).unwrap().parts.engine;
-    let raft = engine.raft();
-    let is_idle = raft.commit() == raft.log().last().index && !engine.awaits_snapshot();
-    let is_stuck = raft.commit() <= committed && !is_idle;
-    !is_stuck && !site.cluster.status(leader).unwrap().has(ConditionKind::LogFull)
+/// Returns whether there is a leader that has committed an entry of its term. Until then, no server
+/// can answer a query. That can take long if the backlog has filled the logs of the other voters.
+fn confirms_reads(cluster: &Journals) -> bool {
+    cluster.leader().is_some_and(|leader| cluster.raft(leader).unwrap().is_caught_up())
 }
 
-fn end_overload(site: &mut Site) {
+pub(super) fn end_overload(site: &mut Site) {
     for server in site.cluster.servers.values_mut() {
         server.command_delay = Duration::ZERO;
         server.blocked_until = Duration::ZERO;

@@ -87,9 +87,8 @@ fn limit_enlarged_disks(cluster: &Journals, members: &[Pid], free_bytes: usize) 
 /// while a quorum had space.
 pub(super) fn relieve_exhausted_followers(cluster: &mut Journals) {
     for pid in cluster.pids() {
-        if cluster.process(pid).is_some()
-            && cluster.problem_kind(pid) == Some(ConditionKind::LogFull)
-        {
+        let drops_entries = cluster.process(pid).is_some_and(|it| it.parts.engine.drops_entries());
+        if drops_entries && cluster.status(pid).unwrap().has(ConditionKind::LogFull) {
             relieve(cluster, pid);
         }
     }
