@@ -22,8 +22,8 @@
 //! finishes within it, and the handovers stop.
 //!
 //! A log that is full because snapshots are slow is another problem that affects each new leader in
-//! turn. A lack of space therefore makes a handover urgent only if the disk is almost full or
-//! snapshots fail.
+//! turn. Such a handover is therefore urgent only if a quorum of the voters is fit, and so could
+//! commit at once. If the disk is almost full or snapshots fail, it is always urgent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -149,6 +149,7 @@ impl Leadership {
         let is_urgent = match own {
             Fitness::Stopping | Fitness::Diverged => true,
             Fitness::Unhealthy { has_space } => !has_space && self.members[&successor].is_fit(),
+            Fitness::LogFull | Fitness::LowOnSpace if self.has_fit_quorum(raft) => true,
             _ => space == FreeSpace::Exhausted,
         };
         let pause = if is_urgent { self.urgent_pause(own) } else { self.patient_pause(own) };
@@ -211,6 +212,18 @@ impl Leadership {
             is_candidate.then(|| (!self.asked.contains(&id), fitness, progress.matched(), id))
         });
         candidates.max().map(|(.., id)| id)
+    }
+
+    /// Returns whether the followers that are fit and in reach form a quorum without this leader.
+    fn has_fit_quorum(&self, raft: &Raft) -> bool {
+        let mut fit = BTreeSet::new();
+        for (id, progress) in raft.progress() {
+            let is_fit = self.members.get(&id).is_some_and(|fitness| fitness.is_fit());
+            if is_fit && self.is_in_reach(id, progress, raft) {
+                fit.insert(id);
+            }
+        }
+        raft.log().membership().has_quorum(|id| fit.contains(&id))
     }
 
     /// Returns whether a follower is a voter that responds, and that can catch up from the log in
@@ -359,9 +372,18 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_with_slow_snapshots_doubles_its_pause_until_they_fail() {
+    fn a_leader_with_slow_snapshots_does_not_double_its_pause_if_a_quorum_is_fit() {
+        let mut leader = Leader { shortage: FreeSpace::Overloaded, ..Leader::of(&[FIT, FIT]) };
+        leader.leadership.patient_attempts = MAX_DOUBLINGS;
+        assert_eq!(leader.asks_after(1, LogFull), None);
+        assert_eq!(leader.asks_after(2, LogFull), Some(3));
+    }
+
+    #[test]
+    fn without_a_fit_quorum_a_leader_doubles_its_pause_until_its_snapshots_fail() {
         for own in [LogFull, LowOnSpace] {
-            let mut leader = Leader { shortage: FreeSpace::Overloaded, ..Leader::of(&[FIT]) };
+            let mut leader = Leader::of(&[FIT, LogFull]);
+            leader.shortage = FreeSpace::Overloaded;
             for pause in [2, 4, 8, 16, 32] {
                 assert_eq!(leader.asks_after(pause - 1, own), None);
                 assert_eq!(leader.asks_after(pause, own), Some(2));

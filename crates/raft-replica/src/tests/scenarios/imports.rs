@@ -83,3 +83,15 @@ fn a_stall_is_a_problem_again_once_the_server_with_the_full_log_is_gone() {
     cluster.run(seconds(2));
     assert_eq!(cluster.problem_kind(ONE), Some(Kind::NoProgress));
 }
+
+#[test]
+fn a_leader_with_a_full_log_does_not_pause_longer_each_time_if_a_majority_has_room() {
+    let mut cluster = with_slow_snapshots(3, &[ONE]);
+    for _ in 0..5 {
+        cluster.elect(ONE);
+        import_until_it_waits(&mut cluster, TWO);
+        assert!(cluster.write(TWO, [0]) < seconds(1), "{cluster:#?}");
+        assert_ne!(cluster.leader(), Some(ONE));
+        cluster.run(seconds(45));
+    }
+}
