@@ -1034,6 +1034,9 @@ impl Engine {
             self.output.incidents.push(health::condition_of_violation(violation, &self.router));
         }
         for (to, message) in output.messages {
+            if message.body == Body::TimeoutNow {
+                self.report_handover(to);
+            }
             self.router.send(to, Content::Raft(message));
         }
         if let Some(Write { number, state, entries, then }) = output.write {
@@ -1043,6 +1046,12 @@ impl Engine {
             let write = LogWrite { number, cluster, state, entries, then, is_awaited };
             self.output.log.push(LogJob::Write(write));
         }
+    }
+
+    fn report_handover(&mut self, successor: MemberId) {
+        let Some(to) = self.router.pid_of(successor) else { return };
+        let reason = self.leadership.reason(&self.raft);
+        self.output.events.push(Event::Handover { to, reason });
     }
 
     fn check_lifecycle(&mut self) {

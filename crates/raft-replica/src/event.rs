@@ -17,6 +17,15 @@ pub enum Event {
     /// The leader has changed to this server id, which may be the replica's own. `None` means that
     /// the replica knows of no leader.
     Leader(Option<Pid>),
+    /// This server was the leader, and has told another voter to take over. A
+    /// [`Leader`](Self::Leader) event follows if that succeeds.
+    #[non_exhaustive]
+    Handover {
+        /// The successor.
+        to: Pid,
+        /// An explanation for people, such as "its log is full". The wording may change.
+        reason: &'static str,
+    },
     /// The voters of the cluster have changed to these servers. A new server is among them once it
     /// catches up and becomes a voter.
     Members(Vec<Pid>),
@@ -38,6 +47,9 @@ impl fmt::Display for Event {
         match self {
             Self::Leader(Some(pid)) => write!(f, "server {pid} leads"),
             Self::Leader(None) => f.write_str("there is no leader"),
+            Self::Handover { to, reason } => {
+                write!(f, "this server hands the leadership to server {to}, because {reason}")
+            }
             Self::Members(pids) => write!(f, "the members are {}", list(pids)),
             Self::Snapshot(position) => {
                 write!(f, "a snapshot contains all entries up to {position}")

@@ -59,6 +59,9 @@ pub(super) struct Leadership {
     /// The voters that this leader has already asked to take over. The leader tries the other
     /// candidates first, and clears the set once it has asked all of them.
     asked: BTreeSet<MemberId>,
+    /// This server's fitness when it began the handover that is under way. `None` if there is no
+    /// handover, or if the application requested it.
+    cause: Option<Fitness>,
     /// How long this leader has been waiting to hand over. The time counts from when the reason for
     /// a handover arose, and starts again from zero after each failed attempt.
     waited: Duration,
@@ -82,6 +85,7 @@ impl Leadership {
             priority,
             members: BTreeMap::new(),
             asked: BTreeSet::new(),
+            cause: None,
             waited: Duration::ZERO,
             stable_for: Duration::ZERO,
             patient_attempts: 0,
@@ -127,6 +131,9 @@ impl Leadership {
         if self.next_sample.fire(self.settings.election_timeouts(1) / 2) {
             self.commits = [self.commits[1], raft.commit()];
         }
+        if !raft.is_leader() || raft.accepts_proposals() {
+            self.cause = None;
+        }
         let candidate = self.best_candidate(own, raft);
         let is_content = own.is_fit() && candidate.is_none();
         if !is_content || raft.leader().is_none() {
@@ -163,7 +170,28 @@ impl Leadership {
         if !is_urgent {
             self.patient_attempts = self.patient_attempts.saturating_add(1);
         }
+        self.cause = Some(own);
         Some(successor)
+    }
+
+    /// Explains why this server has just told a successor to campaign.
+    pub(super) fn reason(&self, raft: &Raft) -> &'static str {
+        // In the first two cases, the consensus has stepped down by itself.
+        if !raft.log().membership().is_voter(raft.id()) {
+            return "it is no longer a voter";
+        }
+        if !raft.is_leader() {
+            return "its disk is too slow, or it has lost contact with the majority";
+        }
+        match self.cause {
+            None => "a transfer was requested",
+            Some(Fitness::Stopping) => "it is stopping",
+            Some(Fitness::LogFull) => "its log is full",
+            Some(Fitness::Diverged) => "it has diverged",
+            Some(Fitness::Unhealthy { .. }) => "it reports a problem",
+            Some(Fitness::LowOnSpace) => "it is low on space",
+            Some(Fitness::Fit { .. }) => "that server has a higher priority",
+        }
     }
 
     /// Returns how long a leader waits before it attempts a handover that is not urgent. The pause

@@ -45,7 +45,10 @@ pub(super) fn event(event: &Event) {
         Event::ConditionCleared(condition) => {
             info!(target: TARGET, kind = %condition.kind, "{event}");
         }
-        Event::Leader(_) | Event::Snapshot(_) | Event::SnapshotReceived(_) => {
+        Event::Leader(_)
+        | Event::Handover { .. }
+        | Event::Snapshot(_)
+        | Event::SnapshotReceived(_) => {
             info!(target: TARGET, "{event}");
         }
     }

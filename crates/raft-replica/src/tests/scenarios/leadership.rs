@@ -81,6 +81,44 @@ fn a_stopping_leader_avoids_a_follower_whose_state_machine_hangs() {
     }
 }
 
+#[track_caller]
+fn assert_handovers(cluster: &Scenario, server: Pid, expected: &[&str]) {
+    let mut reasons = Vec::new();
+    for event in cluster.events(server) {
+        if let Event::Handover { reason, .. } = event {
+            reasons.push(*reason);
+        }
+    }
+    assert_eq!(reasons, expected);
+}
+
+#[test]
+fn each_handover_has_an_event_with_its_reason() {
+    let mut cluster = Scenario::with_small_log(3);
+    cluster.server(ONE).snapshot_delay = seconds(4);
+    cluster.load(&[TWO], seconds(2));
+    assert_handovers(&cluster, ONE, &["its log is full"]);
+
+    cluster.server(ONE).snapshot_delay = Duration::ZERO;
+    cluster.run(seconds(10));
+    cluster.elect(ONE);
+    cluster.elect(TWO);
+    assert_handovers(&cluster, ONE, &["its log is full", "a transfer was requested"]);
+}
+
+#[test]
+fn a_leader_that_steps_down_by_itself_reports_why() {
+    let mut cluster = Scenario::new(3);
+    cluster.change(TWO, &[TWO, THREE]);
+    assert_handovers(&cluster, ONE, &["it is no longer a voter"]);
+
+    let mut cluster = Scenario::new(3);
+    cluster.server(ONE).disk_delay = FOREVER;
+    cluster.load(&[TWO], seconds(2));
+    let reason = "its disk is too slow, or it has lost contact with the majority";
+    assert_handovers(&cluster, ONE, &[reason]);
+}
+
 /// Returns a cluster that server 1 leads, and whose servers just restarted with these priorities.
 fn with_priorities(priorities: [u8; 3]) -> Scenario {
     let mut cluster = Scenario::new(3);
