@@ -207,10 +207,10 @@ pub trait StateMachine: State + Send + Sync + 'static {
 /// that must be a command that [frees space](StateMachine::frees_space).
 ///
 /// The check has limits. It does not compare the decoded state with the original, so it misses a
-/// field with `skip`. The check also needs enough memory for a second copy of the state, plus a
-/// margin of about the size of the process and another 32 MiB. The server watches the free memory
-/// while it decodes, and [abandons the check](crate::ConditionKind::SnapshotUnchecked) before the
-/// memory runs out.
+/// field with `skip`. The check also builds another copy of the state, and the allocator may not
+/// reuse the memory of the clone for it. So plan memory for four times the state, plus 400 MB. The
+/// server watches the free memory while it decodes, and [abandons the
+/// check](crate::ConditionKind::SnapshotUnchecked) before the memory runs out.
 ///
 /// `clone` and `drop` recurse through a nested state without a depth limit. The server runs them on
 /// [large stacks](crate::large_stack_thread). If your own threads copy a deeply nested part of the

@@ -14,9 +14,14 @@ const MAX_EXPANSION: u64 = 100;
 /// How much memory is kept free for the commands that arrive while a snapshot is being checked.
 const MARGIN_BYTES: u64 = 32 << 20;
 
+/// How much larger the next allocation of a growing collection can be than the loss of free memory
+/// that its last one caused. A `HashMap` that replaces a table of size 1 by one of size 2 costs 1
+/// more, and will next allocate 4.
+const MAX_GROWTH: u64 = 4;
+
 /// The maximum number of bytes that are read from a snapshot between two measurements of the free
 /// memory. A measurement gets out of date, because other threads and processes allocate memory too.
-const MAX_STEP_BYTES: u64 = 4 << 20;
+const MAX_STEP_BYTES: u64 = 1 << 20;
 
 /// The resource limits on memory. Each pair holds the name of a limit in `/proc/self/limits`, and
 /// the key in `/proc/self/status` that shows how much of that limit is used.
@@ -83,11 +88,19 @@ impl Memory {
 /// example, a thousand clones of one `Arc` take almost no memory, but decode as a thousand separate
 /// values. This reader therefore measures the free memory repeatedly, and hands out only as many
 /// bytes as are sure to fit once they are decoded.
+///
+/// It also keeps *headroom* for one large allocation, because decoding a single byte can trigger
+/// one, for example when a `HashMap` doubles its table. A large table has doubled before, so the
+/// headroom follows the largest drop in free memory between two measurements. The size of the
+/// process would be a poor estimate, because it includes the earlier copies of the state, which the
+/// allocator keeps after they were freed.
 pub(super) struct MeteredReader<R> {
     file: R,
     measure: fn() -> Memory,
-    /// How much memory must stay free.
-    headroom_bytes: u64,
+    /// The free memory at the last measurement.
+    free_bytes: u64,
+    largest_drop_bytes: u64,
+    max_headroom_bytes: u64,
     /// How much of the file may be read before the next measurement.
     allowance_bytes: u64,
     has_run_out: bool,
@@ -95,13 +108,33 @@ pub(super) struct MeteredReader<R> {
 
 impl<R> MeteredReader<R> {
     pub(super) fn new(file: R, file_bytes: u64, measure: fn() -> Memory) -> Self {
-        // Keep headroom for one large allocation, because decoding a single byte can trigger one,
-        // for example when a `HashMap` doubles its table. The process already holds the original of
-        // each decoded collection, so such an allocation cannot be much larger than the memory that
-        // the process uses now.
-        let process_bytes = measure().used_bytes.saturating_add(MARGIN_BYTES);
-        let headroom_bytes = file_bytes.saturating_mul(MAX_EXPANSION).min(process_bytes);
-        Self { file, measure, headroom_bytes, allowance_bytes: 0, has_run_out: false }
+        let Memory { used_bytes, free_bytes } = measure();
+        // The process already holds the original of each decoded collection, so no allocation can
+        // be much larger than the process.
+        let process_bytes = used_bytes.saturating_add(MARGIN_BYTES);
+        Self {
+            file,
+            measure,
+            free_bytes,
+            largest_drop_bytes: 0,
+            max_headroom_bytes: file_bytes.saturating_mul(MAX_EXPANSION).min(process_bytes),
+            allowance_bytes: 0,
+            has_run_out: false,
+        }
+    }
+
+    /// Measures the free memory, and returns how much of the file may be read next.
+    fn next_allowance(&mut self) -> u64 {
+        let free_bytes = (self.measure)().free_bytes;
+        let drop_bytes = self.free_bytes.saturating_sub(free_bytes);
+        self.free_bytes = free_bytes;
+        self.largest_drop_bytes = self.largest_drop_bytes.max(drop_bytes);
+
+        let allocation_bytes = self.largest_drop_bytes.saturating_mul(MAX_GROWTH);
+        let headroom_bytes =
+            allocation_bytes.saturating_add(MARGIN_BYTES).min(self.max_headroom_bytes);
+        let spare_bytes = free_bytes.saturating_sub(headroom_bytes);
+        (spare_bytes / MAX_EXPANSION).min(MAX_STEP_BYTES)
     }
 
     /// Returns whether a read failed for lack of memory.
@@ -113,8 +146,7 @@ impl<R> MeteredReader<R> {
 impl<R: Read> Read for MeteredReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.allowance_bytes == 0 {
-            let spare_bytes = (self.measure)().free_bytes.saturating_sub(self.headroom_bytes);
-            self.allowance_bytes = (spare_bytes / MAX_EXPANSION).min(MAX_STEP_BYTES);
+            self.allowance_bytes = self.next_allowance();
         }
         if self.allowance_bytes == 0 {
             self.has_run_out = true;
@@ -243,50 +275,99 @@ mod tests {
     }
 
     const MIB: u64 = 1 << 20;
-    const PROCESS_BYTES: u64 = 10 * MIB;
-    const LIMIT_BYTES: u64 = 400 * MIB;
+    const LIMIT_BYTES: u64 = 4_000 * MIB;
 
     thread_local! {
-        /// The memory that the decoder of this thread allocated.
-        static DECODED_BYTES: Cell<u64> = const { Cell::new(0) };
+        /// The memory that the imaginary process of this thread uses.
+        static USED_BYTES: Cell<u64> = const { Cell::new(0) };
     }
 
-    fn measure_decoder() -> Memory {
-        let used_bytes = PROCESS_BYTES + DECODED_BYTES.get();
-        Memory { used_bytes, free_bytes: LIMIT_BYTES.saturating_sub(used_bytes) }
+    fn measure() -> Memory {
+        let used_bytes = USED_BYTES.get();
+        Memory { used_bytes, free_bytes: LIMIT_BYTES - used_bytes }
     }
 
-    /// Decodes a file whose values grow by a factor. Returns whether the whole file was read.
-    fn decode(file_bytes: u64, expansion: u64) -> bool {
-        DECODED_BYTES.set(0);
-        let file = io::repeat(0).take(file_bytes);
-        let mut reader = MeteredReader::new(file, file_bytes, measure_decoder);
+    fn allocate(bytes: u64) {
+        assert!(bytes <= measure().free_bytes, "the memory is exhausted");
+        USED_BYTES.set(USED_BYTES.get() + bytes);
+    }
+
+    /// Reads a file in a process of a given size, and passes the length of each piece to `decode`.
+    /// Returns whether the whole file was read.
+    fn check(process_bytes: u64, file_bytes: u64, mut decode: impl FnMut(u64)) -> bool {
+        USED_BYTES.set(process_bytes);
+        let mut reader = MeteredReader::new(Unfilled(file_bytes), file_bytes, measure);
         let mut buffer = vec![0; 8 << 20];
         while let Ok(length @ 1..) = reader.read(&mut buffer) {
-            DECODED_BYTES.set(DECODED_BYTES.get() + length as u64 * expansion);
-            assert!(measure_decoder().free_bytes >= PROCESS_BYTES, "no table could grow now");
+            decode(length as u64);
         }
         !reader.has_run_out()
     }
 
+    /// A file of this length that leaves the buffer as it is, which keeps the tests quick.
+    struct Unfilled(u64);
+
+    impl Read for Unfilled {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            let length = self.0.min(buffer.len() as u64);
+            self.0 -= length;
+            Ok(length as usize)
+        }
+    }
+
+    /// Returns a decoder for small values, which take `expansion` times their encoded size.
+    fn tree(expansion: u64) -> impl FnMut(u64) {
+        move |length| allocate(length * expansion)
+    }
+
+    /// Returns a decoder for one table, which moves into one of twice the size when it is full.
+    fn table() -> impl FnMut(u64) {
+        let mut capacity = 0;
+        let mut content = 0;
+        move |length| {
+            content += length;
+            while content > capacity {
+                let larger = MIB.max(2 * capacity);
+                allocate(larger);
+                USED_BYTES.set(USED_BYTES.get() - capacity);
+                capacity = larger;
+            }
+        }
+    }
+
     #[test]
     fn decoding_stops_before_shared_values_exhaust_the_memory() {
-        assert!(!decode(480 * MIB, 1));
-        assert!(!decode(5 * MIB, MAX_EXPANSION));
+        assert!(!check(10 * MIB, 4_800 * MIB, tree(1)));
+        assert!(!check(10 * MIB, 50 * MIB, tree(MAX_EXPANSION)));
     }
 
     #[test]
     fn a_state_that_fits_is_decoded_even_if_it_is_larger_than_the_process() {
-        assert!(decode(300 * MIB, 1));
-        assert!(decode(3 * MIB, MAX_EXPANSION));
+        assert!(check(10 * MIB, 3_000 * MIB, tree(1)));
+        assert!(check(10 * MIB, 30 * MIB, tree(MAX_EXPANSION)));
+    }
+
+    /// The allocator keeps the memory of the clone, so the process has twice the size of its state.
+    #[test]
+    fn a_state_that_takes_a_quarter_of_the_memory_is_decoded_by_an_inflated_process() {
+        let state_bytes = LIMIT_BYTES / 4;
+        for expansion in [1, 10, MAX_EXPANSION] {
+            assert!(check(2 * state_bytes, state_bytes / expansion, tree(expansion)));
+        }
+        assert!(check(2 * state_bytes, 512 * MIB, table()));
     }
 
     #[test]
-    fn a_large_process_with_little_free_memory_decodes_only_a_small_file() {
-        let measure = || Memory { used_bytes: 900 * MIB, free_bytes: 100 * MIB };
-        let read =
-            |file_bytes| MeteredReader::new(io::repeat(0), file_bytes, measure).read(&mut [0]);
-        assert!(read(MIB / 2).is_ok());
-        assert!(read(2 * MIB).is_err());
+    fn decoding_stops_before_a_table_doubles_beyond_the_memory() {
+        // The last doubling needs tables of 512 and 1,024 MiB at once.
+        for free in (0..1_536).step_by(64) {
+            assert!(!check(LIMIT_BYTES - free * MIB, 600 * MIB, table()));
+        }
+    }
+
+    #[test]
+    fn a_small_file_needs_less_than_the_usual_margin() {
+        assert!(check(LIMIT_BYTES - MIB, 1_000, tree(1)));
+        assert!(!check(LIMIT_BYTES - MIB, MIB, tree(1)));
     }
 }
