@@ -2,12 +2,9 @@
 //! compare the digests to find out whether this is a retry or a different command that reuses the
 //! id.
 
-use std::fmt;
-
-use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
+use raft_shared::CommandHash;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::codec::{self, CodecError};
 
@@ -30,7 +27,7 @@ pub(crate) struct Digest(pub [u8; 16]);
 impl Digest {
     /// Returns the digest of an encoded command.
     pub(crate) fn of(command: &[u8]) -> Result<Self, CodecError> {
-        let Hash(hash) = codec::decode_response(command)?;
+        let CommandHash(hash) = codec::decode_response(command)?;
         Ok(Self(u128::from(hash).to_le_bytes()))
     }
 
@@ -52,99 +49,6 @@ impl Digest {
         let mut bytes = [0; 16];
         bytes.copy_from_slice(&hash[..16]);
         Self(bytes)
-    }
-}
-
-/// The hash of any MessagePack value.
-#[derive(PartialEq, Eq)]
-struct Hash(u64);
-
-/// The kind of a MessagePack value. It seeds the value's hash, so that values of different kinds
-/// get different hashes even if their bytes are equal.
-#[derive(Clone, Copy)]
-enum Kind {
-    Nil = 0,
-    Boolean = 1,
-    Integer = 2,
-    Float = 3,
-    Bytes = 4,
-    Sequence = 5,
-    Map = 6,
-}
-
-impl Hash {
-    fn new(kind: Kind, bytes: &[u8]) -> Self {
-        Self(xxh3_64_with_seed(bytes, kind as u64))
-    }
-}
-
-impl<'de> Deserialize<'de> for Hash {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(Hasher)
-    }
-}
-
-struct Hasher;
-
-impl<'de> Visitor<'de> for Hasher {
-    type Value = Hash;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("any value")
-    }
-
-    fn visit_unit<E>(self) -> Result<Hash, E> {
-        Ok(Hash::new(Kind::Nil, &[]))
-    }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Hash, E> {
-        Ok(Hash::new(Kind::Boolean, &[value.into()]))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Hash, E> {
-        Ok(Hash::new(Kind::Integer, &value.to_le_bytes()))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Hash, E> {
-        Ok(Hash::new(Kind::Integer, &value.to_le_bytes()))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Hash, E> {
-        Ok(Hash::new(Kind::Float, &value.to_le_bytes()))
-    }
-
-    fn visit_str<E>(self, value: &str) -> Result<Hash, E> {
-        Ok(Hash::new(Kind::Bytes, value.as_bytes()))
-    }
-
-    fn visit_bytes<E>(self, value: &[u8]) -> Result<Hash, E> {
-        Ok(Hash::new(Kind::Bytes, value))
-    }
-
-    /// `rmp-serde` presents MessagePack's extension types as newtype structs, so this hashes their
-    /// content.
-    fn visit_newtype_struct<D: Deserializer<'de>>(self, from: D) -> Result<Hash, D::Error> {
-        Hash::deserialize(from)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Hash, A::Error> {
-        let mut sum: u64 = 0;
-        while let Some(Hash(element)) = elements.next_element()? {
-            sum = sum.wrapping_add(element);
-        }
-        Ok(Hash::new(Kind::Sequence, &sum.to_le_bytes()))
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Hash, A::Error> {
-        let nil = Hash::new(Kind::Nil, &[]);
-        let mut sum: u64 = 0;
-        while let Some((Hash(key), value)) = entries.next_entry::<_, Hash>()? {
-            if value != nil {
-                let entry = xxh3_64_with_seed(&value.0.to_le_bytes(), key);
-                sum = sum.wrapping_add(entry);
-            }
-        }
-        Ok(Hash::new(Kind::Map, &sum.to_le_bytes()))
     }
 }
 

@@ -18,8 +18,8 @@ pub(super) fn ok(media_type: &'static str, body: impl Into<Body>) -> Response {
 }
 
 pub(super) fn tagged(digest: Digest, response: impl IntoResponse) -> Response {
-    let mut tag = [b'"'; 34];
-    tag[1..33].copy_from_slice(&digest.to_hex());
+    let mut tag = [b'"'; 18];
+    tag[1..17].copy_from_slice(&digest.to_hex());
     ([(ETAG, &tag[..])], response).into_response()
 }
 

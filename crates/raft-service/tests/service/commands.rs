@@ -125,7 +125,7 @@ fn message_pack_gets_message_pack_and_the_digest_of_json() {
     send("/v1/command", rmp_serde::to_vec_named(&add).unwrap());
     let packed = send("/v1/query", rmp_serde::to_vec_named(&Query::Get("a".to_owned())).unwrap());
     let plain = query(&json!({"Get": "a"})).send(&server.url);
-    assert_eq!(packed.header("etag").len(), 34);
+    assert_eq!(packed.header("etag").len(), 18);
     assert_eq!(packed.header("etag"), plain.header("etag"));
 }
 
