@@ -25,7 +25,8 @@ mod word;
 use std::process::ExitCode;
 
 use clap::Parser;
-use raft_process::{LogOptions, ServerOptions};
+use raft_process::LogOptions;
+use raft_replica::options::ServerOptions;
 
 use crate::server::ClientOptions;
 

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use crossbeam_channel::{Receiver, bounded, select};
-use raft_process::{
-    Addresses, Reloadable, Reloader, ReplicaSettings, ServerOptions, ServerSettings,
-};
+use raft_process::{Reloadable, Reloader};
+use raft_replica::options::{Addresses, ReplicaSettings, ServerOptions, ServerSettings};
 use raft_replica::{Replica, prometheus};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -78,7 +77,7 @@ pub fn run(server: &ServerOptions, options: &ClientOptions) -> Result<()> {
     let Files { replica, addresses, passwords } = load_files(server, options)?;
     let _reloader = passwords.as_ref().map(follow).transpose()?;
     let listener = listen(&addresses.clients, options)?;
-    let replica = Arc::new(start_replica(replica)?);
+    let replica = Arc::new(start_replica(&replica)?);
     let events = replica.subscribe();
     let _endpoint = match &addresses.metrics {
         Some(address) => {
@@ -140,30 +139,9 @@ fn require_protection(address: &str, bound: SocketAddr, options: &ClientOptions)
     Ok(())
 }
 
-fn start_replica(settings: ReplicaSettings) -> Result<Replica<Store>> {
-    let ReplicaSettings {
-        config,
-        pid,
-        directory,
-        is_join_only,
-        leader_priority,
-        election_timeout,
-        secret_key,
-    } = settings;
-    let mut builder = Replica::builder(&config, pid, &directory);
-    if let Some(priority) = leader_priority {
-        builder = builder.leader_priority(priority);
-    }
-    if let Some(timeout) = election_timeout {
-        builder = builder.election_timeout(timeout);
-    }
-    if is_join_only {
-        builder = builder.join_only();
-    }
-    if let Some(key) = secret_key {
-        builder = builder.secret_key(key);
-    }
-    Ok(builder.start(Store::default())?)
+fn start_replica(settings: &ReplicaSettings) -> Result<Replica<Store>> {
+    let builder = Replica::builder(&settings.config, settings.pid, &settings.directory);
+    Ok(settings.configure(builder).start(Store::default())?)
 }
 
 /// Returns a channel that disconnects at the first SIGTERM or SIGINT.

@@ -6,15 +6,12 @@
 //!
 //! - [`main`] frames a program. It prints the log, panics and the last error through [`STDOUT`] and
 //!   [`STDERR`], which never block.
-//! - [`ServerOptions`] and [`LogOptions`] are the common part of a replicated server's command
-//!   line.
+//! - [`LogOptions`] is the part of a command line that chooses the format of the log.
 //! - A [`Reloader`] keeps a [`Reloadable`] value, such as a certificate, up to date with its files.
 //! - [`secrets`] defines the rules for files with tokens or passwords.
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
-mod keys;
-mod options;
 mod printer;
 mod program;
 mod reload;
@@ -22,8 +19,6 @@ pub mod secrets;
 
 use std::error::Error;
 
-pub use keys::MissingKeys;
-pub use options::{Addresses, ReplicaSettings, ServerOptions, ServerSettings, SettingsError};
 pub use printer::{Printer, STDERR, STDOUT};
 pub use program::{LogError, LogOptions, main, print_panics};
 pub use reload::{Reloadable, Reloader, Source, Trigger, Watcher, survive_sighup};

@@ -87,6 +87,9 @@ mod id;
 pub mod internals;
 mod machine;
 mod membership;
+#[cfg(feature = "options")]
+#[doc(hidden)]
+pub mod options;
 mod position;
 #[cfg(feature = "prometheus")]
 pub mod prometheus;

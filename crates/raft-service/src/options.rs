@@ -4,9 +4,9 @@ use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raft_process::{Addresses, ReplicaSettings, ServerOptions, ServerSettings};
 use raft_replica::Pid;
 use raft_replica::backup::Rehearsal;
+use raft_replica::options::{Addresses, ReplicaSettings, ServerOptions, ServerSettings};
 use rustls::pki_types::UnixTime;
 
 use crate::api::{Access, Tokens};

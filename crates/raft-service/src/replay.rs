@@ -11,9 +11,9 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use raft_process::ReplicaSettings;
 use raft_replica::Replica;
 use raft_replica::backup::{self, CommandOutcome, Reencoded, Rehearsal};
+use raft_replica::options::ReplicaSettings;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Context, Error};

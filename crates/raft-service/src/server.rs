@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use raft_process::{Reloader, ReplicaSettings};
+use raft_process::Reloader;
 use raft_replica::backup::Rehearsal;
+use raft_replica::options::ReplicaSettings;
 use raft_replica::{Builder, Pid, Replica};
 
 use crate::api::{Api, ApiSettings};
@@ -231,31 +232,12 @@ pub(crate) fn start_replica<S: Service>(
     extensions: &Extensions<S>,
     state: S,
 ) -> Result<Replica<S>, Error> {
-    let ReplicaSettings {
-        config,
-        pid,
-        directory,
-        is_join_only,
-        leader_priority,
-        election_timeout,
-        secret_key,
-    } = settings;
-    let mut builder = Replica::builder(config, *pid, directory);
+    let pid = settings.pid;
+    let mut builder = Replica::builder(&settings.config, pid, &settings.directory);
     for configure in &extensions.builder_steps {
         builder = configure(builder);
     }
-    if let Some(priority) = *leader_priority {
-        builder = builder.leader_priority(priority);
-    }
-    if let Some(timeout) = *election_timeout {
-        builder = builder.election_timeout(timeout);
-    }
-    if *is_join_only {
-        builder = builder.join_only();
-    }
-    if let Some(key) = secret_key {
-        builder = builder.secret_key(key.clone());
-    }
+    builder = settings.configure(builder);
     if let Some(rehearsal) = rehearsal {
         builder = builder.rehearsal(rehearsal);
     }

@@ -1,5 +1,7 @@
 //! The options that select a server of a replicated cluster, and the settings that follow from
-//! them.
+//! them. `raft-service` and `raft-kv` share this module, which is not part of the API.
+
+mod keys;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,14 +10,16 @@ use raft_cluster::{Config, ConfigError, KeyFileError, Pid, SecretKey};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::keys::{MissingKeys, require_keys};
+pub use self::keys::MissingKeys;
+use self::keys::require_keys;
+use crate::{Builder, StateMachine};
 
 /// The options common to all servers with a replica. A program flattens them into its own parser.
 #[derive(Clone, Debug, clap::Args)]
 #[command(about = None, long_about = None)]
 // Set the id explicitly. By default, clap names the argument group after the struct, which would
 // collide with a user's struct that is also called `ServerOptions`.
-#[group(id = "raft-process")]
+#[group(id = "raft-replica")]
 pub struct ServerOptions {
     /// The server to run: its `mypid` in the configuration
     #[arg(long)]
@@ -55,10 +59,6 @@ pub struct ServerSettings {
 }
 
 /// The arguments for the builder of a replica.
-///
-/// This package cannot call that builder, because `node` must build without `raft-replica`. Each
-/// program destructures this struct instead, so that the compiler reports a setting that it does
-/// not pass on.
 #[derive(Debug)]
 pub struct ReplicaSettings {
     /// The configuration of the cluster.
@@ -75,6 +75,26 @@ pub struct ReplicaSettings {
     pub election_timeout: Option<Duration>,
     /// The key for connections to the other servers.
     pub secret_key: Option<SecretKey>,
+}
+
+impl ReplicaSettings {
+    /// Sets the options of a builder that was created for `config`, `pid` and `directory`. An
+    /// option that these settings leave open keeps its value.
+    pub fn configure<M: StateMachine>(&self, mut builder: Builder<M>) -> Builder<M> {
+        if let Some(priority) = self.leader_priority {
+            builder = builder.leader_priority(priority);
+        }
+        if let Some(timeout) = self.election_timeout {
+            builder = builder.election_timeout(timeout);
+        }
+        if self.is_join_only {
+            builder = builder.join_only();
+        }
+        if let Some(key) = &self.secret_key {
+            builder = builder.secret_key(key.clone());
+        }
+        builder
+    }
 }
 
 /// The addresses in a server's `info`, such as `localhost:8081`. They are neither resolved nor

@@ -20,7 +20,7 @@ pub struct MissingKeys {
 /// # Errors
 ///
 /// If there are no keys, and the `url` or the `listen` of this server is beyond loopback.
-pub(crate) fn require_keys(config: &Config, pid: Pid) -> Result<(), MissingKeys> {
+pub(super) fn require_keys(config: &Config, pid: Pid) -> Result<(), MissingKeys> {
     if config.public_key(pid).is_some() {
         return Ok(());
     }
