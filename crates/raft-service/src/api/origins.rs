@@ -1,4 +1,8 @@
 //! Lets web pages of other origins call the API, by the CORS protocol of the Fetch Standard.
+//!
+//! The CORS layer of `tower-http` does not fit. It answers every `OPTIONS` request with 200, even
+//! from an origin that is not allowed, so the developer of that page would get no explanation. Those
+//! requests would also bypass the request log and the metrics.
 
 use axum::extract::Request;
 use axum::http::header::{

@@ -1,9 +1,10 @@
 //! Reads the few fields of certificates and keys that rustls does not expose. Nothing here verifies
 //! a certificate: that is the job of the clients.
 
-use der::asn1::{AnyRef, GeneralizedTime, UintRef, UtcTime};
-use der::{DateTime, Decode, Encode, ErrorKind, Reader, SliceReader, Tag, Tagged};
 use rustls::pki_types::{AlgorithmIdentifier, PrivateKeyDer, alg_id};
+use x509_cert::certificate::{CertificateInner, Raw, Version};
+use x509_cert::der::asn1::{AnyRef, UintRef};
+use x509_cert::der::{self, DateTime, Decode, Encode};
 
 /// The elliptic curves that occur in practice, but that `ring` cannot sign with. They are listed so
 /// that an error message can name them.
@@ -23,25 +24,14 @@ pub(super) struct CertificateFields {
 
 impl CertificateFields {
     pub(super) fn parse(certificate: &[u8]) -> der::Result<Self> {
-        let [signed, _algorithm, _signature] = elements(AnyRef::from_der(certificate)?)?[..] else {
-            return Err(ErrorKind::Failed.into());
-        };
-        let fields = elements(signed)?;
-        // The first field is normally the version. A version 1 certificate omits that field, and
-        // begins with its serial number, which is an integer.
-        let is_version_1 = fields.first().is_some_and(|first| first.tag() == Tag::Integer);
-        let fields = if is_version_1 { &fields[..] } else { fields.get(1..).unwrap_or_default() };
-        let [_serial, _algorithm, _issuer, validity, _subject, public_key, ..] = *fields else {
-            return Err(ErrorKind::Failed.into());
-        };
-        let [not_before, not_after] = elements(validity)?[..] else {
-            return Err(ErrorKind::Failed.into());
-        };
+        // The profile `Raw` accepts certificates that bend the rules of RFC 5280, as clients do.
+        let certificate = CertificateInner::<Raw>::from_der(certificate)?;
+        let fields = certificate.tbs_certificate();
         Ok(Self {
-            is_version_1,
-            not_before: time(not_before)?,
-            not_after: time(not_after)?,
-            public_key: public_key.to_der()?,
+            is_version_1: fields.version() == Version::V1,
+            not_before: fields.validity().not_before.to_date_time(),
+            not_after: fields.validity().not_after.to_date_time(),
+            public_key: fields.subject_public_key_info().to_der()?,
         })
     }
 }
@@ -49,7 +39,7 @@ impl CertificateFields {
 /// Returns a description for an error message, such as `an RSA key with 1024 bits`, if the key's
 /// size or curve is known to be unsupported.
 pub(super) fn unsupported_kind(key: &PrivateKeyDer<'_>) -> Option<String> {
-    let fields = AnyRef::from_der(key.secret_der()).and_then(elements).ok()?;
+    let fields = Vec::<AnyRef<'_>>::from_der(key.secret_der()).ok()?;
     match (key, &fields[..]) {
         // RFC 8017, appendix A.1.2
         (PrivateKeyDer::Pkcs1(_), [_version, modulus, ..]) => unsupported_size(*modulus),
@@ -78,21 +68,4 @@ fn unsupported_curve(identifier: AnyRef<'_>) -> Option<String> {
     let mut curves = UNSUPPORTED_CURVES.iter();
     let (_, name) = curves.find(|(known, _)| known.ends_with(identifier.value()))?;
     Some(format!("a key on the curve {name}"))
-}
-
-fn elements(sequence: AnyRef<'_>) -> der::Result<Vec<AnyRef<'_>>> {
-    sequence.tag().assert_eq(Tag::Sequence)?;
-    let mut reader = SliceReader::new(sequence.value())?;
-    let mut elements = Vec::new();
-    while !reader.is_finished() {
-        elements.push(reader.decode()?);
-    }
-    Ok(elements)
-}
-
-fn time(field: AnyRef<'_>) -> der::Result<DateTime> {
-    match field.tag() {
-        Tag::UtcTime => Ok(field.decode_as::<UtcTime>()?.to_date_time()),
-        _ => Ok(field.decode_as::<GeneralizedTime>()?.to_date_time()),
-    }
 }
