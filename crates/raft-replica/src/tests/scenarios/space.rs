@@ -41,7 +41,7 @@ enum Change {
     ClearAfter(Duration),
     /// Lets snapshots fail.
     Poison,
-    Cure,
+    Fix,
 }
 
 impl StateMachine for Heap {
@@ -56,12 +56,12 @@ impl StateMachine for Heap {
             Change::Truncate(length) => content.bytes.truncate(length),
             Change::ClearAfter(delay) => content.expires = Some(entry.time + delay),
             Change::Poison => content.is_poisoned = true,
-            Change::Cure => content.is_poisoned = false,
+            Change::Fix => content.is_poisoned = false,
         }
     }
 
     fn frees_space(change: &Change) -> bool {
-        matches!(change, Change::Truncate(_) | Change::ClearAfter(_) | Change::Cure)
+        matches!(change, Change::Truncate(_) | Change::ClearAfter(_) | Change::Fix)
     }
 
     fn deadline(&self) -> Option<SystemTime> {
@@ -357,7 +357,7 @@ fn a_repairing_command_passes_when_all_logs_are_full() {
     for server in ALL {
         restart(&mut cluster, server);
     }
-    assert!(passes(&mut cluster, THREE, Change::Cure));
+    assert!(passes(&mut cluster, THREE, Change::Fix));
     assert_resumes(&mut cluster);
 }
 

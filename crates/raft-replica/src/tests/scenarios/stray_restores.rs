@@ -145,7 +145,7 @@ fn a_stray_restore_does_not_admit_a_known_applicant_during_a_partition() {
 
 #[test]
 fn a_restore_continues_once_the_survivor_is_stopped_wiped_or_unlisted() {
-    let cures: [fn(&mut Scenario); 3] = [
+    let fixes: [fn(&mut Scenario); 3] = [
         |cluster| cluster.kill(THREE),
         |cluster| {
             cluster.wipe(THREE);
@@ -153,7 +153,7 @@ fn a_restore_continues_once_the_survivor_is_stopped_wiped_or_unlisted() {
         },
         |cluster| cluster.change(ONE, &[ONE, TWO]),
     ];
-    for cure in cures {
+    for fix in fixes {
         let mut cluster = Scenario::new(3);
         let backup = cluster.write_and_back_up();
         cluster.wipe(ONE);
@@ -162,7 +162,7 @@ fn a_restore_continues_once_the_survivor_is_stopped_wiped_or_unlisted() {
         cluster.restart(&[ONE, TWO]);
         assert_stays_alone(&mut cluster, ONE);
         assert_eq!(cluster.problem(ONE), Some((Kind::ForeignCluster, vec![THREE])));
-        cure(&mut cluster);
+        fix(&mut cluster);
         cluster.write(TWO, [10]);
     }
 }

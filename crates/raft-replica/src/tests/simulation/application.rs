@@ -1,7 +1,7 @@
 //! An application with arbitrary values and two bugs: a response that cannot be encoded, and a
 //! command that panics.
 //!
-//! The operator cures the second one as the runbook says, with a restore before the poison command.
+//! The operator fixes the second one as the runbook says, with a restore before the poison command.
 //! These scenarios create clusters of their own, since the other checks assume the journal.
 
 use std::collections::VecDeque;

@@ -17,7 +17,7 @@ enum Fault {
     Kill,
     PowerCut,
     Shutdown,
-    /// The server announces its shutdown, and drains its clients until the cure.
+    /// The server announces its shutdown, and drains its clients until the fix.
     Drain,
     /// The power fails again while the server starts.
     InterruptedStart,
@@ -61,7 +61,7 @@ enum Fault {
     FailingSnapshots,
     SlowSnapshots,
     SlowCommands,
-    /// A query blocks the state machine, for a while or until the cure.
+    /// A query blocks the state machine, for a while or until the fix.
     BlockedQuery,
     /// The snapshot of a running server becomes corrupt.
     Rot,
@@ -122,7 +122,7 @@ pub(super) struct Faults {
     kinds: Vec<Fault>,
     /// The share of the steps that inject a fault.
     share: f64,
-    /// The ailments and the hangs that are not cured yet.
+    /// The ailments and the hangs that are not fixed yet.
     lasting: BTreeSet<(Pid, Fault)>,
 }
 
@@ -271,7 +271,7 @@ impl Faults {
                 for pid in victims {
                     self.afflict(site, pid, fault);
                 }
-                // The usual clients would rarely reach a limit before the cure.
+                // The usual clients would rarely reach a limit before the fix.
                 if self.random.u8(..6) == 0 {
                     clients::flood(site, &mut self.random);
                 }
@@ -294,7 +294,7 @@ impl Faults {
         self.afflict(site, pid, Fault::CrowdedDisk);
     }
 
-    /// Begins a fault that lasts until it is cured.
+    /// Begins a fault that lasts until it is fixed.
     fn afflict(&mut self, site: &mut Site, pid: Pid, fault: Fault) {
         self.lasting.insert((pid, fault));
         let takes_no_space = matches!(
@@ -443,7 +443,7 @@ impl Faults {
         }
         for pid in site.cluster.pids() {
             if self.random.u8(..6) == 0 {
-                self.cure(site, pid);
+                self.fix(site, pid);
             }
             if self.random.bool() {
                 revive(&mut site.cluster, pid);
@@ -456,14 +456,14 @@ impl Faults {
         trace(&site.cluster, format_args!("fault: ends {self:?}"));
         site.cluster.repair();
         for pid in site.cluster.pids() {
-            self.cure(site, pid);
+            self.fix(site, pid);
             revive(&mut site.cluster, pid);
         }
     }
 
     /// Ends the lasting faults of a server. A process needs a restart if it hangs, diverged or lost
     /// writes, and a draining one shuts down.
-    fn cure(&mut self, site: &mut Site, pid: Pid) {
+    fn fix(&mut self, site: &mut Site, pid: Pid) {
         let needs_restart = self.hangs(pid)
             || self.lasting.contains(&(pid, Fault::Divergence))
             || self.lasting.contains(&(pid, Fault::FailedWriteback));
