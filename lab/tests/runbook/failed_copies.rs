@@ -19,20 +19,11 @@ fn a_failed_copy_stops_a_procedure() {
         let errors = site.follow_to_failure("First start");
         assert!(errors.contains("already has data"), "{errors}");
 
-        site.run("on 1 'mount -t tmpfs -o size=4k tmpfs /var/lib/raft-kv.cluster'");
+        // With one such machine, the restore would go on.
+        site.run("for machine in 1 3; do on $machine mount -t tmpfs -o size=4k tmpfs /var/lib/$name.cluster; done");
         let errors = site.follow_to_failure("Restore");
         assert!(errors.contains("No space left on device"), "{errors}");
         assert_eq!(site.processes(), processes);
         assert_eq!(site.run("on 2 cat $config"), config);
-
-        // A full disk on the first machine does not keep new passwords from the others.
-        let errors = site.run_to_failure(
-            "on 1 umount /var/lib/raft-kv.cluster
-            on 1 ln -s /dev/full /var/lib/raft-kv.cluster/next.tar.new
-            echo another-password-of-the-clients >>clients/password
-            ./cluster push",
-        );
-        assert!(errors.contains("has not reached these servers: 1."), "{errors}");
-        site.run("cmp clients/password machine-3/etc/$name/clients/password");
     });
 }

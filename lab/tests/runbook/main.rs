@@ -4,6 +4,7 @@
 //! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory
 //! that contains them.
 
+mod advice;
 mod changes;
 mod diagnosis;
 mod failed_copies;
@@ -14,6 +15,7 @@ mod large_backup;
 mod load;
 mod queue;
 mod scheduled_backups;
+mod sickness;
 mod site;
 mod team;
 mod upgrades;
@@ -210,7 +212,11 @@ impl<'a> Operator<'a> {
 }
 
 fn voters(site: &Site) -> Vec<u64> {
-    let status = site.status(1);
+    voters_at(site, 1)
+}
+
+fn voters_at(site: &Site, machine: u32) -> Vec<u64> {
+    let status = site.status(machine);
     let members = status["members"].as_array().unwrap().iter();
     let voters = members.filter(|member| member["voter"] == true);
     let mut pids: Vec<_> = voters.map(|member| member["pid"].as_u64().unwrap()).collect();

@@ -35,6 +35,26 @@ pub fn client(token: &str) -> Client {
     Client::builder((1..=3).map(url)).token(token).build().unwrap()
 }
 
+/// Adds a job, and returns its id.
+pub fn enqueue(name: &str) -> u64 {
+    let command = Command::Enqueue { name: name.to_owned(), delay_seconds: 60 };
+    client(SHOP).propose(&command).unwrap()
+}
+
+/// Checks the names of all jobs, in the order of their ids.
+#[track_caller]
+pub fn assert_jobs(names: &[&str]) {
+    let jobs = client(SHOP).query(&()).unwrap();
+    assert_eq!(Vec::from_iter(jobs.values()), names);
+}
+
+/// Returns the body of one server's answer to a query with this token.
+pub fn query_as(site: &Site, machine: u32, token: &str) -> String {
+    site.run(&format!(
+        "curl -s --oauth2-bearer {token} --json null http://10.0.0.{machine}:8080/v1/query"
+    ))
+}
+
 fn url(pid: u32) -> String {
     format!("http://10.0.0.{pid}:8080")
 }

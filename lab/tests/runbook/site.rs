@@ -118,6 +118,13 @@ impl Site {
         self.run(&format!("on {machine} systemctl stop sshd"));
     }
 
+    /// Makes a machine's root disk read-only, but leaves the disk of its data alone.
+    pub fn make_read_only(&self, machine: u32) {
+        self.run(&format!(
+            r#"for folder in /etc /var/lib/$name.cluster; do on {machine} mount --bind -o ro $folder $folder; done"#
+        ));
+    }
+
     /// Leaves a machine as if its operating system had been installed again.
     pub fn reinstall(&self, machine: u32) {
         self.crash(machine);

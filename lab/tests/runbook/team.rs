@@ -1,9 +1,8 @@
 //! Two operators, each with a folder of their own, and the mistakes that they can make.
 
 use harness::poll;
-use lab::jobs::Command;
 
-use crate::queue::{self, CORRECTED, SCRIPT, SHOP, with_queue};
+use crate::queue::{self, CORRECTED, SCRIPT, SHOP, enqueue, query_as, with_queue};
 use crate::site::{Site, procedure};
 use crate::upgrades::roll_out_hidden_defect;
 use crate::work::{Work, assert_running, stage_release, with_work_queue};
@@ -297,6 +296,93 @@ fn a_removal_that_would_have_to_wait_is_refused_or_can_be_abandoned() {
     });
 }
 
+#[test]
+fn abandoning_a_replacement_keeps_the_server_that_has_rejoined() {
+    with_queue(|site| {
+        site.interrupt("replace 3", "systemctl start jobs-backup.service");
+        site.run("./cluster --yes abandon; ctl 3 ready");
+        assert_eq!(crate::voters(site), [1, 2, 3]);
+    });
+}
+
+#[test]
+fn a_record_on_a_minority_never_outranks_a_later_revocation() {
+    with_queue(|site| {
+        site.colleague_joins();
+        site.run(
+            r#"mkdir clock; echo "PATH=$PWD/clock:\$PATH" >>settings
+            printf '#!/bin/sh\nexec /usr/bin/date -d tomorrow "$@"\n' | install /dev/stdin clock/date"#,
+        );
+        for _ in 0..3 {
+            site.interrupt("start", "10.0.0.2 *next.tar");
+        }
+        site.run("on 1 systemctl stop sshd");
+        let revoke = format!("cd colleague; sed -i /{SCRIPT}/d clients/tokens; ./cluster push");
+        assert!(site.run_to_failure(&revoke).contains("still have the old files"));
+
+        // Of these two machines, each has a record of its own.
+        site.run("on 1 systemctl start sshd; on 3 systemctl stop sshd; ./cluster pull");
+        assert!(!site.run("cat clients/tokens").contains(SCRIPT));
+    });
+}
+
+#[test]
+fn a_stalled_upload_does_not_delay_a_colleague() {
+    with_queue(|site| {
+        site.colleague_joins();
+        queue::stage_release(site, CORRECTED);
+        // The colleague pushes while the machine waits for the rest of the program.
+        let stall = r#"{ head -c 1000000 next/jobs; (cd colleague && ./cluster push) &>pushed; } | ssh "$@"; exit 255"#;
+        site.before_remote_command("10.0.0.1 *cat >", stall);
+        site.run_to_failure("./cluster upgrade next/$name --no-rehearsal");
+        let output = site.run("cat pushed");
+        assert!(output.contains("use new certificates") && !output.contains("lock"), "{output}");
+    });
+}
+
+#[test]
+fn a_push_refuses_the_files_that_it_would_not_install() {
+    with_queue(|site| {
+        for (create, path) in [("touch", "clients/.env"), ("mkdir", "clients/ca")] {
+            let errors = site.run_to_failure(&format!("{create} {path}; ./cluster push"));
+            assert!(errors.contains(&format!("{path} would not reach")), "{errors}");
+            site.run(&format!("rm -r {path}"));
+        }
+    });
+}
+
+#[test]
+fn a_machine_supplies_no_raftctl_and_no_malformed_record() {
+    with_queue(|site| {
+        site.run("echo another build >>machine-1/opt/raftctl; cp machine-1/opt/raftctl modified");
+        site.colleague_joins();
+        colleague(
+            site,
+            "test ! -e raftctl; ./cluster push; cmp ../modified ../machine-1/opt/raftctl",
+        );
+
+        site.run("cp machine-1/var/lib/$name.cluster/record.tar .");
+        for forgery in [
+            "echo 'x; touch /etc/intruder' >release",
+            r#"echo "$(<serial)'; touch /etc/intruder; '" >serial"#,
+            "mkdir unfinished; echo 4=-oProxyCommand=id >unfinished/hosts",
+            "sed -i s/10.0.0.2:4001/-oProxyCommand=id:4001/ files/config.json",
+            "ln -s /etc/passwd files/clients/stolen",
+            "touch files/intruder.service",
+        ] {
+            let output = site.run(&format!(
+                "rm -rf forged; mkdir forged; cd forged; tar -xf ../record.tar
+                sed -i s/^/9/ serial; {forgery}
+                tar -cf ../machine-1/var/lib/$name.cluster/record.tar .
+                cd ../colleague; ./cluster pull 2>&1; cmp config.json ../config.json"
+            ));
+            assert!(output.contains("corrupt or forged"), "{forgery}: {output}");
+        }
+        site.run("on 1 rm /var/lib/$name.cluster/record.tar");
+        colleague(site, "./cluster push");
+    });
+}
+
 /// Interrupts a procedure after its backup, and lets the old cluster answer further commands. A
 /// colleague who has no folder yet then completes it.
 fn disturb_and_continue(site: &Site, work: &Work, command: &str) {
@@ -334,11 +420,6 @@ fn force_start(site: &Site) {
 
 fn colleague(site: &Site, script: &str) -> String {
     site.run(&format!("cd colleague\n{script}"))
-}
-
-fn enqueue(name: &str) -> u64 {
-    let command = Command::Enqueue { name: name.to_owned(), delay_seconds: 60 };
-    queue::client(SHOP).propose(&command).unwrap()
 }
 
 fn revoke_script(site: &Site, folder: &str) {
@@ -386,11 +467,7 @@ fn assert_all_refused_except(site: &Site, unfinished: &str, allowed: &[&str]) {
 fn assert_healthy(site: &Site, job: u64) {
     for machine in ALL {
         site.run(&format!("on {machine} systemctl restart $name; await {machine} ready"));
-        let query = |token: &str| {
-            site.run(&format!(
-                "curl -s --oauth2-bearer {token} --json null http://10.0.0.{machine}:8080/v1/query"
-            ))
-        };
+        let query = |token| query_as(site, *machine, token);
         poll("the job", || query(SHOP), |answer| answer.contains(&format!(r#""{job}":"kept""#)));
         assert!(query(SCRIPT).contains("unauthorized"));
     }
