@@ -24,7 +24,7 @@
 //!
 //! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label
 //! `peer`, its pid, and disappear when the peer is removed from the configuration. The series of a
-//! time (`last_heard`, `rtt`) is absent until that time is known. `messaging/monitoring.md` in the
+//! time (`last_heard`, `rtt`) is absent until that time is known. `monitoring.md` in the
 //! book lists the metrics, along with alert rules.
 
 // The Prometheus project maintains this crate itself. Its collectors read numbers that are counted

@@ -108,7 +108,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.x"
-      # The way that docs/reference/building.md describes. The package includes Zig.
+      # The way that docs/building.md describes. The package includes Zig.
       - run: pip install cargo-zigbuild
       - run: cargo zigbuild --locked --workspace --exclude harness --exclude value-tests --all-features --target ${{ matrix.target }}
 

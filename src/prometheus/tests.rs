@@ -142,6 +142,6 @@ fn names(text: &str) -> BTreeSet<&str> {
 #[test]
 fn the_documentation_and_the_dashboard_name_every_metric_and_no_others() {
     let exported = export(stats_of_different_numbers()).join("\n");
-    assert_eq!(names(include_str!("../../docs/messaging/monitoring.md")), names(&exported));
+    assert_eq!(names(include_str!("../../docs/monitoring.md")), names(&exported));
     assert_eq!(names(include_str!("../../docs/grafana.json")), names(&exported));
 }

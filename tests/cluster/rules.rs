@@ -140,7 +140,7 @@ fn test_rules(interval: &str, tests: &[Value]) {
 /// Returns each block of rules in the documentation.
 fn rules() -> impl Iterator<Item = &'static str> {
     let pages = [
-        include_str!("../../docs/messaging/monitoring.md"),
+        include_str!("../../docs/monitoring.md"),
         include_str!("../../docs/operating/monitoring.md"),
     ];
     let blocks = pages.into_iter().flat_map(|page| page.split("```yaml\n").skip(1));

@@ -68,7 +68,7 @@ fn key_advice(step: NextStep) -> String {
     match step {
         NextStep::Switch { pid, new, old } => format!(
             "reload the configuration on all servers; then move {} over {} and reload server \
-             {pid}; then `node keygen --pid {pid} --retire`: see docs/messaging/reconfiguring.md",
+             {pid}; then `node keygen --pid {pid} --retire`: see docs/reconfiguring.md",
             new.display(),
             old.display(),
         ),

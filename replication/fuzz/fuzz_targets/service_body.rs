@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use raft_service::internals::decode;
 use serde::{Deserialize, Serialize};
 
-/// The limit that `docs/calling/http.md` promises.
+/// The limit that `replication/docs/calling/http.md` promises.
 const MAX_DEPTH: usize = 64;
 
 /// A command that recurses through each kind of type.

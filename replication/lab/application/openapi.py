@@ -6,7 +6,7 @@ import subprocess
 import sys
 import unittest
 
-from servers import REPOSITORY, Servers
+from servers import REPLICATION, Servers
 
 TYPESCRIPT = """
 import createClient from "openapi-fetch";
@@ -44,8 +44,8 @@ def document(servers):
 
 
 def fuzz(servers):
-    """Runs the recipe of `docs/calling/openapi.md`."""
-    recipe = (REPOSITORY / "docs/calling/openapi.md").read_text().split("```sh\n")[-1].split("```")[0]
+    """Runs the recipe of `replication/docs/calling/openapi.md`."""
+    recipe = (REPLICATION / "docs/calling/openapi.md").read_text().split("```sh\n")[-1].split("```")[0]
     return run(servers, "sh", "-ec", recipe.replace("http://localhost:8081", servers.urls[0]))
 
 
@@ -90,7 +90,7 @@ class OpenApi(unittest.TestCase):
 
     def test_generated_types_check_both_typescript_clients(self):
         with Servers("jobs") as servers:
-            shutil.copy(REPOSITORY / "clients/raft-service-client.mjs", servers.folder)
+            shutil.copy(REPLICATION / "clients/raft-service-client.mjs", servers.folder)
             (servers.folder / "main.mts").write_text(TYPESCRIPT)
             self.succeed(servers, "npm", "install", "--prefix=.", "openapi-fetch", "openapi-typescript", "typescript@5")
             self.succeed(servers, "npx", "openapi-typescript", document(servers), "-o", "schema.d.ts")

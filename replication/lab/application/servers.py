@@ -11,11 +11,11 @@ import tempfile
 import time
 import urllib.request
 
-REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
-PROGRAMS = pathlib.Path(os.environ.get("PROGRAMS", REPOSITORY / "target/debug")).resolve()
+REPLICATION = pathlib.Path(__file__).resolve().parents[2]
+PROGRAMS = pathlib.Path(os.environ.get("PROGRAMS", REPLICATION.parent / "target/debug")).resolve()
 BOUND = 60
 
-sys.path.insert(0, str(REPOSITORY / "clients"))
+sys.path.insert(0, str(REPLICATION / "clients"))
 os.environ["no_proxy"] = "*"
 
 

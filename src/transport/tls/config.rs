@@ -29,7 +29,7 @@ pub(super) const UNLISTED_KEY: Error =
 /// depend on which rustls provider the application has installed as its default.
 #[expect(
     deprecated,
-    reason = "`ring` builds quickly. docs/operating/security.md says that it is not post-quantum"
+    reason = "`ring` builds quickly. docs/security.md says that it is not post-quantum"
 )]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     // Every TLS 1.3 implementation must support this cipher suite (RFC 8446, §9.1). Its 128-bit

@@ -101,7 +101,7 @@ fn a_key_is_replaced_in_two_steps() {
     let stdout = site.succeeds("keygen --pid 2 --replace");
     assert_eq!(stdout[..2], ["./server-2.new.key", "./config.json"]);
     assert!(stdout[2].starts_with("next: "));
-    assert!(stdout[2].contains("docs/messaging/reconfiguring.md"));
+    assert!(stdout[2].contains("docs/reconfiguring.md"));
     assert_eq!(stdout.len(), 3);
 
     let path = site.path("server-2.new.key");

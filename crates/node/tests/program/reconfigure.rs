@@ -154,7 +154,7 @@ fn a_watched_key_is_read_when_it_changes() {
     await_error(&server, "key");
 }
 
-/// Follows "Rotating a key" in `docs/messaging/reconfiguring.md`.
+/// Follows "Rotating a key" in `docs/reconfiguring.md`.
 #[test]
 fn a_key_can_be_rotated_while_the_servers_run() {
     let site = Site::of(&[1, 2]);

@@ -1,4 +1,4 @@
-//! Opens restores to `fuzz/`. This is not part of the API.
+//! Opens restores to `replication/fuzz/`. This is not part of the API.
 
 use std::collections::BTreeSet;
 

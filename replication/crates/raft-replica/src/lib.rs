@@ -42,7 +42,7 @@
 //!
 //! # Where to go next
 //!
-//! The book is in the folder `docs/` of the repository. `concepts/guarantees.md` there says what
+//! The book is in the folder `replication/docs/` of the repository. `concepts/guarantees.md` there says what
 //! you can rely on.
 //!
 //! | to | use | page of the book |

@@ -1,4 +1,4 @@
-//! Exposes the decoder for request bodies to the fuzz targets in `fuzz/`. This module is not part
+//! Exposes the decoder for request bodies to the fuzz targets in `replication/fuzz/`. This module is not part
 //! of the public API.
 
 use bytes::Bytes;

@@ -37,7 +37,7 @@
 //!
 //! `cargo run -- --local 3` starts three servers, and prints `curl` commands that call them.
 //!
-//! The book is in the folder `docs/` of the repository. Begin with `start/tutorial.md` there, and
+//! The book is in the folder `replication/docs/` of the repository. Begin with `start/tutorial.md` there, and
 //! continue with `writing/service.md`. The authors of clients need only `calling/http.md`.
 //!
 //! # The parts

@@ -1,4 +1,4 @@
-//! Compares `raft-replica` with openraft. `lab/README.md` describes the method.
+//! Compares `raft-replica` with openraft. `replication/lab/README.md` describes the method.
 
 mod cluster;
 mod followers;

@@ -1,4 +1,4 @@
-//! Measures `raft-service` and `raft-service-client`. `lab/README.md` describes the method.
+//! Measures `raft-service` and `raft-service-client`. `replication/lab/README.md` describes the method.
 
 mod bookings;
 mod etcd;

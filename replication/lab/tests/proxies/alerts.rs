@@ -10,7 +10,7 @@ const PROMETHEUS: &str = "127.0.0.1:9090";
 
 const PAGES: [&str; 2] = [
     include_str!("../../../docs/operating/monitoring.md"),
-    include_str!("../../../docs/messaging/monitoring.md"),
+    include_str!("../../../../docs/monitoring.md"),
 ];
 
 /// Stands in for the node_exporter of a machine whose scheduled backups succeed.

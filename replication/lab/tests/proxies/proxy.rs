@@ -1,4 +1,4 @@
-//! nginx and haproxy, configured as `docs/operating/proxies.md` says.
+//! nginx and haproxy, configured as `replication/docs/operating/proxies.md` says.
 
 use std::fs;
 use std::io::{self, Write};

@@ -1,4 +1,4 @@
-//! Runs the script `./cluster` and the shell blocks in `docs/operating/` against real servers,
+//! Runs the script `./cluster` and the shell blocks in `replication/docs/operating/` against real servers,
 //! while clients write.
 //!
 //! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory

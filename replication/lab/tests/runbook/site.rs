@@ -251,7 +251,7 @@ impl Drop for Site {
     }
 }
 
-/// Follows "The working directory" in `docs/operating/deploying.md`.
+/// Follows "The working directory" in `replication/docs/operating/deploying.md`.
 fn working_directory(program: &Path, prepare: &str) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     for program in [program, &programs().unwrap().join("raftctl")] {

@@ -189,7 +189,7 @@ fn a_release_that_crashes_everywhere_is_rolled_back_after_a_warning() {
     });
 }
 
-/// Follows "A server cannot decode a command" in `docs/operating/recovery.md`.
+/// Follows "A server cannot decode a command" in `replication/docs/operating/recovery.md`.
 #[test]
 fn an_upgrade_without_a_rehearsal_goes_on_after_the_old_servers_have_stopped() {
     with_work_queue("", |site| {

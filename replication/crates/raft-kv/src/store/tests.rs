@@ -1,4 +1,4 @@
-//! Tests what the comparison with Redis in `lab/` cannot show: exact times, limits, and options of
+//! Tests what the comparison with Redis in `replication/lab/` cannot show: exact times, limits, and options of
 //! later versions.
 
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,5 +1,5 @@
 //! Compares the encodings with the samples in `tests/formats`, and reads these. See
-//! `docs/internals/formats.md`.
+//! `replication/docs/internals/formats.md`.
 //!
 //! Each field of a sample gets a different value, so that reordering the fields changes the
 //! encoding.
@@ -40,7 +40,7 @@ fn assert_frozen(name: &str, content: impl AsRef<[u8]>) {
     let frozen = fs::read(path).unwrap_or_else(|error| panic!("{name}: {error}"));
     assert!(
         frozen == content.as_ref(),
-        "the format of {name} has changed; see docs/internals/formats.md"
+        "the format of {name} has changed; see replication/docs/internals/formats.md"
     );
 }
 

@@ -1,4 +1,4 @@
-//! Tests the statements of `docs/concepts/guarantees.md` through the public API, with one module
+//! Tests the statements of `replication/docs/concepts/guarantees.md` through the public API, with one module
 //! for each section.
 //!
 //! The comment of each test quotes its statement. A few statements need faults that only a whole

@@ -170,7 +170,7 @@ fn signing_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, Error> {
 
 #[expect(
     deprecated,
-    reason = "`ring` builds quickly. docs/operating/security.md says that it is not post-quantum"
+    reason = "`ring` builds quickly. docs/security.md says that it is not post-quantum"
 )]
 fn provider() -> CryptoProvider {
     ring::default_provider()

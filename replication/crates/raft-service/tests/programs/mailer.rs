@@ -31,7 +31,7 @@ struct Outbox(VecDeque<String>);
 #[derive(Serialize, Deserialize, JsonSchema)]
 enum Command {
     Send(String),
-    /// Causes a division by zero, which the fuzzer in `lab/` must find.
+    /// Causes a division by zero, which the fuzzer in `replication/lab/` must find.
     Bill {
         cents: u32,
         senders: u32,

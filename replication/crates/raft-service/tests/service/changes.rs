@@ -1,4 +1,4 @@
-//! The rules of `docs/writing/changing.md` about queries and clients.
+//! The rules of `replication/docs/writing/changing.md` about queries and clients.
 
 use harness::Site;
 use harness::http::{command, query};

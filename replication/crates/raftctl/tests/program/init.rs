@@ -1,4 +1,4 @@
-//! `init`. The tests in `lab/tests/runbook` deploy the files that it writes.
+//! `init`. The tests in `replication/lab/tests/runbook` deploy the files that it writes.
 
 use std::fs;
 

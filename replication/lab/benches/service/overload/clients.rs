@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::rows::{Kind, Workload};
 
-/// The first timeout of the clients in `clients/`. Here it includes the connection and both
+/// The first timeout of the clients in `replication/clients/`. Here it includes the connection and both
 /// transfers.
 const PATIENCE: Duration = Duration::from_secs(6);
 

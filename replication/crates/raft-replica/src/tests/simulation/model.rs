@@ -1,5 +1,5 @@
 //! A second, plain implementation of what the committed entries mean, by the rules in
-//! `docs/internals/replica.md`.
+//! `replication/docs/internals/replica.md`.
 //!
 //! Comparing the servers with each other cannot find a mistake that all of them make. The model
 //! can, because it predicts each call of the state machine and the outcome of each command from the

@@ -1,4 +1,4 @@
-//! The tables of `docs/writing/changing.md`, apart from the queries.
+//! The tables of `replication/docs/writing/changing.md`, apart from the queries.
 //!
 //! The second release of a job queue follows each row, and passes `upgrade_from`. With any single
 //! mistake, it fails.
