@@ -1,39 +1,50 @@
 //! Code that the server programs of this project share, so that they behave alike under a
-//! supervisor.
+//! supervisor. Its API may change in any version.
 //!
-//! This package is a part of `raft-service`, `raft-kv` and `node`. Its API may change in any
-//! version.
-//!
-//! - [`main`] frames a program. It prints the log, panics and the last error through [`STDOUT`] and
-//!   [`STDERR`], which never block.
-//! - [`LogOptions`] is the part of a command line that chooses the format of the log.
-//! - A [`Reloader`] keeps a [`Reloadable`] value, such as a certificate, up to date with its files.
-//! - [`secrets`] defines the rules for files with tokens or passwords.
+//! - [`STDOUT`] and [`STDERR`] never block, and [`print_panics`] prints panics through the latter.
+//! - [`survive_sighup`] keeps that signal from ending a program while it starts.
 
 #![cfg_attr(not(test), warn(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod printer;
-mod program;
-mod reload;
-pub mod secrets;
 
-use std::error::Error;
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::sync::Arc;
+use std::{io, panic, thread};
 
-pub use printer::{Printer, STDERR, STDOUT};
-pub use program::{LogError, LogOptions, main, print_panics};
-pub use reload::{Reloadable, Reloader, Source, Trigger, Watcher, survive_sighup};
+use signal_hook::consts::SIGHUP;
+use signal_hook::flag;
 
-/// Any error. The programs use different error types, and this package only prints them.
-pub type BoxError = Box<dyn Error + Send + Sync>;
+pub use printer::{Details, Printer, STDERR, STDOUT};
 
-/// Returns an error and its causes in one line.
-fn describe(error: impl Into<BoxError>) -> String {
-    let error = error.into();
-    let mut line = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        line = format!("{line}: {cause}");
-        next = cause.source();
-    }
-    line
+/// Installs a panic hook that prints through [`STDERR`].
+///
+/// The default hook blocks while stderr is full. A thread that panics would then never unwind,
+/// and the server would neither work nor exit.
+pub fn print_panics() {
+    panic::set_hook(Box::new(|panic| {
+        let thread = thread::current();
+        let name = thread.name().unwrap_or("<unnamed>");
+        let mut report = format!("thread '{name}' {panic}");
+        let backtrace = Backtrace::capture();
+        if backtrace.status() == BacktraceStatus::Captured {
+            report = format!("{report}\n{backtrace}");
+        }
+        STDERR.print(report);
+        // Wait for the report to be written, because the process may end as soon as this hook
+        // returns.
+        STDERR.drain();
+    }));
+}
+
+/// Keeps SIGHUP from ending the process, whether or not the program handles it later.
+///
+/// # Errors
+///
+/// If the handler cannot be installed.
+pub fn survive_sighup() -> io::Result<()> {
+    // Install a handler that sets a flag which nothing reads. Ignoring the signal would also work,
+    // but child processes would inherit that setting, whereas they do not inherit a handler.
+    flag::register(SIGHUP, Arc::default())?;
+    Ok(())
 }

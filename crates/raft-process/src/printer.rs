@@ -49,7 +49,8 @@ pub struct Printer {
 
 /// A writer for low-priority lines. If the stream is slow, these lines are dropped before ordinary
 /// ones are.
-pub(crate) struct Details<'a>(&'a Printer);
+#[derive(Debug)]
+pub struct Details<'a>(&'a Printer);
 
 enum Job {
     Print(Vec<u8>),
@@ -82,7 +83,8 @@ impl Printer {
         self.submit(format!("{line}\n").into_bytes(), CAPACITY);
     }
 
-    pub(crate) fn details(&self) -> Details<'_> {
+    /// Returns a writer for lines that may be dropped first.
+    pub fn details(&self) -> Details<'_> {
         Details(self)
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
-use raft_process::Reloadable;
+use raft_shared::process::Reloadable;
 use raft_replica::Replica;
 use socket2::{SockRef, TcpKeepalive};
 

@@ -7,8 +7,8 @@ use std::{fmt, fs};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use raft_process::secrets::{self, SecretError};
-use raft_process::{Reloadable, Source};
+use raft_shared::process::secrets::{self, SecretError};
+use raft_shared::process::{Reloadable, Source};
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::reply::Error;

@@ -25,7 +25,7 @@ mod word;
 use std::process::ExitCode;
 
 use clap::Parser;
-use raft_process::LogOptions;
+use raft_shared::process::LogOptions;
 use raft_replica::options::ServerOptions;
 
 use crate::server::ClientOptions;
@@ -58,7 +58,7 @@ struct Args {
 }
 
 fn main() -> ExitCode {
-    raft_process::main(|args: Args| match args.server {
+    raft_shared::process::main(|args: Args| match args.server {
         Some(options) if args.check_files => server::check_files(&options, &args.clients),
         Some(options) => {
             args.log.start("info")?;

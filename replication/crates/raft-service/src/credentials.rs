@@ -1,7 +1,7 @@
 //! Reloads the certificate and the tokens when their files change, and reports problems with them
 //! in the metrics and the log.
 
-use raft_process::{Reloader, Source, Trigger, Watcher};
+use raft_shared::process::{Reloader, Source, Trigger, Watcher};
 use rustls::pki_types::UnixTime;
 
 use crate::api::{Access, TokenWatcher};

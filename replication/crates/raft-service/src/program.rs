@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use clap::Parser;
-use raft_process::{BoxError, LogOptions};
+use raft_shared::process::{BoxError, LogOptions};
 use raft_replica::Builder;
 #[cfg(feature = "openapi")]
 use schemars::JsonSchema;
@@ -242,7 +242,7 @@ fn main_without_options(serve: Serve) -> ExitCode {
 }
 
 fn main<Own: clap::Args>(build: impl FnOnce(Own) -> Result<Serve, BoxError>) -> ExitCode {
-    raft_process::main(|args: Args<Own>| -> Result<(), BoxError> {
+    raft_shared::process::main(|args: Args<Own>| -> Result<(), BoxError> {
         check_outside_runtime()?;
         log_panics_of_requests();
         // With `--local`, log only errors by default. Otherwise the warnings about servers that are

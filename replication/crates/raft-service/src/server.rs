@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use raft_process::Reloader;
+use raft_shared::process::Reloader;
 use raft_replica::backup::Rehearsal;
 use raft_replica::options::ReplicaSettings;
 use raft_replica::{Builder, Pid, Replica};

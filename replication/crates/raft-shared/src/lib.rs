@@ -7,6 +7,8 @@
 mod content_hash;
 mod error_debug;
 mod fingerprint;
+#[cfg(feature = "process")]
+pub mod process;
 mod request_id;
 
 pub use content_hash::{AnswerHash, CommandHash};

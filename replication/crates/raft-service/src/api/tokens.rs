@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, fs};
 
-use raft_process::secrets::{self, Line, SecretError};
-use raft_process::{Reloadable, Source, Trigger, Watcher};
+use raft_shared::process::secrets::{self, Line, SecretError};
+use raft_shared::process::{Reloadable, Source, Trigger, Watcher};
 use subtle::ConstantTimeEq;
 use tokio::sync::watch;
 

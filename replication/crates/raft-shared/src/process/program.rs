@@ -1,10 +1,9 @@
 //! The beginning and the end of a server program.
 
-use std::backtrace::{Backtrace, BacktraceStatus};
 use std::env::{self, VarError};
 use std::process::ExitCode;
-use std::{panic, thread};
 
+use raft_process::{STDERR, STDOUT, print_panics, survive_sighup};
 use tracing::Level;
 use tracing_subscriber::filter::{ParseError, Targets};
 use tracing_subscriber::fmt::writer::MakeWriterExt;
@@ -12,9 +11,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, fmt, registry};
 
-use crate::printer::{STDERR, STDOUT};
-use crate::reload::survive_sighup;
-use crate::{BoxError, describe};
+use super::{BoxError, describe};
 
 /// The exit code for a wrong command line.
 const WRONG_USE: u8 = 2;
@@ -50,26 +47,6 @@ fn prepare() -> Result<(), String> {
     }
     print_panics();
     Ok(())
-}
-
-/// Installs a panic hook that prints through [`STDERR`].
-///
-/// The default hook blocks while stderr is full. A thread that panics, for example in `apply`,
-/// would then never unwind, and the server would neither work nor exit.
-pub fn print_panics() {
-    panic::set_hook(Box::new(|panic| {
-        let thread = thread::current();
-        let name = thread.name().unwrap_or("<unnamed>");
-        let mut report = format!("thread '{name}' {panic}");
-        let backtrace = Backtrace::capture();
-        if backtrace.status() == BacktraceStatus::Captured {
-            report = format!("{report}\n{backtrace}");
-        }
-        STDERR.print(report);
-        // Wait for the report to be written, because the process may end as soon as this hook
-        // returns.
-        STDERR.drain();
-    }));
 }
 
 /// The option `--log`. A program flattens it into its own parser.

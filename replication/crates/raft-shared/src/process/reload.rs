@@ -7,11 +7,11 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::thread;
 use std::time::Duration;
 
+use signal_hook::SigId;
 use signal_hook::consts::SIGHUP;
 use signal_hook::low_level::{pipe, unregister};
-use signal_hook::{SigId, flag};
 
-use crate::{BoxError, describe};
+use super::{BoxError, describe};
 
 /// How often the files are read. We poll because notifications such as inotify would miss updates
 /// by tools that replace a symbolic link or a whole volume.
@@ -203,18 +203,6 @@ impl Drop for Reloader {
         // process.
         unregister(self.0);
     }
-}
-
-/// Keeps SIGHUP from ending the process, before a [`Reloader`] runs or without one.
-///
-/// # Errors
-///
-/// If the handler cannot be installed.
-pub fn survive_sighup() -> io::Result<()> {
-    // Install a handler that sets a flag which nothing reads. Ignoring the signal would also work,
-    // but child processes would inherit that setting, whereas they do not inherit a handler.
-    flag::register(SIGHUP, Arc::default())?;
-    Ok(())
 }
 
 #[cfg(test)]
