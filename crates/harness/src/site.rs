@@ -9,9 +9,7 @@ use raft_cluster::{Config, SecretKey};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::address::free_address;
 use crate::programs::command;
-use crate::server::Server;
 
 const CONFIG: &str = "config.json";
 
@@ -40,16 +38,6 @@ impl Site {
         site
     }
 
-    /// Configures servers 1 to `total` for `raft-kv` or a service. Each keeps its address for
-    /// clients when it restarts.
-    pub fn with_clients(total: u32) -> Self {
-        let pids: Vec<_> = (1..=total).collect();
-        let site = Self::of(&pids);
-        site.set_info("clients", |_| json!(free_address()));
-        site.set_info("folder", |pid| json!(site.data(pid)));
-        site
-    }
-
     /// Gives each server a key.
     pub fn with_keys(self) -> Self {
         self.edit_entries(|pid, entry| {
@@ -72,7 +60,7 @@ impl Site {
     }
 
     /// Returns a text in the `info` of a server.
-    pub(crate) fn info(&self, pid: u32, field: &str) -> Option<String> {
+    pub fn info(&self, pid: u32, field: &str) -> Option<String> {
         let config: Value = self.read(CONFIG).parse().unwrap();
         let entry = config["object"]["Servers"].as_array()?.iter().find(|it| it["mypid"] == pid)?;
         entry["info"][field].as_str().map(str::to_owned)
@@ -154,37 +142,6 @@ impl Site {
         let mut command = command(program);
         command.current_dir(self.directory());
         command
-    }
-
-    /// Returns the command for one server of `raft-kv` or of a service, including its key if there
-    /// is one.
-    pub fn server_command(
-        &self,
-        program: impl AsRef<OsStr>,
-        pid: u32,
-        options: &[&str],
-    ) -> Command {
-        let mut command = self.command(program);
-        command.args(["--pid", &pid.to_string(), "--config", CONFIG]).args(options);
-        if self.key_file(pid).exists() {
-            command.arg("--secret-key").arg(self.key_file(pid));
-        }
-        command
-    }
-
-    /// Starts these servers of a service, and waits until all of them are ready.
-    #[track_caller]
-    pub fn start_service<const N: usize>(
-        &self,
-        program: impl AsRef<OsStr>,
-        pids: [u32; N],
-        options: &[&str],
-    ) -> [Server; N] {
-        let servers = pids.map(|pid| Server::start(self.server_command(&program, pid, options)));
-        for server in &servers {
-            server.await_ready();
-        }
-        servers
     }
 }
 

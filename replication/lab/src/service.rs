@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::Result;
-use harness::{Cluster, Site, configuration, free_address};
+use harness::{Site, configuration, free_address};
+use service_harness::{Cluster, ServiceSite};
 use serde::Serialize;
 use serde_json::json;
 

@@ -9,8 +9,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use harness::http::command;
-use harness::{Cluster, Site, wait_until};
+use service_harness::http::command;
+use harness::{Site, wait_until};
+use service_harness::{Cluster, ServiceSite};
 use lab::disk::{BLOCK, Disk, FileSystem, evict};
 use lab::{http, process};
 use serde_json::{Value, json};

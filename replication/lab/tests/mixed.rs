@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
-use harness::http::{Request, command, query};
-use harness::{Cluster, Site, free_address, poll};
+use service_harness::http::{Request, command, query};
+use harness::{Site, free_address, poll};
+use service_harness::{Cluster, ServiceSite};
 use lab::process::{documents_and_raftctl, run};
 use lab::service::PIDS;
 use parking_lot::Mutex;

@@ -9,7 +9,8 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use fastrand::Rng;
-use harness::{BOUND, Process, Server, Site, free_address, poll};
+use harness::{BOUND, Process, Site, free_address, poll};
+use service_harness::{Server, ServiceSite};
 use lab::process::programs;
 
 const STEPS: usize = 10_000;

@@ -2,10 +2,11 @@
 
 #[cfg(target_os = "linux")]
 use std::fs::File;
+use std::io::{self, Write};
+use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
-use harness::http::get;
 use harness::{BlockedOutput, Finished, Process, Signal, Site, free_address};
 use serde_json::Value;
 
@@ -135,9 +136,10 @@ fn metrics_are_served_while_the_server_runs() {
     let address = free_address();
     let site = Site::of(&[1]);
     let mut server = site.server(1, &["--stay", "--metrics", &address.to_string()]);
-    let response = get("/metrics").send(&format!("http://{address}"));
-    assert_eq!(response.status, 200);
-    let response = String::from_utf8(response.body).unwrap();
+    let mut connection = TcpStream::connect(address).unwrap();
+    connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
+    let response = io::read_to_string(connection).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
     assert!(response.contains(r#"raft_cluster_server_info{pid="1","#), "{response}");
     server.signal(Signal::TERM);
     assert_eq!(server.finish().code, Some(0));

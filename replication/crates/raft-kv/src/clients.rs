@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
-use raft_shared::process::Reloadable;
 use raft_replica::Replica;
+use raft_shared::process::Reloadable;
 use socket2::{SockRef, TcpKeepalive};
 
 use crate::budget::{Account, Budget};

@@ -25,8 +25,8 @@ mod word;
 use std::process::ExitCode;
 
 use clap::Parser;
-use raft_shared::process::LogOptions;
 use raft_replica::options::ServerOptions;
+use raft_shared::process::LogOptions;
 
 use crate::server::ClientOptions;
 

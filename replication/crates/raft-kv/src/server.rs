@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use crossbeam_channel::{Receiver, bounded, select};
-use raft_shared::process::{Reloadable, Reloader};
 use raft_replica::options::{Addresses, ReplicaSettings, ServerOptions, ServerSettings};
 use raft_replica::{Replica, prometheus};
+use raft_shared::process::{Reloadable, Reloader};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use clap::Parser;
-use raft_shared::process::{BoxError, LogOptions};
 use raft_replica::Builder;
+use raft_shared::process::{BoxError, LogOptions};
 #[cfg(feature = "openapi")]
 use schemars::JsonSchema;
 

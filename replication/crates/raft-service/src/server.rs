@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use raft_shared::process::Reloader;
 use raft_replica::backup::Rehearsal;
 use raft_replica::options::ReplicaSettings;
 use raft_replica::{Builder, Pid, Replica};
+use raft_shared::process::Reloader;
 
 use crate::api::{Api, ApiSettings};
 use crate::backend::Backend;

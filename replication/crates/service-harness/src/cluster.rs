@@ -9,12 +9,9 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result, bail, ensure};
+use harness::{BOUND, Process, Signal, Site, try_poll};
 
-use crate::Signal;
 use crate::http::get;
-use crate::process::Process;
-use crate::site::Site;
-use crate::wait::{BOUND, try_poll};
 
 /// A wait pauses for this long between two requests, so that it leaves the CPU to the servers.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -23,12 +20,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 ///
 /// The configuration of the [`Site`] says which servers there are, and where they listen. A closure
 /// supplies the command of each server, so a test can put it into a namespace or a cgroup with
-/// [`wrap`](crate::wrap), or redirect its output.
+/// [`wrap`](harness::wrap), or redirect its output.
 ///
 /// The methods return errors instead of panicking, because soaks and benchmarks use them too.
 ///
 /// ```no_run
-/// use harness::{Cluster, Site, example};
+/// use harness::{Site, example};
+/// use service_harness::{Cluster, ServiceSite};
 ///
 /// let bookings = |site: &Site, pid| site.server_command(example("bookings"), pid, &[]);
 /// let mut cluster = Cluster::new(Site::with_clients(3), bookings);

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use harness::{Process, poll};
+
 use crate::http::get;
-use crate::process::Process;
-use crate::wait::poll;
 
 /// A process of `raft-kv`, or of a program that is built with `raft-service`.
 pub struct Server {
@@ -16,7 +16,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Runs a command from [`Site::server_command`](crate::Site::server_command), and waits until
+    /// Runs a command from [`server_command`](crate::ServiceSite::server_command), and waits until
     /// it listens.
     #[track_caller]
     pub fn start(mut command: Command) -> Self {

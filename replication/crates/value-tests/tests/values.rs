@@ -18,11 +18,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use harness::Site;
-use harness::http::{get, post};
 use raft_service_client::ProposeError;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
+use service_harness::ServiceSite;
+use service_harness::http::{get, post};
 
 use crate::sample::{Sample, Seen};
 

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::{env, fmt};
 
 use anyhow::{Context, Error, Result, ensure};
-use harness::Cluster;
+use service_harness::Cluster;
 use lab::service;
 use lab::table::{Sample, Table};
 use serde_json::{Value, json};

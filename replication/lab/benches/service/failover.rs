@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use harness::Cluster;
+use service_harness::Cluster;
 use lab::service;
 use lab::table::{Sample, Table};
 

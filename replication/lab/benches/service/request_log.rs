@@ -4,7 +4,7 @@ use std::fs;
 use std::ops::Range;
 
 use anyhow::{Result, ensure};
-use harness::Cluster;
+use service_harness::Cluster;
 use lab::service;
 use lab::table::Table;
 

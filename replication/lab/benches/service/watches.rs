@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use harness::Cluster;
+use service_harness::Cluster;
 use harness::{status_field, try_poll};
 use lab::service;
 use lab::table::{Sample, Table};

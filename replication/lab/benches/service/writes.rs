@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use anyhow::{Result, bail, ensure};
-use harness::Cluster;
+use service_harness::Cluster;
 use lab::service;
 use lab::table::{Sample, Table};
 

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use clap::Parser;
-use harness::{Cluster, Site, free_address, status_field};
+use harness::{Site, free_address, status_field};
+use service_harness::{Cluster, ServiceSite};
 use lab::disk::durable_directory;
 use lab::service::{PIDS, log_file};
 use serde_json::json;

@@ -4,8 +4,9 @@
 use std::path::PathBuf;
 use std::{panic, thread};
 
-use harness::http::{Request, command, get, query, trust};
-use harness::{Cluster, Site, configuration, poll};
+use service_harness::http::{Request, command, get, query, trust};
+use harness::{Site, configuration, poll};
+use service_harness::{Cluster, ServiceSite};
 use lab::network::{Impairment, Machine, machines};
 use lab::process::{bookings, isolate_mounts, run, shell};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Servers restart, or lose their majority.
 
-use harness::http::query;
+use service_harness::http::query;
 use harness::poll;
 
 use crate::deployment::{Deployment, authorized, restock, stock_query};

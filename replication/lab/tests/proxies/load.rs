@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{panic, thread};
 
-use harness::http::{Connection, Request, Response, query};
+use service_harness::http::{Connection, Request, Response, query};
 use harness::wait_until;
 
 use crate::deployment::{authorized, restock, stock, stock_query};

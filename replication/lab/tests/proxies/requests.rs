@@ -1,6 +1,6 @@
 //! The API works through the proxies.
 
-use harness::http::{command, post, query, watch};
+use service_harness::http::{command, post, query, watch};
 use harness::poll;
 use serde_json::json;
 

@@ -3,8 +3,9 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 
-use harness::{Server, Signal, Site, free_address, loopback_host, wait_until};
+use harness::{Signal, Site, free_address, loopback_host, wait_until};
 use serde_json::json;
+use service_harness::{Server, ServiceSite};
 
 use crate::support::{PROGRAM, connect, refusal, start};
 

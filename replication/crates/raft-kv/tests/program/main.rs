@@ -8,8 +8,9 @@ mod threads;
 use std::fs;
 use std::io::{BufRead, Write};
 
-use harness::{Process, Server, Signal, Site, command, wait_until};
+use harness::{Process, Signal, Site, command, wait_until};
 use serde_json::json;
+use service_harness::{Server, ServiceSite};
 
 use crate::support::{Client, PROGRAM, connect, refusal, start};
 

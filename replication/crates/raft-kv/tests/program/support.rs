@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use harness::{BOUND, Finished, Process, Server, Site};
+use harness::{BOUND, Finished, Process, Site};
+use service_harness::{Server, ServiceSite};
 
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_raft-kv");
 

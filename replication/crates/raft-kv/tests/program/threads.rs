@@ -1,6 +1,7 @@
 //! A server that cannot start threads. The tests of raft-service cover signals and blocked output.
 
-use harness::{Server, Site, ThreadLimit};
+use harness::{Site, ThreadLimit};
+use service_harness::{Server, ServiceSite};
 
 use crate::support::{PROGRAM, connect};
 

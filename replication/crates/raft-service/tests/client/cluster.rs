@@ -9,6 +9,7 @@ use raft_service::raft_replica::Replica;
 use raft_service::{Entry, Options, Server, Service, StateMachine};
 use rcgen::{CertificateParams, KeyPair};
 use serde::{Deserialize, Serialize};
+use service_harness::ServiceSite;
 
 pub type Client = raft_service_client::Client<u64, u64, (), u64>;
 pub type Builder = raft_service_client::Builder<u64, u64, (), u64>;

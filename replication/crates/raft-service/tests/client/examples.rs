@@ -1,6 +1,7 @@
 //! The clients that users copy work with the example `bookings`.
 
-use harness::{Process, Server, Site, example, loopback_host};
+use harness::{Process, Site, example, loopback_host};
+use service_harness::{Server, ServiceSite};
 
 #[test]
 fn the_example_client_books_two_seats() {

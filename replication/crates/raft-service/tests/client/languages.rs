@@ -1,9 +1,10 @@
 //! The clients in `clients/` and the service agree on the protocol. They call the example
 //! `bookings`.
 
-use harness::http::await_watchers;
 use harness::{Process, Site, example};
 use serde_json::{Value, json};
+use service_harness::ServiceSite;
+use service_harness::http::await_watchers;
 
 use crate::drivers::{Driver, Language, tests};
 

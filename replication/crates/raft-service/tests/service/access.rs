@@ -3,10 +3,11 @@
 use std::fs;
 use std::process::Command;
 
-use harness::http::{command, get, post, query};
 use harness::{Process, Site, example, free_address, loopback_host, wait_until};
 use raft_service::Server;
 use serde_json::{Value, json};
+use service_harness::ServiceSite;
+use service_harness::http::{command, get, post, query};
 
 use crate::tally::{Running, Tally, add, create_certificate, options};
 
@@ -142,7 +143,7 @@ fn a_url_beyond_loopback_needs_keys_or_the_option_insecure_peers() {
         assert_eq!(refused.code, Some(1));
         assert!(refused.text().contains("--insecure-peers"), "{refused:?}");
     }
-    harness::Server::start(start(&site, &["--insecure-peers"])).await_ready();
+    service_harness::Server::start(start(&site, &["--insecure-peers"])).await_ready();
     let site = site.with_keys();
-    harness::Server::start(start(&site, &[])).await_ready();
+    service_harness::Server::start(start(&site, &[])).await_ready();
 }

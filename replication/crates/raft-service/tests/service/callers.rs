@@ -1,8 +1,9 @@
 //! Named tokens, what their callers may do, and the request log.
 
-use harness::http::{Connection, Request, command, get, post, query, watch};
-use harness::{Process, Server, Signal, Site, example, wait_until};
+use harness::{Process, Signal, Site, example, wait_until};
 use serde_json::{Value, json};
+use service_harness::http::{Connection, Request, command, get, post, query, watch};
+use service_harness::{Server, ServiceSite};
 
 use crate::tally::{Running, add, options};
 

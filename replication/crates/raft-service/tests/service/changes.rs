@@ -1,10 +1,11 @@
 //! The rules of `replication/docs/writing/changing.md` about queries and clients.
 
 use harness::Site;
-use harness::http::{command, query};
 use raft_service_client::Client;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use service_harness::ServiceSite;
+use service_harness::http::{command, query};
 
 use crate::tally::{add, start};
 

@@ -5,11 +5,12 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use harness::http::{Request, command, post};
-use harness::{Cluster, Site, example};
+use harness::{Site, example};
 use raft_replica::Pid;
 use raft_replica::backup::{self, RestoreOptions, RestoreTime};
 use serde_json::json;
+use service_harness::http::{Request, command, post};
+use service_harness::{Cluster, ServiceSite};
 
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 

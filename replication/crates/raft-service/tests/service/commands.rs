@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use harness::http::{command, get, metric, post, query, watch};
 use harness::{Site, wait_until};
 use raft_replica::{Pid, Replica, RequestId};
 use raft_service::axum::Router;
 use raft_service::axum::extract::Request;
 use raft_service::{Access, Api, Server};
 use serde_json::json;
+use service_harness::ServiceSite;
+use service_harness::http::{command, get, metric, post, query, watch};
 use tower_service::Service;
 
 use crate::tally::{Command, Number, Output, Query, Tally, add, options, start};

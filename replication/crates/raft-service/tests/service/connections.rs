@@ -11,9 +11,10 @@ use std::time::Duration;
 use std::{env, thread};
 
 use fastrand::Rng;
-use harness::http::{Connection, command, get};
 use harness::{BOUND, Site, example, wait_until};
 use serde_json::json;
+use service_harness::ServiceSite;
+use service_harness::http::{Connection, command, get};
 
 use crate::tally::create_certificate;
 

@@ -4,12 +4,11 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
 
-use harness::http::{command, get, query, request};
-use harness::{
-    Process, Server, Signal, Site, example, free_address, poll, wait_until, within_bound,
-};
+use harness::{Process, Signal, Site, example, free_address, poll, wait_until, within_bound};
 use raft_replica::admin;
 use serde_json::{Value, json};
+use service_harness::http::{command, get, query, request};
+use service_harness::{Server, ServiceSite};
 
 /// Receives the mail of the program `mailer`.
 struct Relay(TcpListener);

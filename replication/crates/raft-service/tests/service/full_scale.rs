@@ -8,10 +8,11 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::http::{Request, await_watchers, command, get, post, query, watch};
-use harness::{Process, Server, Site, example};
+use harness::{Process, Site, example};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
+use service_harness::http::{Request, await_watchers, command, get, post, query, watch};
+use service_harness::{Server, ServiceSite};
 
 use crate::hostile::{MEBIBYTE, all_but_the_last_byte, restock, stall, stock};
 use crate::tally::create_certificate;

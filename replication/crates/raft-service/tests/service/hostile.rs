@@ -6,14 +6,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use harness::http::{
-    Connection, Request, await_watchers, command, get, metric, post, query, watch,
-};
-use harness::{Server, Site, example, in_shell, wait_until};
+use harness::{Site, example, in_shell, wait_until};
 use raft_replica::{Pid, Replica};
 use raft_service::{Access, Api, Entry, StateMachine};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use service_harness::http::{
+    Connection, Request, await_watchers, command, get, metric, post, query, watch,
+};
+use service_harness::{Server, ServiceSite};
 use tokio::task::JoinSet;
 use tower_service::Service;
 

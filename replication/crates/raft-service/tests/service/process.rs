@@ -2,9 +2,10 @@
 
 use std::net::TcpStream;
 
-use harness::http::{command, get, query};
 use harness::{BlockedOutput, Process, Signal, Site, example, wait_until};
 use serde_json::json;
+use service_harness::ServiceSite;
+use service_harness::http::{command, get, query};
 
 /// Starts server 1 with a blocked stdout and stderr, and waits until it is ready. Also returns its
 /// url.
@@ -63,7 +64,8 @@ fn a_client_cannot_forge_a_line_of_the_log_through_a_panic() {
 
 #[cfg(target_os = "linux")]
 mod threads {
-    use harness::{Server, ThreadLimit};
+    use harness::ThreadLimit;
+    use service_harness::Server;
 
     use super::*;
 

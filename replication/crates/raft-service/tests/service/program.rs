@@ -3,10 +3,11 @@
 use std::fs::{self, File};
 use std::process::Command;
 
-use harness::http::{Connection, await_watchers, command, get, query, watch};
 use harness::{Process, Signal, Site, example, free_address, loopback_host};
 use raft_replica::{RequestId, backup};
 use serde_json::{Value, json};
+use service_harness::ServiceSite;
+use service_harness::http::{Connection, await_watchers, command, get, query, watch};
 
 #[test]
 fn the_commands_that_local_prints_work_as_they_stand() {

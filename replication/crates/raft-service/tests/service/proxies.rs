@@ -4,13 +4,16 @@ use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;
 
-use harness::http::{Connection, await_watchers, command, get, post, query, request, watch};
 use harness::{BOUND, Signal, Site, example, wait_until};
 use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::json;
+use service_harness::ServiceSite;
+use service_harness::http::{
+    Connection, await_watchers, command, get, post, query, request, watch,
+};
 
 use crate::hostile::{restock, stock};
 use crate::tally::{add, create_certificate, start};

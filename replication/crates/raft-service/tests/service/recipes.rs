@@ -10,11 +10,11 @@ mod shop;
 
 use std::path::Path;
 
-use harness::http::{Request, post};
 use harness::{Process, Signal};
 use raft_replica::EventId;
 use raft_service::{Entry, Service, StateMachine};
 use serde_json::{Value, json};
+use service_harness::http::{Request, post};
 
 use self::cluster::{Recipe, WEBHOOK_SECRET};
 
@@ -110,7 +110,7 @@ fn the_webhook_accepts_an_event_only_once_it_is_applied_and_applies_it_once() {
     assert_eq!(cluster.send(&event("evt_0", &"x".repeat(101))).status, 400);
     assert_eq!(cluster.send(&event(&"x".repeat(20_000), "gold")).status, 413);
     let forged = json!({"Forwarded": {"event": "evt_1", "item": "gold"}});
-    assert_eq!(cluster.send(&harness::http::command(&forged)).status, 403);
+    assert_eq!(cluster.send(&service_harness::http::command(&forged)).status, 403);
 
     let send_both = |cluster: &Recipe| {
         cluster.send_until_ok(&event("evt_1", "tea"));

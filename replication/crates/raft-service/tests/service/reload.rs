@@ -1,9 +1,10 @@
 //! Tokens and certificates that change while a server runs, and SIGHUP.
 
-use harness::http::{get, metric, post};
 use harness::{Process, Signal, Site, example, free_address, wait_until};
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use serde_json::json;
+use service_harness::ServiceSite;
+use service_harness::http::{get, metric, post};
 
 use crate::tally::create_certificate;
 

@@ -1,8 +1,9 @@
 //! A service keeps its state when its processes end.
 
-use harness::http::{await_watchers, command, post, query, watch};
-use harness::{Server, Site, example};
+use harness::{Site, example};
 use serde_json::{Value, json};
+use service_harness::http::{await_watchers, command, post, query, watch};
+use service_harness::{Server, ServiceSite};
 
 #[test]
 fn documents_and_request_ids_survive_a_crash_of_all_servers() {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 
 use clap::Parser;
-use harness::http::{get, trust};
 use harness::{Site, loopback_host, wait_until};
 use raft_replica::Replica;
 use raft_service::{Caller, Entry, Error, Options, Server, Service, StateMachine};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
+use service_harness::http::{get, trust};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Tally(BTreeMap<String, u64>);

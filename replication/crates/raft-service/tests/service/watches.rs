@@ -1,8 +1,9 @@
 //! Queries that wait for another answer.
 
 use harness::Site;
-use harness::http::{await_watchers, command, metric, query, watch};
 use serde_json::json;
+use service_harness::ServiceSite;
+use service_harness::http::{await_watchers, command, metric, query, watch};
 
 use crate::hostile::MEBIBYTE;
 use crate::tally::{add, start};

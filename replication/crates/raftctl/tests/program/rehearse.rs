@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
-use harness::http::command;
 use harness::{Site, example};
 use serde_json::{Value, json};
+use service_harness::ServiceSite;
+use service_harness::http::command;
 
 use crate::support::Operate;
 

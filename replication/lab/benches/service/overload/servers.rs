@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Command, Stdio};
 
 use anyhow::Result;
-use harness::{Cluster, Site, configuration, wrap};
+use harness::{Site, configuration, wrap};
+use service_harness::{Cluster, ServiceSite};
 use lab::cgroup::{Cgroup, Limit};
 use lab::disk::{Disk, durable_directory};
 use lab::network::{Impairment, Machine};

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use fastrand::Rng;
-use harness::Cluster;
+use service_harness::Cluster;
 use lab::network::{self, Machine};
 use lab::service::{self, PIDS};
 

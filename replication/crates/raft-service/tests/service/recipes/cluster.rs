@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
-use harness::http::{Request, Response, command, post, query};
 use harness::{Site, example, poll, wait_until, wrap};
 use raft_replica::backup::{self, LoggedCommand, RestoreOptions};
 use raft_replica::{ConditionKind, Pid, Role, Status, admin};
 use serde_json::Value;
+use service_harness::ServiceSite;
+use service_harness::http::{Request, Response, command, post, query};
 
 pub const WEBHOOK_SECRET: &str = "the-secret-of-the-marketplace";
 
@@ -25,7 +26,7 @@ const ON_SMALL_DISK: &str = r#"set -e
 const FULL_AT_BYTES: u64 = 10 << 20;
 
 pub struct Recipe {
-    servers: harness::Cluster,
+    servers: service_harness::Cluster,
     /// The file to which the workers append their mails.
     inbox: &'static str,
     /// A backup from before the first command. A server may have taken a snapshot since, so a later
@@ -44,7 +45,7 @@ impl Recipe {
         let site = Site::with_clients(3);
         site.set_info("folder", |pid| format!("disk-{pid}/data").into());
         site.write("received", "");
-        let servers = harness::Cluster::new(site, move |site, pid| {
+        let servers = service_harness::Cluster::new(site, move |site, pid| {
             let mut isolated = site.command("unshare");
             isolated.args(["--map-root-user", "--mount", "sh", "-c", ON_SMALL_DISK]);
             isolated.arg(format!("disk-{pid}"));

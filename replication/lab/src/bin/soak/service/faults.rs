@@ -1,7 +1,8 @@
 //! The faults of the workload.
 
 use anyhow::Result;
-use harness::{Cluster, Signal};
+use harness::{Signal};
+use service_harness::{Cluster};
 use lab::network::{Impairment, Machine};
 use lab::service::PIDS;
 
