@@ -1,4 +1,4 @@
-//! Clusters of three servers, whose processes are [workers](crate::worker) with a role that calls
+//! Clusters of three servers, whose processes are [workers](lab::worker) with a role that calls
 //! `raft_service::run`.
 
 use std::fs::File;
@@ -8,13 +8,13 @@ use std::process::{Command, Stdio};
 
 use anyhow::Result;
 use harness::{Site, configuration, free_address};
-use service_harness::{Cluster, ServiceSite};
+use lab::network::Machine;
+use lab::worker;
 use serde::Serialize;
 use serde_json::json;
+use service_harness::{Cluster, ServiceSite};
 
 use crate::disk::durable_directory;
-use crate::network::Machine;
-use crate::worker;
 
 pub const PIDS: [u32; 3] = [1, 2, 3];
 

@@ -9,12 +9,12 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use anyhow::{Result, bail};
-use service_harness::http::command;
 use harness::{Site, wait_until};
-use service_harness::{Cluster, ServiceSite};
-use lab::disk::{BLOCK, Disk, FileSystem, evict};
-use lab::{http, process};
+use replication_lab::disk::{BLOCK, Disk, FileSystem, evict};
+use replication_lab::{http, programs};
 use serde_json::{Value, json};
+use service_harness::http::command;
+use service_harness::{Cluster, ServiceSite};
 
 const PIDS: [u32; 3] = [1, 2, 3];
 const DOCUMENT_BYTES: usize = 100_000;
@@ -71,7 +71,7 @@ struct Documents {
 
 impl Documents {
     fn start(file_system: FileSystem) -> Result<Self> {
-        let programs = process::documents_and_raftctl()?;
+        let programs = programs::documents_and_raftctl()?;
         process::isolate_mounts()?;
         let disks: Vec<_> = PIDS.iter().map(|_| Disk::with(file_system)).collect::<Result<_>>()?;
         let site = Site::with_clients(3);

@@ -1,7 +1,7 @@
 //! Servers on x86-64 and on aarch64 form one cluster, take over each other's data directories, and
 //! restore each other's backups.
 //!
-//! `platforms/run` builds the programs for aarch64, names their directory in `ARM_PROGRAMS`, and
+//! `./mixed-platforms` builds the programs for aarch64, names their directory in `ARM_PROGRAMS`, and
 //! lets them run under QEMU.
 
 use std::collections::BTreeMap;
@@ -10,16 +10,17 @@ use std::sync::Arc;
 use std::{env, fs};
 
 use anyhow::{Context, Result, ensure};
-use service_harness::http::{Request, command, query};
 use harness::{Site, free_address, poll};
-use service_harness::{Cluster, ServiceSite};
-use lab::process::{documents_and_raftctl, run};
-use lab::service::PIDS;
+use lab::process::run;
 use parking_lot::Mutex;
+use replication_lab::programs::documents_and_raftctl;
+use replication_lab::service::PIDS;
 use serde_json::{Value, json};
+use service_harness::http::{Request, command, query};
+use service_harness::{Cluster, ServiceSite};
 
 #[test]
-#[ignore = "needs programs for aarch64; `platforms/run` runs it"]
+#[ignore = "needs programs for aarch64; `./mixed-platforms` runs it"]
 fn servers_on_x86_and_arm_share_a_cluster_and_their_files() -> Result<()> {
     let x86 = &documents_and_raftctl()?;
     let arm = &PathBuf::from(env::var_os("ARM_PROGRAMS").context("ARM_PROGRAMS is not set")?);

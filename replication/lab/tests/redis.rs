@@ -10,8 +10,8 @@ use std::net::{SocketAddr, TcpStream};
 
 use fastrand::Rng;
 use harness::{BOUND, Process, Site, free_address, poll};
+use replication_lab::programs::programs;
 use service_harness::{Server, ServiceSite};
-use lab::process::programs;
 
 const STEPS: usize = 10_000;
 

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use fastrand::Rng;
+use lab::console::log;
 
-use crate::console::log;
 use cluster::Cluster;
 use faults::{Fault, Repair};
 use members::SERVERS;

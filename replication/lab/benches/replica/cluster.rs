@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::{status_field, try_poll};
-use lab::disk::durable_directory;
 use lab::network::Machine;
 use lab::servers::Servers;
 use lab::worker::Worker;
 use nix::sys::signal::Signal;
+use replication_lab::disk::durable_directory;
 use tempfile::TempDir;
 
 use crate::load::{Load, Outcome};

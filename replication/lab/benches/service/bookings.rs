@@ -5,10 +5,10 @@ use std::process::Command;
 use std::{env, fmt};
 
 use anyhow::{Context, Error, Result, ensure};
-use service_harness::Cluster;
-use lab::service;
 use lab::table::{Sample, Table};
+use replication_lab::service;
 use serde_json::{Value, json};
+use service_harness::Cluster;
 
 use crate::postgres::Postgres;
 use crate::store::Role;

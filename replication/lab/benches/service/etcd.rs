@@ -4,10 +4,10 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use harness::{Process, free_address, try_poll};
-use lab::disk::durable_directory;
-use lab::http;
 use lab::process::run;
-use lab::service::PIDS;
+use replication_lab::disk::durable_directory;
+use replication_lab::http;
+use replication_lab::service::PIDS;
 use serde_json::Value;
 use tempfile::TempDir;
 

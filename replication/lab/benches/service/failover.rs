@@ -5,9 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use service_harness::Cluster;
-use lab::service;
 use lab::table::{Sample, Table};
+use replication_lab::service;
+use service_harness::Cluster;
 
 use crate::store::{Client, Put, Role};
 

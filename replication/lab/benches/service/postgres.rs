@@ -8,10 +8,10 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use harness::{Process, Signal, free_address, try_poll};
-use lab::disk::durable_directory;
 use lab::process::run;
-use lab::service::PIDS;
 use lab::table::Sample;
+use replication_lab::disk::durable_directory;
+use replication_lab::service::PIDS;
 use tempfile::TempDir;
 
 const SCHEMA: &str = include_str!("postgres/schema.sql");

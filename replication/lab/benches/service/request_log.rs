@@ -4,9 +4,9 @@ use std::fs;
 use std::ops::Range;
 
 use anyhow::{Result, ensure};
-use service_harness::Cluster;
-use lab::service;
 use lab::table::Table;
+use replication_lab::service;
+use service_harness::Cluster;
 
 use crate::store::Role;
 use crate::wrk::Wrk;

@@ -6,10 +6,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use service_harness::Cluster;
 use harness::{status_field, try_poll};
-use lab::service;
 use lab::table::{Sample, Table};
+use replication_lab::service;
+use service_harness::Cluster;
 
 use crate::store::{Query, Role};
 use crate::watchers::Watchers;

@@ -4,9 +4,9 @@ use std::fmt;
 use std::ops::Range;
 
 use anyhow::{Result, bail, ensure};
-use service_harness::Cluster;
-use lab::service;
 use lab::table::{Sample, Table};
+use replication_lab::service;
+use service_harness::Cluster;
 
 use crate::etcd::Etcd;
 use crate::store::{Answer, Client, Query, Role};

@@ -1,8 +1,8 @@
-//! Serves the release of `lab::jobs` that no longer panics.
+//! Serves the release of `replication_lab::jobs` that no longer panics.
 
 use std::process::ExitCode;
 
-use lab::jobs::{Release, serve};
+use replication_lab::jobs::{Release, serve};
 
 fn main() -> ExitCode {
     serve(Release::Corrected)

@@ -1,8 +1,8 @@
-//! Serves the release of `lab::jobs` that gives its jobs wrong ids.
+//! Serves the release of `replication_lab::jobs` that gives its jobs wrong ids.
 
 use std::process::ExitCode;
 
-use lab::jobs::{Release, serve};
+use replication_lab::jobs::{Release, serve};
 
 fn main() -> ExitCode {
     serve(Release::WrongIds)

@@ -1,8 +1,8 @@
-//! Serves the first release of the job queue in `lab::jobs`.
+//! Serves the first release of the job queue in `replication_lab::jobs`.
 
 use std::process::ExitCode;
 
-use lab::jobs::{Release, serve};
+use replication_lab::jobs::{Release, serve};
 
 fn main() -> ExitCode {
     serve(Release::First)

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use clap::Parser;
 use harness::{Site, free_address, status_field};
-use service_harness::{Cluster, ServiceSite};
-use lab::disk::durable_directory;
-use lab::service::{PIDS, log_file};
+use replication_lab::disk::durable_directory;
+use replication_lab::service::{PIDS, log_file};
 use serde_json::json;
+use service_harness::{Cluster, ServiceSite};
 
 const CLIENTS: usize = 48;
 const VALUE_BYTES: usize = 100_000;
@@ -42,7 +42,7 @@ fn main() -> Result<()> {
 }
 
 fn start() -> Result<Cluster> {
-    let program = lab::process::optimized_raft_kv()?;
+    let program = replication_lab::programs::optimized_raft_kv()?;
     let site = Site::from(durable_directory()?);
     site.configure(&harness::configuration(&PIDS.map(|pid| (pid, free_address().to_string()))));
     site.set_info("clients", |_| json!(free_address()));

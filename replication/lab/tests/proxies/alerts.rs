@@ -1,7 +1,7 @@
 //! Prometheus scrapes the servers, and evaluates the rules of the documentation.
 
 use harness::{Process, Site, poll};
-use lab::http::agent;
+use replication_lab::http::agent;
 use serde_json::{Value, json};
 
 use crate::deployment::Deployment;

@@ -4,12 +4,13 @@
 use std::path::PathBuf;
 use std::{panic, thread};
 
-use service_harness::http::{Request, command, get, query, trust};
 use harness::{Site, configuration, poll};
-use service_harness::{Cluster, ServiceSite};
 use lab::network::{Impairment, Machine, machines};
-use lab::process::{bookings, isolate_mounts, run, shell};
+use lab::process::{isolate_mounts, run, shell};
+use replication_lab::programs::bookings;
 use serde_json::{Value, json};
+use service_harness::http::{Request, command, get, query, trust};
+use service_harness::{Cluster, ServiceSite};
 
 const TOKEN: &str = "the-token-that-all-clients-of-this-test-share";
 

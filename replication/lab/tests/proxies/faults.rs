@@ -1,7 +1,7 @@
 //! Servers restart, or lose their majority.
 
-use service_harness::http::query;
 use harness::poll;
+use service_harness::http::query;
 
 use crate::deployment::{Deployment, authorized, restock, stock_query};
 use crate::load::assert_harmless;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::{panic, thread};
 
-use service_harness::http::{Connection, Request, Response, query};
 use harness::wait_until;
+use service_harness::http::{Connection, Request, Response, query};
 
 use crate::deployment::{authorized, restock, stock, stock_query};
 use crate::proxy::PROXY;

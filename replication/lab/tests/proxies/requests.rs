@@ -1,8 +1,8 @@
 //! The API works through the proxies.
 
-use service_harness::http::{command, post, query, watch};
 use harness::poll;
 use serde_json::json;
+use service_harness::http::{command, post, query, watch};
 
 use crate::deployment::{authorized, restock, stock, stock_query};
 use crate::load::{KeepAlive, assert_harmless};

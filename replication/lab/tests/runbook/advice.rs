@@ -1,7 +1,7 @@
 //! The paths that can lose data begin with an outdated `latest.backup` here, and the operator does
 //! what the script says.
 
-use lab::jobs::ID_ERROR;
+use replication_lab::jobs::ID_ERROR;
 
 use crate::queue::{
     CORRECTED, SHOP, WRONG_IDS, assert_jobs, client, enqueue, stage_release, with_queue,

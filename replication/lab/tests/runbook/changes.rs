@@ -7,8 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use harness::poll;
-use lab::jobs::Command;
 use raft_service_client::{Error, ProposeError};
+use replication_lab::jobs::Command;
 
 use crate::queue::{CORRECTED, Client, SCRIPT, SHOP, WRONG_IDS, client, stage_release, with_queue};
 use crate::site::{Site, procedure};

@@ -1,6 +1,6 @@
 //! The runbook also works with a program on `raft-service`, with TLS and tokens.
 
-use lab::process::bookings;
+use replication_lab::programs::bookings;
 
 use crate::site::Site;
 

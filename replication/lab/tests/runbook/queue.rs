@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use lab::jobs::{Command, Jobs};
+use replication_lab::jobs::{Command, Jobs};
 
 use crate::site::Site;
 

@@ -8,7 +8,8 @@ use std::process::{Child, Command, Output, Stdio};
 use std::{fs, thread};
 
 use lab::network::Namespace;
-use lab::process::{programs, run};
+use lab::process::run;
+use replication_lab::programs::programs;
 use serde_json::Value;
 use tempfile::TempDir;
 

@@ -15,8 +15,7 @@ use parking_lot::Mutex;
 
 use super::audit::Epoch;
 use super::members::{SERVERS, peers_of};
-use super::server::{MAX_MEMORY_BYTES, Report, Request, Setup};
-use crate::role::Role;
+use super::server::{MAX_MEMORY_BYTES, Report, Request, Role, Setup};
 
 pub struct Cluster {
     machines: Vec<Machine>,
@@ -77,7 +76,7 @@ impl Cluster {
         }
         let urls = (0..SERVERS).map(|peer| peers[peer].url(peer, &self.machines));
         let servers = Servers::at(urls).with_keys_on_request();
-        let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&Role::Messages))?;
+        let mut worker = self.machines[at].namespace.enter(|| Worker::spawn(&Role::Server))?;
         worker.send(&Setup { servers, index: at, generation })?;
         let reports = Arc::clone(&self.reports);
         worker.subscribe(move |report| {

@@ -37,6 +37,12 @@ pub const MAX_MEMORY_BYTES: usize = {
 /// The `msg_id` of a process's last message.
 const FINAL: i64 = -1;
 
+/// The role of a worker process. It gets its [`Setup`] as its first request.
+#[derive(Serialize, Deserialize)]
+pub enum Role {
+    Server,
+}
+
 #[derive(Serialize, Deserialize)]
 pub struct Setup {
     pub servers: Servers,

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use lab::http::Message;
 use lab::table::percentile;
 use parking_lot::Mutex;
+use replication_lab::http::Message;
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;

@@ -8,13 +8,13 @@ use std::process::{self, Command, Stdio};
 
 use anyhow::Result;
 use harness::{Site, configuration, wrap};
-use service_harness::{Cluster, ServiceSite};
-use lab::cgroup::{Cgroup, Limit};
-use lab::disk::{Disk, durable_directory};
 use lab::network::{Impairment, Machine};
 use lab::process::{run, shell};
-use lab::service::PIDS;
+use replication_lab::cgroup::{Cgroup, Limit};
+use replication_lab::disk::{Disk, durable_directory};
+use replication_lab::service::PIDS;
 use serde_json::json;
+use service_harness::{Cluster, ServiceSite};
 
 use super::rows::{
     Bottleneck, CPU_CORES, DISK_BYTES_PER_SECOND, Kind, LINE_BYTES_PER_SECOND, Workload,

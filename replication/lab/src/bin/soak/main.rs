@@ -1,9 +1,7 @@
 //! Runs servers under load and random faults, and checks their guarantees.
 
-mod console;
 mod counters;
 mod history;
-mod messages;
 mod replica;
 mod role;
 mod service;
@@ -14,9 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::{Parser, ValueEnum};
 use fastrand::Rng;
+use lab::console::log;
 use lab::worker;
 
-use crate::console::log;
 use crate::counters::Counters;
 use crate::role::Role;
 
@@ -24,7 +22,7 @@ use crate::role::Role;
 #[derive(Parser)]
 struct Args {
     /// The workloads, which run one after the other
-    #[arg(value_enum, default_values = ["messages", "replica", "service", "control"])]
+    #[arg(value_enum, default_values = ["replica", "service", "control"])]
     workloads: Vec<Workload>,
     /// How long each workload runs
     #[arg(long, value_name = "N", default_value_t = 3.0)]
@@ -38,8 +36,6 @@ struct Args {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Workload {
-    /// raft-cluster delivers messages exactly once and in order
-    Messages,
     /// The writes and reads of raft-replica are linearizable
     Replica,
     /// The calls of raft-service-client to raft-service are linearizable
@@ -50,7 +46,6 @@ enum Workload {
 
 fn main() -> Result<ExitCode> {
     match worker::role()? {
-        Some(Role::Messages) => messages::server::run(&worker::request()?)?,
         Some(Role::Replica) => replica::server::run(worker::request()?)?,
         Some(Role::Service) => return Ok(raft_service::run(Counters::default)),
         None => soak(&Args::parse())?,
@@ -66,7 +61,6 @@ fn soak(args: &Args) -> Result<()> {
         let end = Instant::now() + duration;
         let random = &mut Rng::with_seed(seed);
         match workload {
-            Workload::Messages => messages::soak(end, random)?,
             Workload::Replica => replica::soak(end, random, &args.replica)?,
             Workload::Service => service::soak(end, random)?,
             Workload::Control => service::control(random)?,

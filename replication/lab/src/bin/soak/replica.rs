@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::ValueEnum;
 use fastrand::Rng;
+use lab::console::log;
 use lab::table::{Sample, Table};
 
-use crate::console::log;
 use cluster::{Cluster, ClusterOptions};
 use faults::Fault;
 use pause_meter::PauseMeter;

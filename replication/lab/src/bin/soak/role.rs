@@ -2,10 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The servers of `Messages` and `Replica` get their setup as their first request.
+/// A server of `Replica` gets its setup as its first request.
 #[derive(Serialize, Deserialize)]
 pub enum Role {
-    Messages,
     Replica,
     Service,
 }

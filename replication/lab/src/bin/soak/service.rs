@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use fastrand::Rng;
-use service_harness::Cluster;
+use lab::console::log;
 use lab::network::{self, Machine};
-use lab::service::{self, PIDS};
+use replication_lab::service::{self, PIDS};
+use service_harness::Cluster;
 
-use crate::console::log;
 use crate::history::History;
 use crate::role::Role;
 use clients::Clients;

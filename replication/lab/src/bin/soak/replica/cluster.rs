@@ -9,15 +9,15 @@ use std::{fs, mem};
 use anyhow::{Context, Result, ensure};
 use clap::value_parser;
 use harness::try_poll;
-use lab::disk::Disk;
+use lab::console::log;
 use lab::network::{self, Machine};
 use lab::process::isolate_mounts;
 use lab::servers::Servers;
 use lab::worker::Worker;
 use parking_lot::Mutex;
+use replication_lab::disk::Disk;
 
 use super::server::{Notification, Report, Request, Setup};
-use crate::console::log;
 use crate::history::History;
 use crate::role::Role;
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use anyhow::Result;
-use lab::disk::durable_directory;
 use parking_lot::Mutex;
+use replication_lab::disk::durable_directory;
 
 const INTERVAL: Duration = Duration::from_millis(10);
 

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use lab::BOUND;
+use lab::console::log;
 use parking_lot::Mutex;
 use raft_replica::Bytes;
 use raft_service_client::{Error, ProposeError};
 
-use crate::console::log;
 use crate::counters::{Add, Added, Key, Query};
 use crate::history::{History, Record, now};
 

@@ -1,10 +1,10 @@
 //! The faults of the workload.
 
 use anyhow::Result;
-use harness::{Signal};
-use service_harness::{Cluster};
+use harness::Signal;
 use lab::network::{Impairment, Machine};
-use lab::service::PIDS;
+use replication_lab::service::PIDS;
+use service_harness::Cluster;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Fault {
