@@ -2,18 +2,19 @@
 
 mod alerts;
 
-use std::fs;
 use std::io::{self, Write};
 use std::net::TcpStream;
-use std::process::Command;
 
+use harness::promtool::{self, Rules};
 use raft_cluster::prometheus;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::support::Cluster;
 
 /// A metric of one server: its pid, the name without the prefix, further labels, and the values.
 type Series = (u32, &'static str, &'static str, &'static str);
+
+const RULES: Rules = Rules::on_page(include_str!("../../docs/monitoring.md"));
 
 const CONSTANT: &str = "1x8";
 const RISING: &str = "0+10x8";
@@ -34,32 +35,19 @@ fn the_metrics_are_valid() {
     connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
     let response = io::read_to_string(connection).unwrap();
     let (_, body) = response.split_once("\r\n\r\n").unwrap();
-    promtool("check metrics <body", &[("body", body)]);
+    promtool::run("check metrics <body", &[("body", body)]);
 }
 
 #[test]
 #[ignore = "needs promtool; `.ci/run` runs it"]
 fn the_rules_are_valid() {
-    for rules in rules() {
-        promtool("check rules file", &[("file", rules)]);
-    }
+    RULES.assert_valid();
 }
 
 #[test]
 #[ignore = "needs promtool; `.ci/run` runs it"]
 fn the_expressions_of_the_dashboard_are_valid() {
-    let dashboard: Value = serde_json::from_str(include_str!("../../docs/grafana.json")).unwrap();
-    let panels = dashboard["panels"].as_array().unwrap().iter();
-    let targets = panels.filter_map(|panel| panel["targets"].as_array()).flatten();
-    let rule = |(number, target): (usize, &Value)| {
-        // Grafana replaces this variable. The others are in strings, where any text is valid.
-        let expression = target["expr"].as_str().unwrap().replace("$__rate_interval", "1m");
-        json!({"record": format!("target:{number}"), "expr": expression})
-    };
-    let rules: Vec<_> = targets.enumerate().map(rule).collect();
-    assert!(!rules.is_empty());
-    let file = json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string();
-    promtool("check rules file", &[("file", &file)]);
+    promtool::assert_valid_dashboard(include_str!("../../docs/grafana.json"));
 }
 
 #[test]
@@ -124,42 +112,5 @@ fn assert_culprit(series: &[Series], culprit: Option<&str>) {
             "exp_samples": expected.as_slice(),
         }],
     });
-    test_rules("15s", &[test]);
-}
-
-/// Runs unit tests of `promtool` with all rules, which are evaluated at this interval.
-fn test_rules(interval: &str, tests: &[Value]) {
-    let mut all_rules = "groups:\n".to_owned();
-    for block in rules() {
-        all_rules += block.strip_prefix("groups:\n").unwrap();
-    }
-    let file = json!({"rule_files": ["rules"], "evaluation_interval": interval, "tests": tests});
-    promtool("test rules tests", &[("rules", &all_rules), ("tests", &file.to_string())]);
-}
-
-/// Returns each block of rules in the documentation.
-fn rules() -> impl Iterator<Item = &'static str> {
-    let pages = [
-        include_str!("../../docs/monitoring.md"),
-        include_str!("../../docs/operating/monitoring.md"),
-    ];
-    let blocks = pages.into_iter().flat_map(|page| page.split("```yaml\n").skip(1));
-    blocks.map(|block| {
-        let (rules, _) = block.split_once("```").unwrap();
-        rules
-    })
-}
-
-/// Runs `promtool` in a directory with these files.
-fn promtool(arguments: &str, files: &[(&str, &str)]) {
-    let directory = tempfile::tempdir().unwrap();
-    for (name, text) in files {
-        fs::write(directory.path().join(name), text).unwrap();
-    }
-    let mut shell = Command::new("sh");
-    shell.arg("-c").arg(format!("promtool {arguments}")).current_dir(&directory);
-    let output = shell.output().unwrap();
-    let stdout = String::from_utf8_lossy(&output.stdout);
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "`promtool {arguments}` failed: {stdout}{stderr}");
+    RULES.test("15s", &[test]);
 }

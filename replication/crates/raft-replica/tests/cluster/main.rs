@@ -13,6 +13,7 @@ mod metrics;
 mod options;
 mod programs;
 mod rehearsals;
+mod rules;
 mod snapshots;
 mod state_machine;
 mod support;
