@@ -1,5 +1,4 @@
-//! The command `keygen` of `node` and `raftctl`: generates keys for one server or for a whole
-//! configuration.
+//! The command `keygen` of `node`: generates keys for one server or for a whole configuration.
 //!
 //! A key is rotated in two steps. Between them, all servers get the configuration with both keys.
 //!
@@ -8,7 +7,7 @@
 //!  "OLD"  ──────────────►  ["OLD", "NEW"]  ───────►  "NEW"
 //! ```
 //!
-//! [`ConfigFile`] makes these edits, and those of `raftctl member`.
+//! [`ConfigFile`] makes these edits, and adds, changes and removes servers for other programs.
 
 mod args;
 mod edit;

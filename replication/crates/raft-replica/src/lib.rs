@@ -131,7 +131,7 @@ pub use status::{
     Plan, ReconfigureError, Role, ServerReport, ServerStatus, Severity, Status, Step,
 };
 
-/// Tests the examples on the front page of the repository, one of which uses this crate.
+/// Tests the example in `replication/README.md`.
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct FrontPage;
