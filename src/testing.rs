@@ -88,7 +88,7 @@
 //! ```
 //!
 //! The test finds a wrong count within a second. If the server is killed before its acknowledgement
-//! arrives, the message is resent to the new process, as guarantee 3 [says](crate#guarantees).
+//! arrives, the message is resent to the new process, as [guarantee](crate#guarantees) 3 says.
 //! `apply` then counts it twice. `apply_once` stores the last id with the count, and skips repeats.
 //!
 //! # Reproducing a failure
