@@ -14,6 +14,18 @@ need() {
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$2" </dev/null >/dev/null
 }
 
+# Installs mdBook into the target folder if it is missing.
+need_mdbook() {
+    local tools="$CARGO_TARGET_DIR/mdbook"
+    PATH="$PATH:$tools/bin"
+    if command -v mdbook >/dev/null; then return; fi
+    if command -v micromamba >/dev/null; then
+        micromamba create --yes --quiet --prefix "$tools" --channel conda-forge mdbook=0.5
+    else
+        cargo install --locked --debug --root "$tools" mdbook@^0.5
+    fi
+}
+
 # Prints for how long the script has been running, as minutes and seconds.
 elapsed() {
     printf '%d:%02d' $((SECONDS / 60)) $((SECONDS % 60))

@@ -52,10 +52,13 @@ jobs:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: mdbook@0.5
       - run: .ci/nightly
 
   book:
-    name: Publish the book
+    name: Publish the books
     needs: gate
     if: github.event_name == 'push'
     runs-on: ubuntu-latest
@@ -70,7 +73,10 @@ jobs:
       - uses: taiki-e/install-action@v2
         with:
           tool: mdbook@0.5
-      - run: mdbook build docs
+      - run: |
+          mdbook build docs
+          mdbook build replication/docs
+          echo '<!doctype html><meta http-equiv="refresh" content="0; url=docs/">' >target/book/index.html
         env:
           MDBOOK_OUTPUT__HTML__GIT_REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
       - uses: actions/upload-pages-artifact@v3
@@ -110,7 +116,7 @@ jobs:
           python-version: "3.x"
       # The way that docs/building.md describes. The package includes Zig.
       - run: pip install cargo-zigbuild
-      - run: cargo zigbuild --locked --workspace --exclude harness --exclude value-tests --all-features --target ${{ matrix.target }}
+      - run: cargo zigbuild --locked --workspace --exclude harness --exclude service-harness --exclude value-tests --all-features --target ${{ matrix.target }}
 
   package:
     name: Package (Linux)
@@ -120,7 +126,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
       # Builds each package from its archive, against the archives of the others.
-      - run: cargo package --locked --workspace --all-features --exclude harness --exclude node --exclude raft-kv --exclude value-tests
+      - run: cargo package --locked --workspace --all-features --exclude harness --exclude node --exclude raft-kv --exclude service-harness --exclude value-tests
 
   dependencies:
     name: Advisories and licences
