@@ -1,8 +1,8 @@
 //! Servers on x86-64 and on aarch64 form one cluster, take over each other's data directories, and
 //! restore each other's backups.
 //!
-//! `./mixed-platforms` builds the programs for aarch64, names their directory in `ARM_PROGRAMS`, and
-//! lets them run under QEMU.
+//! `./mixed-platforms` builds the programs for aarch64, names their directory in `ARM_PROGRAMS`,
+//! and lets them run under QEMU.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

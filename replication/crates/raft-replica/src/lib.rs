@@ -42,8 +42,8 @@
 //!
 //! # Where to go next
 //!
-//! The book is in the folder `replication/docs/` of the repository. `concepts/guarantees.md` there says what
-//! you can rely on.
+//! The book is in the folder `replication/docs/` of the repository. `concepts/guarantees.md` there
+//! says what you can rely on.
 //!
 //! | to | use | page of the book |
 //! |---|---|---|

@@ -1,5 +1,5 @@
-//! Exposes the decoder for request bodies to the fuzz targets in `replication/fuzz/`. This module is not part
-//! of the public API.
+//! Exposes the decoder for request bodies to the fuzz targets in `replication/fuzz/`. This module
+//! is not part of the public API.
 
 use bytes::Bytes;
 use serde::Serialize;

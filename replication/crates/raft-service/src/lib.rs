@@ -37,8 +37,9 @@
 //!
 //! `cargo run -- --local 3` starts three servers, and prints `curl` commands that call them.
 //!
-//! The book is in the folder `replication/docs/` of the repository. Begin with `start/tutorial.md` there, and
-//! continue with `writing/service.md`. The authors of clients need only `calling/http.md`.
+//! The book is in the folder `replication/docs/` of the repository. Begin with `start/tutorial.md`
+//! there, and continue with `writing/service.md`. The authors of clients need only
+//! `calling/http.md`.
 //!
 //! # The parts
 //!

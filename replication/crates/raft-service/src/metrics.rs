@@ -1,5 +1,5 @@
-//! The metrics of the HTTP layer. `replication/docs/operating/monitoring.md` lists them, and the dashboard in
-//! `replication/docs/grafana.json` shows them.
+//! The metrics of the HTTP layer. `replication/docs/operating/monitoring.md` lists them, and the
+//! dashboard in `replication/docs/grafana.json` shows them.
 
 use raft_replica::prometheus::prometheus_client::metrics::counter::Counter;
 use raft_replica::prometheus::prometheus_client::metrics::family::Family;

@@ -1,4 +1,5 @@
-//! Measures `raft-service` and `raft-service-client`. `replication/lab/README.md` describes the method.
+//! Measures `raft-service` and `raft-service-client`. `replication/lab/README.md` describes the
+//! method.
 
 mod bookings;
 mod etcd;

@@ -1,8 +1,8 @@
 //! A service whose requests name their own cost, for the part `overload` of the benchmark
 //! `service`.
 //!
-//! It needs only `raft-service` and `serde`, so it also builds in `replication/crates/raft-service/examples/`
-//! of another checkout.
+//! It needs only `raft-service` and `serde`, so it also builds in
+//! `replication/crates/raft-service/examples/` of another checkout.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Runs the script `./cluster` and the shell blocks in `replication/docs/operating/` against real servers,
-//! while clients write.
+//! Runs the script `./cluster` and the shell blocks in `replication/docs/operating/` against real
+//! servers, while clients write.
 //!
 //! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory
 //! that contains them.

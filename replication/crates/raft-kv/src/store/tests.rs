@@ -1,5 +1,5 @@
-//! Tests what the comparison with Redis in `replication/lab/` cannot show: exact times, limits, and options of
-//! later versions.
+//! Tests what the comparison with Redis in `replication/lab/` cannot show: exact times, limits, and
+//! options of later versions.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -16,7 +16,8 @@
 //! a server may stop, the inquiry passes those statuses to `availability`.
 //!
 //! Nothing here affects safety. A wrong verdict can cause a needless leader change or refuse a safe
-//! restart, but it cannot change what is committed. `replication/docs/internals/health.md` explains the rules.
+//! restart, but it cannot change what is committed. `replication/docs/internals/health.md` explains
+//! the rules.
 
 mod availability;
 mod conditions;

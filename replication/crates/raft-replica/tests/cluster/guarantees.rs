@@ -1,5 +1,5 @@
-//! Tests the statements of `replication/docs/concepts/guarantees.md` through the public API, with one module
-//! for each section.
+//! Tests the statements of `replication/docs/concepts/guarantees.md` through the public API, with
+//! one module for each section.
 //!
 //! The comment of each test quotes its statement. A few statements need faults that only a whole
 //! process can have, so their tests are among those of `raft-service`, and quote them there:

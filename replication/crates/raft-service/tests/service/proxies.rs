@@ -1,4 +1,5 @@
-//! The behaviour that proxies and load balancers rely on. `replication/lab/tests/proxies` runs real ones.
+//! The behaviour that proxies and load balancers rely on. `replication/lab/tests/proxies` runs real
+//! ones.
 
 use std::io::{self, Write};
 use std::net::{Shutdown, TcpStream};

@@ -22,8 +22,8 @@ use uuid::Uuid;
 
 use super::rows::{Kind, Workload};
 
-/// The first timeout of the clients in `replication/clients/`. Here it includes the connection and both
-/// transfers.
+/// The first timeout of the clients in `replication/clients/`. Here it includes the connection and
+/// both transfers.
 const PATIENCE: Duration = Duration::from_secs(6);
 
 #[derive(Clone)]
