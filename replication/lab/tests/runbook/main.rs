@@ -85,7 +85,7 @@ fn the_shipped_scripts_pass_shellcheck() {
 }
 
 #[test]
-fn deleting_keys_cures_full_disks() {
+fn deleting_keys_frees_full_disks() {
     Site::with(|site| {
         for pid in 1..=3 {
             site.run(&format!(
