@@ -97,6 +97,7 @@ fn assert_nothing_lost(world: &World) {
 }
 
 /// Any network, and the faults that a program does not cause itself.
+#[expect(clippy::needless_pass_by_value, reason = "`World::new` expects this signature")]
 fn with_any_faults(plan: Plan, rng: &mut Rng) -> Plan {
     let faults = FAULTS.into_iter().filter(|_| rng.u32(..3) == 0).collect();
     Plan {

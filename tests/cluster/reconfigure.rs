@@ -6,8 +6,8 @@ use harness::BOUND;
 use raft_cluster::{Config, Envelope, Event, NoAnswer, ReconfigureError, ReturnReason};
 
 use crate::support::{
-    Cluster, ONE, THREE, TWO, await_event, await_returned, builder, finish, receive, start,
-    until_end,
+    Cluster, ONE, THREE, TWO, await_event, await_returned, builder, finish, receive, shut_down,
+    start, until_end,
 };
 
 #[test]
@@ -73,9 +73,9 @@ fn adding_a_removed_peer_again_reports_no_restart() {
         !until_end(server_one.events())
             .any(|event| matches!(event, Event::Restarted { peer: TWO, .. }))
     );
-    for server in [server_one, server_two] {
-        finish(server);
-    }
+    finish(server_one);
+    // A removal does not wait for acknowledgements, so a message may have arrived and also returned.
+    shut_down(server_two);
 }
 
 #[test]

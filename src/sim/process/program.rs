@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crossbeam_channel::TrySendError;
+use crossbeam_channel::{Receiver, TrySendError};
 
 use super::state::Process;
 use crate::id::Pid;
@@ -93,7 +93,7 @@ impl Process {
         if program.messages > 0 {
             return None;
         }
-        let has_read_all = self.app.inbox.as_ref().is_some_and(|inbox| inbox.is_empty());
+        let has_read_all = self.app.inbox.as_ref().is_some_and(Receiver::is_empty);
         let is_done = match program.recipe {
             Recipe::Source => true,
             Recipe::Exchange => {

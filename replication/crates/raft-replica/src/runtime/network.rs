@@ -103,6 +103,7 @@ impl Network {
         Ok(unusable)
     }
 
+    #[expect(clippy::expect_used, reason = "the server is missing only after the drop")]
     fn server(&self) -> &Server {
         self.server.as_ref().expect("only `drop` takes the server")
     }
