@@ -40,7 +40,7 @@ pub enum FileSystem {
 pub struct Disk(TempDir);
 
 impl Disk {
-    /// Mounts an empty disk with ext4. Call [`isolate_mounts`](crate::process::isolate_mounts)
+    /// Mounts an empty disk with ext4. Call [`isolate_mounts`](lab::process::isolate_mounts)
     /// first.
     pub fn new() -> Result<Self> {
         let disk = Self::with(FileSystem::Ext4)?;

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use harness::{Site, wait_until};
+use lab::process;
 use replication_lab::disk::{BLOCK, Disk, FileSystem, evict};
 use replication_lab::{http, programs};
 use serde_json::{Value, json};
