@@ -54,8 +54,8 @@ pub(crate) struct Connector {
     /// Whether the other side closed the last connection. A closed connection followed by refused
     /// attempts indicates that the peer has crashed. Refused attempts alone do not.
     was_closed: bool,
-    /// The time since which the peer has been refusing connections. This is tracked only after the
-    /// other side has closed a connection (see `was_closed`).
+    /// The start of the first attempt in an unbroken series of refused ones. This is tracked only
+    /// after the other side has closed a connection (see `was_closed`).
     refuses_since: Option<Duration>,
     /// The state of the random number generator that adds jitter to the backoff.
     random: u64,
@@ -173,8 +173,9 @@ impl Connector {
     }
 
     fn connect(&mut self, timeouts: Timeouts, now: Duration) {
-        if self.was_closed {
-            self.refuses_since.get_or_insert(now);
+        // The attempt that this one replaces has had no answer, so it ends a series of refusals.
+        if matches!(self.state, State::Trying { .. }) {
+            self.refuses_since = None;
         }
         self.outlet.connect(timeouts);
         self.state = State::Trying { since: now };
@@ -193,8 +194,11 @@ impl Connector {
         }
         // Only an unbroken series of refusals indicates a crash. Any other failure, such as a
         // timeout, does not show whether the peer is running, so restart the measurement.
-        if self.refuses_since.is_some() && !cause.is_refusal() {
-            self.refuses_since = Some(now);
+        let is_attempt = matches!(self.state, State::Trying { .. });
+        if self.was_closed && is_attempt && cause.is_refusal() {
+            self.refuses_since.get_or_insert(since);
+        } else {
+            self.refuses_since = None;
         }
         let mut until = since + self.next_backoff();
         if let Some(refuses_since) = self.refuses_since {

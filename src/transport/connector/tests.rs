@@ -261,7 +261,22 @@ fn an_unanswered_attempt_is_no_refusal() {
     bench.run(at(1_500));
     bench.remote = Remote::Closed;
     let refusals = bench.refusals(at(3_000));
-    assert!(refusals[0] <= at(1_100), "{refusals:?}");
+    assert!(refusals[0] <= at(1), "{refusals:?}");
+}
+
+/// A partition heals, the peer is heard, and then it ends before the next attempt reaches it.
+#[test]
+fn an_attempt_that_is_replaced_is_no_refusal() {
+    let mut bench = Bench::new(Remote::Peer, 7);
+    bench.connect();
+    bench.lose_peer(Remote::Closed);
+    bench.run(at(1));
+    bench.remote = Remote::Blackhole;
+    bench.run(at(400));
+    bench.remote = Remote::Closed;
+    bench.confirmed_at = bench.now;
+    let refusals = bench.refusals(at(3_000));
+    assert!(refusals[0] <= at(1), "{refusals:?}");
 }
 
 #[test]
