@@ -1,7 +1,7 @@
 //! When the inbox ends, and when the thread does.
 
 use super::*;
-use crate::link::frame::{Acknowledgement, Phase};
+use crate::link::frame::{Acknowledgement, InboxState, Phase};
 
 #[test]
 fn the_input_thread_ends_after_the_output_thread() {
@@ -116,11 +116,36 @@ fn a_peer_that_is_absent_or_down_is_lost_after_the_linger_time() {
     assert_eq!(bench.input.outcome.losses, [Loss::PeerLost { peer: PEER }]);
 }
 
+/// Returns the header of the last frame of a process that has shut down.
+fn ended(sequence: u64) -> Header {
+    let mut header = in_phase(Phase::Stopping, sequence);
+    header.acknowledgement.inbox = InboxState::Ended;
+    header
+}
+
+/// The peer's shutdown waits for a slow third server, so its next process cannot start yet.
+#[test]
+fn the_time_to_restart_begins_when_the_shutdown_of_a_peer_is_over() {
+    let mut bench = leaving();
+    bench.put_frame(in_phase(Phase::Stopping, 1), Payload::GOODBYE);
+    for now in (0..2_500).step_by(500) {
+        bench.waits(now);
+    }
+    bench.put_frame(ended(2), Payload::HEARTBEAT);
+    assert_eq!(end_of_inbox(&mut bench, 2_500), 5_500);
+
+    // The last frame is lost, so the peer falls silent instead.
+    let mut bench = leaving();
+    bench.put_frame(in_phase(Phase::Stopping, 1), Payload::GOODBYE);
+    assert_eq!(end_of_inbox(&mut bench, 0), 8_000);
+}
+
 #[test]
 fn a_peer_that_has_stopped_gets_the_linger_time_to_restart() {
     let stopped = || {
         let mut bench = leaving();
         bench.put_frame(in_phase(Phase::Stopping, 1), Payload::GOODBYE);
+        bench.put_frame(ended(2), Payload::HEARTBEAT);
         bench.waits(0);
         bench
     };
