@@ -68,6 +68,7 @@ pub(crate) fn header(sequence: u64) -> Header {
         phase: Phase::Running,
         settled: false,
         resumed: false,
+        urgent: false,
         // The process that receives the frames.
         acknowledgement: Acknowledgement { of: Some(process(7)), ..Acknowledgement::NONE },
     }

@@ -83,5 +83,9 @@ pub(crate) enum AckTiming {
     /// The acknowledgement waits for the next frame that is sent anyway.
     #[default]
     Delayed,
+    /// The acknowledgement is due. If payloads have been leaving lately, it waits briefly for the
+    /// next one, and otherwise a heartbeat carries it.
+    Soon,
+    /// The peer waits for the acknowledgement.
     Immediate,
 }

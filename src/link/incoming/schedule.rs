@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::link::AckTiming;
+use crate::link::{AckTiming, next_tick};
 
-/// How long an acknowledgement may be delayed, in the hope that it can piggyback on a frame that is
-/// sent anyway.
+/// How long the receiving half may hold back an acknowledgement that nobody waits for. One status
+/// then covers all frames of this time, so the output thread need not wake up for each of them.
 pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 
 /// Tracks when the receiving half must next send a `PeerStatus` to the sending half, and how
@@ -62,8 +62,7 @@ impl StatusSchedule {
 
     /// Makes an acknowledgement due within [`MAX_ACK_DELAY`].
     pub(super) fn acknowledge_soon(&mut self, now: Duration) {
-        let due = now + MAX_ACK_DELAY;
-        self.acknowledge_at = Some(self.acknowledge_at.map_or(due, |earlier| earlier.min(due)));
+        self.acknowledge_at.get_or_insert_with(|| next_tick(now, MAX_ACK_DELAY));
     }
 
     /// Records that a payload of `bytes` entered the inbox. Returns how many bytes entered since
@@ -81,7 +80,8 @@ impl StatusSchedule {
 
     pub(super) fn handle_timeout(&mut self, now: Duration) {
         if self.acknowledge_at.is_some_and(|due| now >= due) {
-            self.request(AckTiming::Immediate);
+            self.acknowledge_at = None;
+            self.request(AckTiming::Soon);
         }
     }
 

@@ -86,9 +86,9 @@ fn acknowledgements_are_delayed_unless_requested() {
     let mut incoming = connected();
     assert_eq!(incoming.receive(batch(1), 1), None);
     incoming.pop_next(at(2));
-    assert_eq!(incoming.poll_timeout(), Some(at(12)));
-    incoming.handle_timeout(at(12));
-    assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 2, 0)));
+    assert_eq!(incoming.poll_timeout(), Some(at(10)));
+    incoming.handle_timeout(at(10));
+    assert_eq!(next_ack(&mut incoming), Some((AckTiming::Soon, 2, 0)));
     assert_eq!(incoming.receive(wanting_ack(batch(2)), 13), None);
     incoming.pop_next(at(14));
     assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 3, 0)));
@@ -125,9 +125,28 @@ fn a_part_of_a_batch_is_acknowledged_soon_after_it_has_entered() {
     assert_eq!(incoming.take_missed(StreamId::MAILBOX), 0);
     incoming.set_entered(StreamId::MAILBOX, 1, at(1));
     assert_eq!(entered(&incoming), Some(1));
-    assert_eq!(incoming.poll_timeout(), Some(at(1) + schedule::MAX_ACK_DELAY));
+    assert_eq!(incoming.poll_timeout(), Some(schedule::MAX_ACK_DELAY));
     incoming.close();
     assert_eq!(entered(&incoming), Some(1));
+}
+
+#[test]
+fn only_an_urgent_acknowledgement_is_reported_at_once() {
+    let acknowledging = |sequence, urgent| {
+        let mut frame = batch(sequence);
+        let next = Position::start_of(Sequence::from_wire(sequence + 1).unwrap());
+        frame.header.acknowledgement.streams[StreamId::MAILBOX].next = next;
+        frame.header.urgent = urgent;
+        frame
+    };
+    let mut incoming = connected();
+    assert_eq!(incoming.receive(acknowledging(1, false), 1), None);
+    assert_eq!(incoming.receive(acknowledging(2, false), 2), None);
+    incoming.handle_timeout(schedule::MAX_ACK_DELAY);
+    let status = incoming.poll_status().unwrap();
+    assert_eq!(status.ack_timing, AckTiming::Soon);
+    assert_eq!(status.received_ack, acknowledging(2, false).header.acknowledgement);
+    assert_eq!(incoming.receive(acknowledging(3, true), 11), Some(AckTiming::Delayed));
 }
 
 #[test]
@@ -172,9 +191,8 @@ fn changed_header_fields_are_reported() {
         incoming.receive(frame, 1)
     };
     assert_eq!(pending_status(|_| {}), None);
-    let next =
-        |header: &mut Header| header.acknowledgement.streams[StreamId::MAILBOX].next.offset += 1;
-    assert_eq!(pending_status(next), Some(AckTiming::Delayed));
+    let confirms = |header: &mut Header| header.acknowledgement.knows_closed = true;
+    assert_eq!(pending_status(confirms), Some(AckTiming::Delayed));
     assert_eq!(pending_status(|header| header.settled = true), Some(AckTiming::Delayed));
     assert_eq!(pending_status(|header| header.max_message += 1), Some(AckTiming::Delayed));
 }

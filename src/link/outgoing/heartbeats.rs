@@ -4,7 +4,12 @@ use std::time::Duration;
 
 use super::reminder::ReminderTimer;
 use super::streams::Streams;
-use crate::link::frame::{STREAMS, StreamId};
+use crate::link::frame::{Kind, STREAMS, StreamId};
+
+/// For this long after a payload, the next one is expected, so a due acknowledgement waits for it.
+/// Servers that exchange messages steadily then need no extra frames. Together with the delays of
+/// both receiving halves, this stays below the shortest timeout for a reminder.
+const PIGGYBACK_TIME: Duration = Duration::from_millis(25);
 
 /// Holds the timers for heartbeats and for reminders, which are heartbeats that ask for an overdue
 /// acknowledgement. It also tracks which streams still have to send such a request.
@@ -15,6 +20,8 @@ pub(super) struct Heartbeats {
     interval: Duration,
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,
+    /// When the last frame with a payload was sent.
+    last_payload: Option<Duration>,
     reminder: ReminderTimer,
     /// Whether each stream needs to request an acknowledgement.
     ack_requests: [bool; STREAMS],
@@ -25,6 +32,7 @@ impl Heartbeats {
         Self {
             interval,
             last_sent: None,
+            last_payload: None,
             reminder: ReminderTimer::default(),
             ack_requests: [false; STREAMS],
         }
@@ -35,14 +43,22 @@ impl Heartbeats {
         self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
     }
 
+    /// Returns the time until which an acknowledgement waits for a payload that can carry it.
+    pub(super) fn ack_due(&self) -> Duration {
+        self.last_payload.map_or(Duration::ZERO, |sent| sent + PIGGYBACK_TIME)
+    }
+
     /// Returns the time at which the next reminder is due. `timeout` is the wait before the first
     /// reminder, and each unanswered reminder doubles the wait.
     pub(super) fn reminder_due(&self, timeout: Duration) -> Duration {
         self.reminder.due(timeout, self.interval)
     }
 
-    pub(super) fn handle_sent(&mut self, now: Duration) {
+    pub(super) fn handle_sent(&mut self, kind: Kind, now: Duration) {
         self.last_sent = Some(now);
+        if kind != Kind::Heartbeat {
+            self.last_payload = Some(now);
+        }
     }
 
     /// Restarts the reminder timer.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::Outgoing;
 use crate::id::IncarnationNumber;
 use crate::link::PeerStatus;
-use crate::link::frame::{InboxState, Payload, StreamId};
+use crate::link::frame::{InboxState, Kind, Payload, StreamId};
 
 impl Outgoing {
     /// Sets all times to `now`, and forgets counters and measurements.
@@ -16,7 +16,7 @@ impl Outgoing {
         self.streams.reset_times(now);
         self.pacer.reset_times(&self.limits, now);
         self.progressed_at = now;
-        self.heartbeats.handle_sent(now);
+        self.heartbeats.handle_sent(Kind::Goodbye, now);
         self.heartbeats.handle_progress(now);
     }
 
@@ -24,10 +24,8 @@ impl Outgoing {
     /// acknowledged them.
     pub(super) fn record_acknowledged(&mut self) {
         let Some(by) = self.peer_process() else { return };
-        for stream in StreamId::all() {
-            for payload in self.streams[stream].take_acknowledged() {
-                self.acknowledged.push((by, payload));
-            }
+        for payload in self.streams.take_acknowledged() {
+            self.acknowledged.push((by, payload));
         }
     }
 

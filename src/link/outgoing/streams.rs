@@ -8,7 +8,8 @@ use super::send_queue::{Returned, SendQueue, Undelivered};
 use crate::event::ReturnReason;
 use crate::id::IncarnationNumber;
 use crate::link::Limits;
-use crate::link::frame::{Acknowledgement, Payload, STREAMS, StreamId};
+use crate::link::frame::{Acknowledgement, Payload, Position, StreamId};
+use crate::link::per_stream::PerStream;
 use crate::stats::PeerStats;
 
 /// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame
@@ -19,44 +20,45 @@ use crate::stats::PeerStats;
 /// go first, and may have a whole congestion window in flight beside the others.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Streams {
-    queues: [SendQueue; STREAMS],
+    queues: PerStream<SendQueue>,
     /// The stream that may send next.
     next_stream: StreamId,
 }
 
 impl Streams {
     pub(super) fn new() -> Self {
-        Self { queues: Default::default(), next_stream: StreamId::MAILBOX }
+        Self { queues: PerStream::default(), next_stream: StreamId::MAILBOX }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.queues.iter().all(SendQueue::is_empty)
+        self.queues.used().all(SendQueue::is_empty)
     }
 
     /// Whether the streams are empty, except for a goodbye.
     pub(super) fn hold_only_goodbye(&self) -> bool {
-        self.queues.iter().all(SendQueue::holds_only_goodbye)
+        self.queues.used().all(SendQueue::holds_only_goodbye)
     }
 
     /// Whether any stream has something to send.
     pub(super) fn have_unsent(&self) -> bool {
-        self.queues.iter().any(SendQueue::has_unsent)
+        self.queues.used().any(SendQueue::has_unsent)
     }
 
     /// Returns whether any stream still has to tell the peer about dropped envelopes.
     pub(super) fn have_missed(&self) -> bool {
-        self.queues.iter().any(SendQueue::has_missed)
+        self.queues.used().any(SendQueue::has_missed)
     }
 
     /// How many bytes are in flight.
     pub(super) fn flight(&self) -> usize {
-        self.queues.iter().map(SendQueue::flight).sum()
+        self.queues.used().map(SendQueue::flight).sum()
     }
 
     /// How many of the bytes in flight count against the congestion window of `stream`.
     pub(super) fn competing_flight(&self, stream: StreamId) -> usize {
-        let answers = self[StreamId::ANSWERS].flight();
-        if stream == StreamId::ANSWERS { answers } else { self.flight() - answers }
+        let is_answers = stream == StreamId::ANSWERS;
+        let competes = |other: &StreamId| (*other == StreamId::ANSWERS) == is_answers;
+        self.queues.onwards(stream).filter(competes).map(|other| self[other].flight()).sum()
     }
 
     /// Returns the streams that may send next, in this order: that of the answers, and the one
@@ -65,9 +67,16 @@ impl Streams {
         let is_ready = |stream: &StreamId| {
             self[*stream].has_unsent() && !self.waits_for_large(*stream, limits.large_message)
         };
-        let answers = Some(StreamId::ANSWERS).filter(is_ready);
-        let mut others = self.next_stream.onwards().filter(|stream| *stream != StreamId::ANSWERS);
-        [answers, others.find(is_ready)].into_iter().flatten()
+        let mut answers = None;
+        let mut other = None;
+        for stream in self.queues.onwards(self.next_stream).filter(is_ready) {
+            if stream == StreamId::ANSWERS {
+                answers = Some(stream);
+            } else {
+                other.get_or_insert(stream);
+            }
+        }
+        [answers, other].into_iter().flatten()
     }
 
     /// Whether the stream's next payload is larger than `large` bytes, and must wait because
@@ -89,7 +98,7 @@ impl Streams {
     /// payload. The batch's header reports the number of dropped envelopes, so the peer learns of
     /// the loss even if nothing else is sent.
     pub(super) fn queue_markers(&mut self, window: usize) {
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             if queue.has_missed() && queue.fits(0, window) {
                 queue.push(Payload::MARKER, None, Duration::ZERO);
             }
@@ -98,14 +107,16 @@ impl Streams {
 
     /// Whether the peer acknowledges something that was never sent.
     pub(super) fn is_false(&self, ack: &Acknowledgement) -> bool {
-        let mut streams = self.queues.iter().zip(&ack.streams);
-        streams.any(|(queue, progress)| progress.next > queue.end_of_sent())
+        StreamId::all().any(|stream| {
+            let next = ack.streams[stream].next;
+            next > Position::FIRST && next > self[stream].end_of_sent()
+        })
     }
 
     /// Removes the acknowledged payloads. Returns how many window bytes became free.
     pub(super) fn acknowledge(&mut self, ack: &Acknowledgement) -> usize {
         let mut bytes = 0;
-        for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
+        for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
             bytes += queue.acknowledge(progress.next);
         }
         bytes
@@ -115,7 +126,7 @@ impl Streams {
     /// whether further envelopes have entered.
     pub(super) fn note_entered(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
-        for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
+        for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
             any |= queue.note_entered(progress);
         }
         any
@@ -123,7 +134,7 @@ impl Streams {
 
     /// Takes the envelopes that have entered the peer's inbox out of their batches.
     pub(super) fn cut_entered(&mut self) {
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             queue.cut_entered();
         }
     }
@@ -135,7 +146,7 @@ impl Streams {
     }
 
     pub(super) fn forget_delivered(&mut self) {
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             queue.has_delivered = false;
         }
     }
@@ -143,7 +154,7 @@ impl Streams {
     /// Rewinds each stream where the peer reports a gap. Returns whether there was any gap.
     pub(super) fn go_back_to_gaps(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
-        for (queue, progress) in self.queues.iter_mut().zip(&ack.streams) {
+        for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
             if progress.nack == Some(queue.epoch) {
                 queue.lose_partial(progress.next);
                 queue.go_back();
@@ -155,21 +166,21 @@ impl Streams {
 
     /// Rewinds all streams, so that everything unacknowledged is resent.
     pub(super) fn go_back(&mut self) {
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             queue.go_back();
         }
     }
 
     /// Forgets what the peer's previous process had received.
     pub(super) fn forget_process(&mut self) {
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             queue.forget_process();
         }
     }
 
     /// Drops all unacknowledged payloads.
     pub(super) fn drop_all(&mut self, reason: ReturnReason) {
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             queue.drop_all(reason);
         }
     }
@@ -178,7 +189,7 @@ impl Streams {
     /// peer's current one. Returns whether any was dropped.
     pub(super) fn drop_bound_to_others(&mut self, process: IncarnationNumber) -> bool {
         let mut any = false;
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             any |= queue.drop_bound_to_others(process);
         }
         any
@@ -187,7 +198,7 @@ impl Streams {
     /// Drops every envelope that is restricted to a single process of the peer. This is called when
     /// the peer's process has closed its inbox, so those envelopes can never be delivered.
     pub(super) fn drop_bound_to_closed(&mut self) {
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             queue.drop_bound_to_closed();
         }
     }
@@ -196,7 +207,7 @@ impl Streams {
     /// any.
     pub(super) fn drop_too_large(&mut self, max_message: u32) -> bool {
         let mut any = false;
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             any |= queue.drop_too_large(max_message);
         }
         any
@@ -206,43 +217,48 @@ impl Streams {
     /// sequence numbers are kept, because the peer may still remember them.
     pub(super) fn revive(&mut self) {
         self.next_stream = StreamId::MAILBOX;
-        for queue in &mut self.queues {
+        for queue in self.queues.used_mut() {
             queue.drop_all(ReturnReason::Removed);
             queue.counts = Counts::default();
         }
     }
 
     pub(super) fn poll_dropped(&mut self) -> Option<Returned> {
-        self.queues.iter_mut().find_map(SendQueue::poll_dropped)
+        self.queues.used_mut().find_map(SendQueue::poll_dropped)
     }
 
     /// When the oldest unacknowledged envelope was pushed.
     pub(super) fn oldest(&self) -> Option<Duration> {
-        self.queues.iter().filter_map(SendQueue::oldest).min()
+        self.queues.used().filter_map(SendQueue::oldest).min()
     }
 
     /// How many envelopes were resent in total.
     pub(super) fn resent(&self) -> u64 {
-        self.queues.iter().map(|queue| queue.counts.resent).sum()
+        self.queues.used().map(|queue| queue.counts.resent).sum()
     }
 
     pub(super) fn add_counts_to(&self, stats: &mut PeerStats) {
-        for queue in &self.queues {
+        for queue in self.queues.used() {
             queue.counts.add_to(stats);
         }
     }
 
     pub(super) fn into_undelivered(self) -> impl Iterator<Item = Undelivered> {
-        self.queues.into_iter().flat_map(SendQueue::into_undelivered)
+        self.queues.into_used().flat_map(SendQueue::into_undelivered)
     }
 
-    /// Forgets times and counts, so that the model checker can compare states. All streams except
-    /// the mailbox's are cleared, because the model checker does not use them.
+    /// Takes out the payloads that were acknowledged since the last call.
+    #[cfg(test)]
+    pub(super) fn take_acknowledged(&mut self) -> Vec<Payload> {
+        self.queues.used_mut().flat_map(SendQueue::take_acknowledged).collect()
+    }
+
+    /// Forgets times and counts, so that the model checker can compare states. It uses only the
+    /// mailbox's stream.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.next_stream = StreamId::MAILBOX;
         self.queues[StreamId::MAILBOX].forget_history(now);
-        self.queues[1..].fill(SendQueue::default());
     }
 }
 

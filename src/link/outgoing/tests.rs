@@ -87,6 +87,36 @@ fn dropped(outgoing: &mut Outgoing) -> Vec<ReturnReason> {
 }
 
 #[test]
+fn a_due_acknowledgement_waits_for_a_payload_only_if_payloads_have_been_leaving() {
+    let due = |millis, next| PeerStatus { ack_timing: AckTiming::Soon, ..ack(millis, next) };
+    let mut outgoing = connected();
+    assert!(sent(&mut outgoing, 1).is_empty());
+    outgoing.handle_status(&due(2, 1)).unwrap();
+    assert_eq!(outgoing.poll_transmit(at(2)).unwrap().payload, Payload::HEARTBEAT);
+
+    outgoing.push(pair(), MAILBOX, None, at(10));
+    assert_eq!(sent(&mut outgoing, 10), [1]);
+    outgoing.handle_status(&due(20, 2)).unwrap();
+    assert_eq!(outgoing.poll_transmit(at(20)), None);
+    outgoing.push(pair(), MAILBOX, None, at(30));
+    assert!(!outgoing.poll_transmit(at(30)).unwrap().header.urgent);
+    assert_eq!(outgoing.poll_transmit(at(55)), None, "the payload has carried it");
+
+    outgoing.handle_status(&due(40, 3)).unwrap();
+    assert_eq!(outgoing.poll_timeout(at(40)), Some(at(55)));
+    assert_eq!(outgoing.poll_transmit(at(55)).unwrap().payload, Payload::HEARTBEAT);
+}
+
+#[test]
+fn a_requested_acknowledgement_is_urgent_even_if_a_payload_carries_it() {
+    let mut outgoing = connected();
+    assert!(sent(&mut outgoing, 1).is_empty());
+    outgoing.push(pair(), MAILBOX, None, at(2));
+    outgoing.handle_status(&PeerStatus { ack_timing: AckTiming::Immediate, ..ack(2, 1) }).unwrap();
+    assert!(data_frames(&mut outgoing, 2).next().unwrap().header.urgent);
+}
+
+#[test]
 fn acknowledgement_of_unsent_payloads_is_rejected_and_changes_nothing() {
     let mut outgoing = outgoing();
     outgoing.push(pair(), MAILBOX, None, at(0));

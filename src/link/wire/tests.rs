@@ -51,6 +51,7 @@ fn any_frame(rng: &mut Rng) -> Frame {
         phase: rng.choice([Phase::Running, Phase::Stopping, Phase::Finished]).unwrap(),
         settled: rng.bool(),
         resumed: rng.bool(),
+        urgent: rng.bool(),
         ..golden::header_of_all_fields()
     };
     header.acknowledgement.inbox = rng

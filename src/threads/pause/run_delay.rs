@@ -11,7 +11,7 @@ pub(super) const OF_THIS_THREAD: &str = "/proc/thread-self/schedstat";
 
 /// The minimum time between two reads of the `schedstat` file. Reads are rate-limited because each
 /// one takes about a microsecond.
-const PERIOD: Duration = Duration::from_millis(2);
+const PERIOD: Duration = Duration::from_millis(10);
 
 /// Measures how long a thread was ready to run but had to wait, because other threads occupied the
 /// processors or because the process had used up its CPU quota.

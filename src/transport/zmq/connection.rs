@@ -1,16 +1,17 @@
 //! An outgoing connection of libzmq.
 
 use std::io;
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
 use socket2::Socket;
 
 use super::shared;
-use super::socket::{set_common, whole_millis};
+use super::socket::{MAX_FIRST_PART, set_common, whole_millis};
 use crate::key::Keyring;
 use crate::link::frame::Frame;
-use crate::link::wire;
+use crate::link::{next_tick, wire};
 use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener};
 
 /// The time between two checks for a lost connection. Polling is necessary because libzmq does not
@@ -19,8 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many messages libzmq may queue for one peer. Without a limit, messages would pile up for a
 /// peer that reads nothing but keeps asking for frames to be resent. [`Held`] already limits the
-/// memory for bodies. This limit is needed for the headers, which take
-/// [`HEADER_LEN`](wire::HEADER_LEN) bytes each.
+/// memory for shared bodies. This limit is needed for the headers and the small bodies, which take
+/// up to [`MAX_FIRST_PART`] bytes per message.
 const SEND_HWM: i32 = 1 << 15;
 
 /// The largest message part that an outgoing socket accepts from the other side, in bytes. A peer
@@ -56,12 +57,16 @@ impl Opener for ZmqOpener {
     }
 }
 
-/// A DEALER socket that sends each frame as one message.
+/// A DEALER socket that sends each frame as one message. A small frame is one part. In a larger
+/// one, the body is a second part, which libzmq shares instead of copying it.
 struct ZmqConnection {
     socket: zmq::Socket,
     held: Held,
     /// When to check whether the connection still exists.
     check_at: Duration,
+    /// Whether the last send has succeeded, and came after the last check. It then stands in for the
+    /// next check, which saves a system call.
+    has_sent: bool,
 }
 
 impl ZmqConnection {
@@ -83,15 +88,16 @@ impl ZmqConnection {
         // socket. After that, the socket's descriptor becomes readable only when the handshake
         // completes or the connection is lost, so the poll below waits for exactly these two
         // outcomes.
-        if is_writable(&socket)? {
-            return Ok(Self { socket, held, check_at: Duration::ZERO });
+        if !is_writable(&socket)? {
+            let descriptor = zmq::PollItem::from_fd(socket.get_fd()?, zmq::POLLIN);
+            if zmq::poll(&mut [descriptor], whole_millis(timeout))? == 0 {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            if !is_writable(&socket)? {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
         }
-        let descriptor = zmq::PollItem::from_fd(socket.get_fd()?, zmq::POLLIN);
-        match zmq::poll(&mut [descriptor], whole_millis(timeout))? {
-            0 => Err(io::ErrorKind::TimedOut.into()),
-            _ if is_writable(&socket)? => Ok(Self { socket, held, check_at: Duration::ZERO }),
-            _ => Err(io::ErrorKind::UnexpectedEof.into()),
-        }
+        Ok(Self { socket, held, check_at: Duration::ZERO, has_sent: false })
     }
 
     /// Returns whether the connection is still open. A socket stops being writable when it loses
@@ -101,20 +107,25 @@ impl ZmqConnection {
         !self.held.is_empty() || is_writable(&self.socket).unwrap_or(false)
     }
 
-    /// Queues a frame in libzmq, without copying the body. Silently drops the frame if [too many
+    /// Queues a frame in libzmq. Silently drops the frame if [too many
     /// messages](SEND_HWM) or [too many bytes](Held) are already queued.
     fn try_send(&mut self, frame: Frame) -> io::Result<()> {
         let header = wire::encode_header(&frame.header, &frame.payload);
         let body = frame.payload.body;
-        if !body.is_empty() && !self.held.admits(body.len()) {
+        let is_shared = header.len() + body.len() > MAX_FIRST_PART;
+        if is_shared && !self.held.admits(body.len()) {
             return Ok(());
         }
-        let more = if body.is_empty() { 0 } else { zmq::SNDMORE };
-        match self.socket.send(&header[..], zmq::DONTWAIT | more) {
+        let sent = if is_shared {
+            self.socket.send(&header[..], zmq::DONTWAIT | zmq::SNDMORE)
+        } else {
+            self.socket.send(one_part(&header, &body), zmq::DONTWAIT)
+        };
+        match sent {
             Err(zmq::Error::EAGAIN) if !self.held.is_empty() => return Ok(()),
             sent => sent?,
         }
-        if !body.is_empty() {
+        if is_shared {
             shared::send(&mut self.socket, body, &self.held)?;
         }
         Ok(())
@@ -126,11 +137,9 @@ impl Connection for ZmqConnection {
         if now < self.check_at {
             return true;
         }
-        // Align the next check to a multiple of `CHECK_INTERVAL`. All connections of the server are
-        // then due at the same time, and the output thread wakes only once for all of them.
-        let late = Duration::from_secs_f64(now.as_secs_f64() % CHECK_INTERVAL.as_secs_f64());
-        self.check_at = now - late + CHECK_INTERVAL;
-        self.is_open()
+        self.check_at = next_tick(now, CHECK_INTERVAL);
+        let has_sent = mem::take(&mut self.has_sent);
+        has_sent || self.is_open()
     }
 
     fn poll_timeout(&self) -> Option<Duration> {
@@ -143,6 +152,7 @@ impl Connection for ZmqConnection {
 
     fn send(&mut self, frame: Frame) -> io::Result<()> {
         let sent = self.try_send(frame);
+        self.has_sent = sent.is_ok();
         if sent.is_err() {
             self.check_at = Duration::ZERO;
         }
@@ -154,6 +164,13 @@ impl Connection for ZmqConnection {
         // If this fails, the socket keeps its linger time of zero.
         let _ = self.socket.set_linger(millis);
     }
+}
+
+fn one_part(header: &[u8], body: &[u8]) -> zmq::Message {
+    let mut part = zmq::Message::with_size(header.len() + body.len());
+    part[..header.len()].copy_from_slice(header);
+    part[header.len()..].copy_from_slice(body);
+    part
 }
 
 fn is_writable(socket: &zmq::Socket) -> io::Result<bool> {

@@ -9,8 +9,9 @@ use bytes::Bytes;
 
 use super::listener::{Listener, peer_address};
 use super::shared;
-use super::socket::next_part;
+use super::socket::{MAX_FIRST_PART, next_part};
 use super::waker::ZmqWaker;
+use crate::link::frame::Frame;
 use crate::link::wire::{self, DecodeError, HEADER_LEN};
 use crate::transport::{Inlet, Received, Rejected};
 
@@ -20,7 +21,7 @@ const RECEIVE_HWM: i32 = 256;
 /// A DEALER socket that receives each frame as one message.
 pub(super) struct ZmqInlet {
     listener: Listener,
-    /// The header part of the last received message. It is kept because libzmq attaches the
+    /// The first part of the last received message. It is kept because libzmq attaches the
     /// sender's address to it, which `last_address` returns.
     last: Option<zmq::Message>,
 }
@@ -34,20 +35,21 @@ impl ZmqInlet {
     ) -> io::Result<Self> {
         let listener = Listener::bind(context, endpoint, waker, |socket| {
             socket.set_rcvhwm(RECEIVE_HWM)?;
-            socket.set_maxmsgsize(i64::try_from(max_body.max(HEADER_LEN)).unwrap_or(i64::MAX))
+            socket.set_maxmsgsize(i64::try_from(max_body.max(MAX_FIRST_PART)).unwrap_or(i64::MAX))
         })?;
         Ok(Self { listener, last: None })
     }
 
-    /// Receives the body that follows `header`, or returns an empty body if the message has only
-    /// one part. A message with more than two parts is consumed, and reported as a `DecodeError`.
-    fn receive_body(&self, header: &zmq::Message) -> io::Result<Result<Bytes, DecodeError>> {
-        if !header.get_more() {
-            return Ok(Ok(Bytes::new()));
+    /// Receives the rest of the message that begins with the part `first`, and decodes it. A
+    /// message with more than two parts is consumed, and reported as a `DecodeError`.
+    fn receive_frame(&self, first: &zmq::Message) -> io::Result<Result<Frame, DecodeError>> {
+        if !first.get_more() {
+            let (header, body) = first.split_at(first.len().min(HEADER_LEN));
+            return Ok(wire::decode(header, Bytes::copy_from_slice(body)));
         }
         let body = next_part(self.listener.socket())?;
         if !body.get_more() {
-            return Ok(Ok(shared::into_bytes(body)));
+            return Ok(wire::decode(first, shared::into_bytes(body)));
         }
         while next_part(self.listener.socket())?.get_more() {}
         Ok(Err(DecodeError::Parts))
@@ -56,14 +58,13 @@ impl ZmqInlet {
 
 impl Inlet for ZmqInlet {
     fn receive(&mut self) -> io::Result<Option<Received>> {
-        let header = match self.listener.socket().recv_msg(zmq::DONTWAIT) {
-            Ok(header) => header,
+        let first = match self.listener.socket().recv_msg(zmq::DONTWAIT) {
+            Ok(first) => first,
             Err(zmq::Error::EAGAIN | zmq::Error::EINTR) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let body = self.receive_body(&header)?;
-        let frame = body.and_then(|body| wire::decode(&header, body));
-        self.last = Some(header);
+        let frame = self.receive_frame(&first)?;
+        self.last = Some(first);
         Ok(Some(Received { frame, authenticated: None }))
     }
 

@@ -3,8 +3,13 @@
 use std::io;
 use std::time::Duration;
 
+use crate::link::wire::HEADER_LEN;
 use crate::transport::ACCEPT_TIMEOUT;
 use crate::transport::net::keepalive;
+
+/// A frame of up to this many bytes travels as a message with one part. Copying so small a body
+/// behind its header is cheaper than a second part.
+pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + 256;
 
 /// Sets the options that the sockets of both directions share.
 pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {

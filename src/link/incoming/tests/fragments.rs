@@ -31,9 +31,9 @@ fn fragments_are_acknowledged_and_assembled() {
     let whole = single(TEXT);
     incoming.receive(heartbeat(1), 0);
     assert_eq!(incoming.receive(fragment(1, &whole, 0..20), 1), None);
-    assert_eq!(incoming.poll_timeout(), Some(at(11)));
-    incoming.handle_timeout(at(11));
-    assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 1, 20)));
+    assert_eq!(incoming.poll_timeout(), Some(at(10)));
+    incoming.handle_timeout(at(10));
+    assert_eq!(next_ack(&mut incoming), Some((AckTiming::Soon, 1, 20)));
     assert_eq!(
         incoming.receive(wanting_ack(fragment(1, &whole, 20..40)), 12),
         Some(AckTiming::Immediate)
