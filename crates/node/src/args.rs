@@ -104,8 +104,8 @@ struct ModeFlags {
     #[arg(long)]
     all: bool,
 
-    /// Show what the library does: five servers exchange messages while one of them is killed and
-    /// restarted. This needs no configuration and takes some seconds.
+    /// Show what the library does: five servers exchange messages while their connections are cut,
+    /// and one of them is killed and restarted. This needs no configuration and takes some seconds.
     #[arg(long, exclusive = true)]
     demo: bool,
 }

@@ -1,9 +1,11 @@
-//! `--demo`: five servers exchange messages while one of them is killed and restarted.
+//! `--demo`: five servers exchange messages while connections are cut and a server is killed.
 //!
-//! Each server is a process of `node --json`. The demo checks every message that they print.
+//! Each server is a process of `node --json`, behind a relay that can cut its connections. The demo
+//! checks every message that the servers print.
 
 mod audit;
 mod cluster;
+mod relay;
 
 use std::fmt::Display;
 use std::io;
@@ -13,12 +15,19 @@ use anyhow::Result;
 use raft_cluster::Pid;
 
 use self::cluster::{Cluster, PIDS};
+use self::relay::BYTES_BEFORE_CUT;
 use crate::console::{Exit, Stdout, has_colors, list, warn};
 use crate::signals::{self, Trigger};
 
 const SENDER: Pid = Pid::new(1);
 const VICTIM: Pid = Pid::new(3);
 const BROADCASTS: usize = 1000;
+
+/// The sender's connection to each peer is cut once in each burst of broadcasts.
+const BURSTS: usize = 25;
+const MESSAGES_PER_BURST: usize = 200;
+const MESSAGE_BYTES: usize = 64;
+const _: () = assert!(MESSAGES_PER_BURST * MESSAGE_BYTES > BYTES_BEFORE_CUT);
 
 /// The time to read each step.
 const PAUSE: Duration = Duration::from_millis(1100);
@@ -53,12 +62,21 @@ fn play(mut cluster: Cluster, screen: &mut Screen) -> Result<()> {
     screen.step("each server has received a greeting from the other four");
     cluster.run_for(PAUSE)?;
 
-    screen.heading(format_args!("\n2. Server {VICTIM} is killed"));
+    let count = BURSTS * MESSAGES_PER_BURST;
+    screen.heading(format_args!(
+        "\n2. Server {SENDER} broadcasts {count} messages while its connections are cut"
+    ));
+    broadcast_through_cuts(&mut cluster)?;
+    screen.step(format_args!("{} TCP connections were cut with data in flight", cluster.cuts()));
+    screen.step("the other four servers have received every message");
+    cluster.run_for(PAUSE)?;
+
+    screen.heading(format_args!("\n3. Server {VICTIM} is killed"));
     let process_id = cluster.kill(VICTIM)?;
     screen.step(format_args!("kill -9 {process_id}"));
     cluster.run_for(PAUSE)?;
 
-    screen.heading(format_args!("\n3. Server {SENDER} broadcasts {BROADCASTS} messages"));
+    screen.heading(format_args!("\n4. Server {SENDER} broadcasts {BROADCASTS} more messages"));
     for number in 1..=BROADCASTS {
         cluster.broadcast(SENDER, &number.to_string())?;
     }
@@ -69,16 +87,28 @@ fn play(mut cluster: Cluster, screen: &mut Screen) -> Result<()> {
     screen.step(format_args!("server {SENDER} keeps {missed} messages for server {VICTIM}"));
     cluster.run_for(PAUSE)?;
 
-    screen.heading(format_args!("\n4. Server {VICTIM} restarts"));
+    screen.heading(format_args!("\n5. Server {VICTIM} restarts"));
     cluster.start(VICTIM, "hello again")?;
     cluster.wait_for_delivery()?;
     screen.step(format_args!("server {VICTIM} has received the {missed} messages that it missed"));
     cluster.run_for(PAUSE)?;
 
-    screen.heading("\n5. All servers shut down");
+    screen.heading("\n6. All servers shut down");
     cluster.shut_down()?;
     screen.step("each server reports that all its messages were acknowledged");
     screen.heading(format_args!("\n{}", cluster.audit().summary()));
+    Ok(())
+}
+
+fn broadcast_through_cuts(cluster: &mut Cluster) -> Result<()> {
+    for burst in 1..=BURSTS {
+        cluster.request_cuts(SENDER);
+        for number in 1..=MESSAGES_PER_BURST {
+            let text = format!("message {number} of burst {burst}");
+            cluster.broadcast(SENDER, &format!("{text:MESSAGE_BYTES$}"))?;
+        }
+        cluster.wait_for_delivery()?;
+    }
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use super::audit::Audit;
+use super::relay::Relay;
 use crate::child::{Child, Output};
 use crate::input::Command;
 use crate::signals::Trigger;
@@ -42,6 +44,7 @@ enum Line {
 /// Dropping the cluster kills its servers, and then removes their directory.
 pub struct Cluster {
     running: BTreeMap<Pid, Child>,
+    relays: BTreeMap<Pid, Relay>,
     audit: Audit,
     sender: Sender<Output>,
     output: Receiver<Output>,
@@ -50,29 +53,35 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Writes a configuration with sockets in a temporary directory.
+    /// Starts a relay for each server, and writes a configuration that leads its peers there.
     pub fn new(interrupt: Trigger) -> Result<Self> {
         let directory = tempfile::Builder::new()
             .permissions(Permissions::from_mode(0o700))
             .tempdir()
             .context("cannot create a temporary directory")?;
         let path = directory.path().display();
+        let free_ports = Config::local(PIDS.len().try_into()?);
         let mut servers = Vec::new();
+        let mut relays = BTreeMap::new();
         for pid in PIDS {
-            let mut server = json!({"mypid": pid, "url": format!("ipc://{path}/{pid}")});
+            let url = free_ports.url(pid).context("no port is free")?;
+            let listen: SocketAddr = url.trim_start_matches("tcp://").parse()?;
+            let relay = Relay::start(listen)?;
+            let mut server = json!({"mypid": pid, "url": relay.address(), "listen": listen});
             if NEEDS_KEYS {
                 let key = SecretKey::generate().context("cannot generate a key")?;
                 key.save(format!("{path}/server-{pid}.key"))?;
                 server["public_key"] = json!(key.public_key().to_string());
             }
             servers.push(server);
+            relays.insert(pid, relay);
         }
         let config = json!({"object": {"total": PIDS.len(), "Servers": servers}}).to_string();
-        config.parse::<Config>().with_context(|| format!("cannot use {path} for sockets"))?;
         fs::write(directory.path().join("config.json"), config)?;
         let (sender, output) = bounded(0);
         Ok(Self {
             running: BTreeMap::new(),
+            relays,
             audit: Audit::default(),
             sender,
             output,
@@ -103,6 +112,20 @@ impl Cluster {
         self.running.get_mut(&from).context("no such server")?.send(&Command::Send(text.into()));
         self.audit.sent(from, &PIDS, text);
         Ok(())
+    }
+
+    /// Makes the relay of each peer of `sender` cut the next connection that gets busy.
+    pub fn request_cuts(&self, sender: Pid) {
+        for (&pid, relay) in &self.relays {
+            if pid != sender {
+                relay.request_cut();
+            }
+        }
+    }
+
+    /// Returns how many connections were cut.
+    pub fn cuts(&self) -> usize {
+        self.relays.values().map(Relay::cuts).sum()
     }
 
     /// Kills a server, and returns its process id.
