@@ -9,9 +9,9 @@ use crate::message::Envelope;
 ///
 /// Both ends can be moved, cloned and dropped independently, so many threads can fill one outbox,
 /// or share the work of one inbox. When every outbox sender is dropped, the server sends all queued
-/// messages and tells its peers that it has [finished](crate::Server#ending). When the inbox is dropped, the messages in it are lost. The
-/// peers keep further ones for the next process of this server, up to their
-/// [window](crate::Builder::window).
+/// messages and tells its peers that it has [finished](crate::Server#ending). When the inbox is
+/// dropped, the messages in it are lost. The peers keep further ones for the next process of this
+/// server, up to their [send window](crate::Builder::window).
 ///
 /// A server that reads for as long as it runs must keep its outbox, too, or its inbox ends when
 /// its current peers have finished. A closure that uses only `mailbox.inbox`
