@@ -4,7 +4,7 @@ use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 use std::{mem, thread};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use lab::table::{Sample, percentile};
 use nix::time::{ClockId, clock_gettime};
 use parking_lot::Mutex;
