@@ -255,9 +255,10 @@ impl Drop for Site {
 /// Follows "The working directory" in `replication/docs/operating/deploying.md`.
 fn working_directory(program: &Path, prepare: &str) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
-    for program in [program, &programs().unwrap().join("raftctl")] {
-        fs::copy(program, directory.path().join(program.file_name().unwrap())).unwrap();
-    }
+    let raftctl = programs().unwrap().join("raftctl");
+    // Another process must write the programs. If this one did, a child that another test forks
+    // meanwhile would inherit the open file, and running it would fail with "Text file busy".
+    run(Command::new("cp").arg(program).arg(raftctl).arg(directory.path())).unwrap();
     let mut script = Command::new("bash");
     script.args(["-ec", &format!("{prepare}{ACCESS}")]);
     run(script.current_dir(&directory)).unwrap();
