@@ -38,6 +38,7 @@ impl fmt::Display for Sample {
             Self::PerSecond(rate @ 1e6..) => (rate / 1e6, " M"),
             Self::PerSecond(rate @ 1e3..) => (rate / 1e3, " k"),
             Self::PerSecond(rate) => (rate, ""),
+            Self::Time(_) if self.value() < 1.0 => (self.value() * 1e3, " µs"),
             Self::Time(_) => (self.value(), " ms"),
             Self::Count(count) => return write!(f, "{count}"),
         };
