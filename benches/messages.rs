@@ -88,6 +88,39 @@ fn round_trip(criterion: &mut Criterion) {
     });
 }
 
+/// Returns how long `count` barriers take. In each, every server broadcasts one byte, and waits for
+/// the bytes of all others.
+fn pass_barriers(servers: &[(Mailbox, Server)], count: u64) -> Duration {
+    let peers = servers.len() - 1;
+    let started = Instant::now();
+    thread::scope(|scope| {
+        for (mailbox, _) in servers {
+            scope.spawn(move || {
+                for _ in 0..count {
+                    mailbox.outbox.send(Envelope::broadcast("x")).expect("it runs");
+                    for _ in 0..peers {
+                        mailbox.inbox.recv().expect("it runs");
+                    }
+                }
+            });
+        }
+    });
+    started.elapsed()
+}
+
+/// Measures messages that travel alone, as votes and heartbeats do, and so gain nothing from
+/// batching.
+fn barrier(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("barrier");
+    for total in [2, 5, 20] {
+        let servers = start(total);
+        group.bench_function(format!("{total} servers"), |bencher| {
+            bencher.iter_custom(|count| pass_barriers(&servers, count));
+        });
+    }
+    group.finish();
+}
+
 /// Configures short runs, so that they can be repeated after each change.
 fn short() -> Criterion {
     let criterion = Criterion::default().sample_size(10);
@@ -97,6 +130,6 @@ fn short() -> Criterion {
 criterion_group! {
     name = benches;
     config = short();
-    targets = throughput, round_trip
+    targets = throughput, round_trip, barrier
 }
 criterion_main!(benches);

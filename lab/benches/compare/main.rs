@@ -18,6 +18,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::Parser;
+use harness::raise_open_file_limit;
 use lab::network::Namespace;
 use lab::plot::Plot;
 use lab::table::{Sample, Table};
@@ -86,8 +87,30 @@ fn main() -> Result<()> {
     }
     rows.extend(latency_rows());
     rows.retain(|row| row.name.contains(&args.rows));
-    ensure!(!rows.is_empty(), "no row contains {:?}", args.rows);
-    let table = measure(&rows, &args)?;
+    let mut barriers = barrier_rows();
+    barriers.retain(|row| row.name.contains(&args.rows));
+    ensure!(!rows.is_empty() || !barriers.is_empty(), "no row contains {:?}", args.rows);
+
+    // Twenty servers have 380 connections. The workers inherit the limit.
+    raise_open_file_limit();
+    if !rows.is_empty() {
+        compare_with_raw_libzmq(&rows, &args)?;
+    }
+    if !barriers.is_empty() {
+        let baseline = Contender::LibzmqBehindThreads;
+        let table = measure(&barriers, baseline, &args)?;
+        println!("The time for one barrier, compared with {}:\n\n{table}", baseline.name());
+    }
+    Ok(())
+}
+
+fn compare_with_raw_libzmq(rows: &[Row], args: &Args) -> Result<()> {
+    let table = measure(rows, Contender::Libzmq, args)?;
+    #[cfg(feature = "rivals")]
+    let table = {
+        println!("All settings of the rivals:\n\n{table}");
+        rivals::keep_fastest_settings(table)
+    };
     println!("Deliveries per second, bits of payload per second on a line, and times:\n\n{table}");
     if let Some(path) = &args.plot {
         PLOT.draw(&table, path)?;
@@ -95,8 +118,8 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-fn measure(rows: &[Row], args: &Args) -> Result<Table> {
-    let mut table = Table::with_baseline(Contender::Libzmq.name());
+fn measure(rows: &[Row], baseline: Contender, args: &Args) -> Result<Table> {
+    let mut table = Table::with_baseline(baseline.name());
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}", args.rounds);
         for Row { name, traffic } in rows {
@@ -109,18 +132,15 @@ fn measure(rows: &[Row], args: &Args) -> Result<Table> {
                 let mut worker = spawn(*traffic, contender, args.seconds)?;
                 for (figure, sample) in worker.receive::<Vec<(String, Sample)>>()? {
                     let row = match traffic {
-                        Traffic::Flood(_) | Traffic::Line { .. } => name.clone(),
+                        Traffic::Flood(_) | Traffic::Line { .. } | Traffic::Barrier { .. } => {
+                            name.clone()
+                        }
                         Traffic::Paced { .. } | Traffic::PingPong => format!("{name}: {figure}"),
                     };
                     table.record(&row, contender.name(), sample);
                 }
             }
         }
-    }
-    #[cfg(feature = "rivals")]
-    {
-        println!("All settings of the rivals:\n\n{table}");
-        rivals::keep_fastest_settings(&mut table);
     }
     Ok(table)
 }
@@ -169,13 +189,21 @@ fn latency_rows() -> Vec<Row> {
     rows
 }
 
+fn barrier_rows() -> Vec<Row> {
+    let row = |servers| Row {
+        name: format!("barrier of {servers} servers"),
+        traffic: Traffic::Barrier { servers },
+    };
+    vec![row(2), row(5), row(20)]
+}
+
 /// Returns the contenders in the order of their columns.
 fn contenders(traffic: Traffic) -> Vec<Contender> {
     let mut contenders = match traffic {
         // With keys, 33 servers in one process need about a thousand handshakes for each turn.
         Traffic::Flood(Layout { servers: 33.., .. }) => vec![Contender::Library],
         Traffic::Flood(_) | Traffic::Line { .. } => vec![Contender::Library, Contender::WithKeys],
-        Traffic::Paced { .. } | Traffic::PingPong => vec![
+        Traffic::Paced { .. } | Traffic::PingPong | Traffic::Barrier { .. } => vec![
             Contender::Library,
             Contender::Sleep,
             Contender::WithKeys,
@@ -189,8 +217,8 @@ fn contenders(traffic: Traffic) -> Vec<Contender> {
     #[cfg(feature = "rivals")]
     contenders.extend(rivals::settings_for(traffic).iter().copied().map(Contender::Rival));
     contenders.push(match traffic {
-        Traffic::Flood(_) | Traffic::Line { .. } | Traffic::Paced { .. } => Contender::Libzmq,
-        Traffic::PingPong => Contender::LibzmqPair,
+        Traffic::PingPong | Traffic::Barrier { servers: 2 } => Contender::LibzmqPair,
+        _ => Contender::Libzmq,
     });
     contenders
 }

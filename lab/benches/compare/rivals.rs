@@ -52,11 +52,14 @@ pub fn settings_for(traffic: Traffic) -> &'static [Rival] {
             &[BATCHING, ONE_WAY, TWO_WAY]
         }
         Traffic::Paced { .. } | Traffic::PingPong => &[BATCHING, LOW_LATENCY, ONE_WAY, TWO_WAY],
+        // Their inboxes cannot hold back a message that arrives early, for the next barrier.
+        Traffic::Barrier { .. } => &[],
     }
 }
 
 /// Leaves one column for each rival, which has its best setting in each row.
-pub fn keep_fastest_settings(table: &mut Table) {
+pub fn keep_fastest_settings(mut table: Table) -> Table {
     table.keep_fastest(&[BATCHING.name(), LOW_LATENCY.name()], "zenoh");
     table.keep_fastest(&[ONE_WAY.name(), TWO_WAY.name()], "message-io");
+    table
 }

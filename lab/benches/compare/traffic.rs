@@ -1,5 +1,6 @@
 //! The patterns of traffic. They run in a worker, where a panic of any thread ends the process.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 use std::{mem, thread};
@@ -15,6 +16,9 @@ use crate::endpoint::{Endpoint, Layout, Received};
 
 const PAIR: Layout = Layout { servers: 2, senders: 2, message_bytes: 64 };
 
+/// A turn measures at least this many barriers, since few of a large cluster fit into its time.
+const MIN_BARRIERS: u64 = 50;
+
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub enum Traffic {
     /// Each sender sends at full speed.
@@ -25,6 +29,8 @@ pub enum Traffic {
     Paced { per_second: u32 },
     /// Each round trip begins when the previous one ends.
     PingPong,
+    /// Each server sends one byte to all others, and waits for theirs before it sends the next.
+    Barrier { servers: usize },
 }
 
 type Figures = Vec<(&'static str, Sample)>;
@@ -35,6 +41,7 @@ impl Traffic {
             Self::Flood(layout) => layout,
             Self::Line { message_bytes } => Layout { servers: 2, senders: 1, message_bytes },
             Self::PingPong | Self::Paced { .. } => PAIR,
+            Self::Barrier { servers } => Layout { servers, senders: servers, message_bytes: 1 },
         }
     }
 
@@ -58,6 +65,12 @@ impl Traffic {
                     &mut endpoints,
                     (seconds / typical.as_secs_f64()).ceil() as u64,
                 ))
+            }
+            Self::Barrier { .. } => {
+                let typical = median_barrier(&mut endpoints, MIN_BARRIERS);
+                let count = (seconds / typical.as_secs_f64()).ceil() as u64;
+                let median = median_barrier(&mut endpoints, count.max(MIN_BARRIERS));
+                vec![("median", Sample::Time(median))]
             }
         };
         // All outboxes are dropped first, so that the servers end together.
@@ -202,4 +215,44 @@ fn echo(endpoint: &mut Endpoint, count: u64) -> impl FnOnce() + Send {
 fn check(received: &Received, expected: u64) {
     assert!(received.number.is_none_or(|number| number == expected));
     assert_eq!(received.bytes, PAIR.message_bytes);
+}
+
+/// Lets all servers pass `count` barriers, and returns the median of all their times.
+fn median_barrier(endpoints: &mut [Endpoint], count: u64) -> Duration {
+    let servers = endpoints.len();
+    let mut times = Vec::new();
+    thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for endpoint in endpoints {
+            threads.push(scope.spawn(move || pass_barriers(endpoint, servers, count)));
+        }
+        for thread in threads {
+            times.extend(thread.join().unwrap());
+        }
+    });
+    percentile(&mut times, 50)
+}
+
+/// Returns how long one server takes for each barrier.
+///
+/// It is enough to count the messages. A byte of the next barrier can take the place of a late one,
+/// but no server sends it before all have reached this barrier.
+fn pass_barriers(endpoint: &mut Endpoint, servers: usize, count: u64) -> Vec<Duration> {
+    let mut sink = endpoint.outbox.lock();
+    let next: Arc<[AtomicU64]> = (0..servers).map(|_| AtomicU64::new(0)).collect();
+    let mut times = Vec::with_capacity(count as usize);
+    for barrier in 0..count {
+        let next = Arc::clone(&next);
+        let receive_all = endpoint.inbox.expect(servers as u64 - 1, move |received| {
+            let expected = next[received.sender].fetch_add(1, Ordering::Relaxed);
+            assert!(expected < count);
+            assert!(received.number.is_none_or(|number| number == expected));
+            assert_eq!(received.bytes, 1);
+        });
+        let sent = Instant::now();
+        sink.send(barrier).unwrap();
+        receive_all();
+        times.push(sent.elapsed());
+    }
+    times
 }
