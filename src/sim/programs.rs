@@ -125,10 +125,13 @@ fn without_faults(plan: Plan, rng: &mut Rng) -> Plan {
 /// Faults from which the servers recover before anyone is lost.
 fn with_short_faults(plan: Plan, rng: &mut Rng) -> Plan {
     let plan = Plan { loss: plan.loss.min(2), detours: plan.detours, ..without_faults(plan, rng) };
-    // An outbox that does not wait returns messages once the peer is absent, after 5 s.
-    let waits = plan.on_outage == Some(OnOutage::Wait);
+    // Detours in both directions can add up to a peer timeout without a confirmation. That is an
+    // outage, in which an outbox that does not wait rightly returns messages.
+    let on_outage = if plan.detours > 0 { Some(OnOutage::Wait) } else { plan.on_outage };
+    // Such an outbox also returns messages once the peer is absent, after 5 s.
+    let waits = on_outage == Some(OnOutage::Wait);
     let longest_fault = Duration::from_secs(if waits { 8 } else { 3 });
-    Plan { faults: vec![Fault::StopReading], longest_fault, ..plan }
+    Plan { faults: vec![Fault::StopReading], longest_fault, on_outage, ..plan }
 }
 
 /// Only the number of messages limits the inboxes, so each one that is read makes space for another.
