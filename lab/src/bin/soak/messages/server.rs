@@ -90,15 +90,16 @@ pub fn run(setup: &Setup) -> Result<()> {
     })?;
     let epoch = Epoch { generation: setup.generation, removals: 0 };
     let peers = &array::from_fn(|_| Mutex::new(Peer { epoch, ..Peer::default() }));
-    let server = &server;
     let servers = setup.servers.clone();
-    let producer =
-        Producer { server, peers, servers, outbox: mailbox.outbox, stamps: Default::default() };
-    let consumer = Consumer { server, peers, base_memory_bytes };
+    let outbox = mailbox.outbox;
+    let producer = Producer { server: &server, peers, servers, outbox, stamps: Default::default() };
+    let consumer = Consumer { server: &server, peers, base_memory_bytes };
     thread::scope(|scope| {
         scope.spawn(|| producer.run().unwrap());
         consumer.run(&mailbox.inbox).unwrap();
     });
+    // The audit has accounted for each message, so the report adds nothing.
+    server.shutdown();
     Ok(())
 }
 
