@@ -42,8 +42,8 @@ fn fragments_are_acknowledged_and_assembled() {
     incoming.receive(fragment(1, &whole, 40..60), 13);
     assert_eq!(arrived(&mut incoming), Some(&whole));
     incoming.pop_next(at(14));
-    incoming.handle_timeout(at(24));
-    assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 2, 0)));
+    incoming.handle_timeout(at(20));
+    assert_eq!(next_ack(&mut incoming), Some((AckTiming::Soon, 2, 0)));
 }
 
 #[test]
