@@ -128,9 +128,10 @@ fn with_short_faults(plan: Plan, rng: &mut Rng) -> Plan {
     // Detours in both directions can add up to a peer timeout without a confirmation. That is an
     // outage, in which an outbox that does not wait rightly returns messages.
     let on_outage = if plan.detours > 0 { Some(OnOutage::Wait) } else { plan.on_outage };
-    // Such an outbox also returns messages once the peer is absent, after 5 s.
+    // Such an outbox also returns messages once the peer is absent, after 5 s. After 10 s the peer is
+    // lost, and a late start must leave time for a cut of 2 s and the next heartbeat.
     let waits = on_outage == Some(OnOutage::Wait);
-    let longest_fault = Duration::from_secs(if waits { 8 } else { 3 });
+    let longest_fault = Duration::from_secs(if waits { 6 } else { 3 });
     Plan { faults: vec![Fault::StopReading], longest_fault, on_outage, ..plan }
 }
 
