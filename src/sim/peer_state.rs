@@ -270,6 +270,8 @@ impl PeerStates {
         let peer = self.peer(pid);
         let has_cause = match (peer.state, next) {
             (State::Up, State::Up) => false,
+            // A process that has finished sends nothing more.
+            (State::Left, State::Up) => !peer.has_finished,
             (_, State::Up) => true,
             // `OneWay` requires that the peer is still heard. Otherwise the link is cut in both
             // directions.

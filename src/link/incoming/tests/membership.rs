@@ -18,6 +18,16 @@ fn resumed(sequence: u64) -> Frame {
     Frame { header, payload: Payload::HEARTBEAT }
 }
 
+const FINISHED: PeerEvent =
+    PeerEvent::Process(process(PEER), ProcessChange::Left { finished: true });
+
+/// The oldest unacknowledged frame of a peer that has begun to finish. It has no `resumed` flag.
+fn finishing(mut frame: Frame) -> Frame {
+    frame.header.base = frame.header.position.sequence;
+    frame.header.phase = Phase::Finished;
+    frame
+}
+
 #[test]
 fn peer_that_resumes_after_its_goodbye_is_up_again() {
     let mut incoming = connected();
@@ -48,6 +58,38 @@ fn peer_that_resumes_before_its_goodbye_is_read_leaves_and_comes_up() {
     assert_eq!(events(&mut incoming), [UP]);
     incoming.pop_next(at(3));
     assert_eq!(events(&mut incoming), [LEFT, UP]);
+}
+
+/// The peer removes this server, adds it again, sends a message, and finishes. An outage swallows
+/// all frames with the `resumed` flag. The inbox must not end before that message has arrived.
+#[test]
+fn goodbye_of_a_removal_does_not_count_as_finished_when_the_peer_ends_later() {
+    let mut incoming = connected();
+    incoming.receive(goodbye(1), 1);
+    incoming.pop_next(at(2));
+    assert_eq!(events(&mut incoming), [UP, LEFT]);
+
+    incoming.receive(finishing(batch(2)), 3);
+    assert!(!incoming.has_finished());
+    assert_eq!(events(&mut incoming), [UP]);
+
+    incoming.pop_next(at(4));
+    incoming.receive(finishing(goodbye(3)), 5);
+    incoming.pop_next(at(6));
+    assert!(incoming.has_finished());
+    assert_eq!(events(&mut incoming), [FINISHED]);
+}
+
+/// A full inbox delays the goodbye of a removal until the peer has returned and begun to finish.
+#[test]
+fn goodbye_of_a_removal_does_not_count_as_finished_when_it_is_read_late() {
+    let mut incoming = connected();
+    incoming.receive(goodbye(1), 1);
+    incoming.receive(resumed(2), 2);
+    incoming.receive(finishing(batch(2)), 3);
+    incoming.pop_next(at(4));
+    assert!(!incoming.has_finished());
+    assert_eq!(events(&mut incoming), [UP, LEFT, UP]);
 }
 
 /// The peer removed this server twice, and a full inbox delays the second goodbye.
