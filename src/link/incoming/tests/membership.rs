@@ -34,7 +34,7 @@ fn peer_that_resumes_after_its_goodbye_is_up_again() {
     incoming.receive(goodbye(1), 1);
     incoming.pop_next(at(2));
     assert_eq!(events(&mut incoming), [UP, LEFT]);
-    // Frames from before the goodbye, or without `resumed`, do not bring the peer up.
+    // In the same phase, only a frame with `resumed` from after the goodbye brings the peer up.
     for frame in [heartbeat(1), resumed(1), heartbeat(2)] {
         incoming.receive(frame, 3);
         assert_eq!(incoming.presence(), Presence::Left);
