@@ -54,6 +54,21 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     assert!(!goodbye.header.resumed && goodbye.payload == Payload::GOODBYE);
 }
 
+/// A peer takes a phase beyond that of the last goodbye as a sign that this server has returned.
+/// If the phase went back, the peer would therefore ignore the goodbye of the second removal.
+#[test]
+fn phase_does_not_go_back_when_a_peer_is_added_again() {
+    let mut outgoing = connected();
+    outgoing.say_goodbye(Phase::Finished);
+    outgoing.retire(at(1));
+    outgoing.revive(at(2));
+    outgoing.handle_status(&ack(3, 1)).unwrap();
+    let frames = outgoing.retire(at(4));
+    let [goodbye, _final_frame] = &frames[..] else { panic!("{frames:?}") };
+    assert_eq!(goodbye.payload, Payload::GOODBYE);
+    assert_eq!(goodbye.header.phase, Phase::Finished);
+}
+
 /// Both servers remove each other, add each other again, and only then receive the last frames.
 #[test]
 fn only_a_resumed_link_keeps_sending_heartbeats_to_a_peer_that_removed_this_server() {
