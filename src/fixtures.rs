@@ -8,8 +8,8 @@ use fastrand::Rng;
 
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{
-    Acknowledgement, ClusterId, Epoch, Header, Kind, Payload, Phase, Position, Sequence, Stamp,
-    StreamId,
+    Acknowledgement, ClusterId, Epoch, Header, Kind, Missed, Payload, Phase, Position, Sequence,
+    Stamp, StreamId,
 };
 use crate::link::wire::BatchBuilder;
 use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits, OnOutage};
@@ -61,7 +61,7 @@ pub(crate) fn header(sequence: u64) -> Header {
         position: Position::start_of(Sequence::from_wire(sequence).unwrap()),
         base: Sequence::FIRST,
         epoch: Epoch::FIRST,
-        missed: 0,
+        missed: Missed::NONE,
         max_message: 1_000,
         wants_ack: false,
         stamp: Stamp::ZERO,

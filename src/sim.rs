@@ -9,7 +9,7 @@
 //!   peers for a while.
 //! - The input thread reports to the output thread in the middle of that thread's turn.
 //! - Applications stop reading, flood their outboxes, drop their inboxes, and end their servers in
-//!   any way. Some ask each other questions. Others are the finite [`programs`] of the book.
+//!   any way. Some ask each other questions. Others are finite [`programs`].
 //!
 //! The [`audit`] tracks every envelope and every question, and checks each step. After the last
 //! fault, the servers must settle within a bounded time and a bounded number of frames.
@@ -20,6 +20,7 @@
 mod audit;
 mod context;
 mod crashes;
+mod endings;
 mod faults;
 mod id;
 mod message;

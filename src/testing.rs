@@ -67,8 +67,7 @@
 //!     for envelope in &keeping.inbox {
 //!         apply(&mut disk, &envelope);
 //!     }
-//!     // Server 1 has noticed the crash, so its `finish` would fail.
-//!     server_1.shutdown();
+//!     server_1.finish()?;
 //!     server_2.finish()?;
 //!     Ok(disk.count)
 //! }

@@ -4,7 +4,7 @@
 //!
 //! | target | events |
 //! |---|---|
-//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, ends, or is dropped with undelivered messages |
+//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, ends, or is dropped after a loss |
 //! | `raft_cluster::peer` | a peer comes up, goes down, leaves, restarts, makes messages wait |
 //! | `raft_cluster::connection` | connections are made or fail, messages are resent |
 //! | `raft_cluster::refusal` | a frame or a connection was rejected |

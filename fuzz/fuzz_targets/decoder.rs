@@ -27,7 +27,7 @@ const PLACEHOLDER: u32 = 0b110;
 const COUNT: std::ops::Range<usize> = 52..56;
 
 /// The header field with the length of the payload.
-const LENGTH: std::ops::Range<usize> = 92..96;
+const LENGTH: std::ops::Range<usize> = 100..104;
 
 /// Counts the allocations.
 struct Counting;

@@ -16,6 +16,8 @@ pub(crate) struct PeerStatus {
     /// value would not always show this, because a peer can leave and come back between two
     /// statuses.
     pub(crate) came_up: bool,
+    /// Whether the peer has restarted or started late, and has not heard this server yet.
+    pub(crate) is_half_back: bool,
     /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
     /// The last acknowledgement from the peer.
@@ -38,6 +40,7 @@ impl PeerStatus {
             incarnation: None,
             presence: Presence::Awaited,
             came_up: false,
+            is_half_back: false,
             heard_at: now,
             received_ack: Acknowledgement::NONE,
             ack_to_send: Acknowledgement::NONE,

@@ -62,8 +62,10 @@ impl Audit {
         self.require(report.undelivered == unacknowledged, "the final report is wrong");
         let loss = Loss::Unacknowledged { peer: Side::Receiver.pid(), count: unacknowledged };
         self.require(report.losses.contains(&loss) == (unacknowledged > 0), "the losses are wrong");
-        // In the scopes in which the sender ends, its peer is never lost.
-        let may_give_up = matches!(report.ending, Some(Ending::Drop | Ending::Shutdown));
+        // In the scopes in which the sender ends, its peer is lost only if it restarts and then
+        // hears nothing.
+        let stops = matches!(report.ending, Some(Ending::Drop | Ending::Shutdown));
+        let may_give_up = stops || report.is_peer_half_back;
         self.require(unacknowledged == 0 || may_give_up, "gave up on a peer that is up");
     }
 

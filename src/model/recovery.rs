@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use crate::event::Event;
 use crate::id::IncarnationNumber;
+use crate::link::frame::Phase;
 use crate::model::audit::Audit;
 use crate::model::interned::Interned;
 use crate::model::scope::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::model::server::Server;
 use crate::model::threads::{Effects, Threads};
-use crate::threads::ending::{Command, Ending};
+use crate::threads::ending::Ending;
 use crate::threads::output::Output;
 
 /// A linger time that never runs out while the network works.
@@ -80,9 +81,10 @@ impl Recovery {
             server.outbox = None;
         }
         // The receiver would wait for the next process of a peer that has stopped.
-        if self.running().any(|output| output.ending() == Some(Ending::Shutdown)) {
+        if self.running().any(|output| output.ending().map(Ending::phase) == Some(Phase::Stopping))
+        {
             let stop = &self.servers[Side::Receiver].stop;
-            stop.try_send(Command::End(Ending::Drop)).unwrap();
+            stop.try_send(Ending::Drop).unwrap();
         }
         let ended = self.reaches(|it| it.running().count() == 0, HEARTBEAT / 2);
         ended && self.audit.is_complete() && self.saw_goodbye == [true; 2]

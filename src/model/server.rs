@@ -9,7 +9,7 @@ use crate::message::Envelope;
 use crate::model::interned::Interned;
 use crate::model::scope::{NOW, Scope, Side};
 use crate::model::threads::{Effects, Threads};
-use crate::threads::ending::{Command, Ending};
+use crate::threads::ending::Ending;
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output;
@@ -99,7 +99,7 @@ impl Server {
         let is_known = self.output.as_ref().is_none_or(|output| output.ending.is_some());
         match self.ending {
             Some(Ending::Leave) => threads.outbox = None,
-            Some(ending) if !is_known => threads.stop.try_send(Command::End(ending)).unwrap(),
+            Some(ending) if !is_known => threads.stop.try_send(ending).unwrap(),
             _ => {}
         }
         threads

@@ -12,7 +12,7 @@ use crate::link::{FrameSizes, Limits, PeerStatus};
 use crate::message::Envelope;
 use crate::model::scope::{Scope, Side};
 use crate::report::Loss;
-use crate::threads::ending::{Command, Ending};
+use crate::threads::ending::Ending;
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
@@ -25,7 +25,7 @@ pub(super) struct Threads {
     pub(super) output: Option<Output>,
     pub(super) input: Option<Input>,
     pub(super) outbox: Option<Sender<Envelope>>,
-    pub(super) stop: Sender<Command>,
+    pub(super) stop: Sender<Ending>,
     pub(super) arrivals: Arrivals,
     pub(super) feedback: Receiver<Feedback>,
     inbox: Receiver<Envelope>,
@@ -56,6 +56,8 @@ pub(super) struct Effects {
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) ending: Option<Ending>,
+    /// Whether the peer had restarted, and had not heard the server yet.
+    pub(super) is_peer_half_back: bool,
     pub(super) undelivered: u64,
     pub(super) losses: Vec<Loss>,
 }
@@ -144,9 +146,10 @@ impl Threads {
             output::Next::End => {
                 let output = self.output.take().expect("the output thread runs");
                 let ending = output.ending();
+                let is_peer_half_back = output.link().is_peer_half_back();
                 let output::Outcome { peers, losses } = output.end(now);
                 let undelivered = peers[0].undelivered.len() as u64;
-                effects.report = Some(Report { ending, undelivered, losses });
+                effects.report = Some(Report { ending, is_peer_half_back, undelivered, losses });
             }
         }
         for sent in self.departures.try_iter() {

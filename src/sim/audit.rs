@@ -7,7 +7,7 @@
 //! | 1. Order | each process receives the envelopes of an outbox in order | [`Link::deliver`] |
 //! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for. With `OnOutage::Wait`, no ordinary envelope returns for lack of space | [`Link::deliver`], [`Audit::check_acknowledged`], [`Link::return_to_sender`] |
 //! | 3. Restarts | an envelope waits for the next process while the window has space. What a cleanly stopped process received neither returns nor goes to its successor | [`Link::return_to_sender`], [`Link::check_clean_stops`] |
-//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed. The losses in the reports name each such envelope, and each crash | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`], `process/ending.rs` |
+//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed. The losses in the reports name each such envelope, at the sender and at the receiver | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`], `process/ending.rs` |
 //! | 5. Bounded memory | no stream exceeds its window by more than one payload. By default, a silent or stopped peer blocks no outbox | `process/checks.rs` |
 //! | 6. Late start | as for restarts: an envelope waits while the window has space | [`Link::return_to_sender`] |
 //! | 7. Bounded shutdown | `shutdown` ends in time, finite programs end, and no server gives up too early | `process/ending.rs`, `programs.rs` |
@@ -134,18 +134,6 @@ impl Audit {
         }
     }
 
-    /// Returns whether a process of `to` has acknowledged ordinary messages of `from`, and was then
-    /// killed with an open inbox before the goodbye had reached it.
-    pub(super) fn has_lost_inbox(&self, from: ProcessId, to: Pid) -> bool {
-        let Some(link) = self.links.get(&(from, to)) else { return false };
-        let is_lost = |entry: &Entry| {
-            let Outcome::Acknowledged { by } = entry.outcome else { return false };
-            let was_open = self.endings.crashes.get(&by) == Some(&true);
-            entry.mode == Mode::Plain && was_open && !self.endings.goodbyes.contains(&(from, by))
-        };
-        !link.has_had_removal && link.entries.iter().any(is_lost)
-    }
-
     /// Checks that each envelope has entered an inbox.
     pub(super) fn check_all_delivered(&self) {
         for Entry { record, delivered_to, .. } in self.links.values().flat_map(|it| &it.entries) {
@@ -244,9 +232,14 @@ impl Link {
         }
     }
 
-    /// Records that an envelope exceeds the sender's own limit. The receiver learns of no gap.
+    /// Records that an envelope exceeds the sender's own limit. The receiver learns of the gap only
+    /// if the envelope was an ordinary one.
     pub(super) fn reject_too_large(&mut self, record: Record) {
-        self.resolve(record, Outcome::Returned);
+        let is_ordinary = self.entry(record).mode == Mode::Plain;
+        self.resolve(record, if is_ordinary { Outcome::Missed } else { Outcome::Returned });
+        if self.is_removed_by_peer {
+            self.removed_at = self.entries.len();
+        }
         self.dropped.too_large += 1;
     }
 
@@ -373,9 +366,21 @@ impl Link {
         self.pending.iter().filter(|at| self.entries[**at].mode == Mode::Plain).count() as u64
     }
 
-    /// Returns how many envelopes are pending, or zero if either server has ever removed the other.
-    pub(super) fn pending_without_removal(&self) -> usize {
-        if self.has_had_removal { 0 } else { self.pending.len() }
+    /// Returns whether any pending envelope is neither a question nor has `or_return`.
+    pub(super) fn has_pending_worth_any_wait(&self, questions: u32) -> bool {
+        let mut pending = self.pending.iter().map(|at| &self.entries[*at]);
+        pending.any(|entry| entry.outbox != questions && entry.mode != Mode::OrReturn)
+    }
+
+    /// Returns how many ordinary messages the sender has given up.
+    pub(super) fn ordinary_missed(&self) -> u64 {
+        let ordinary = self.entries.iter().filter(|entry| entry.mode == Mode::Plain);
+        ordinary.filter(|entry| entry.outcome == Outcome::Missed).count() as u64
+    }
+
+    /// Returns whether either server has ever removed the other.
+    pub(super) fn has_had_removal(&self) -> bool {
+        self.has_had_removal
     }
 
     /// Checks a quiet link. No envelope is pending, and the receiving process knows exactly how

@@ -88,6 +88,30 @@ fn a_long_outage_blocks_the_outbox_or_returns_messages_as_the_option_says() {
     });
 }
 
+/// The window of a peer that goes down takes more, so the outbox may move for a moment.
+#[test]
+fn a_suspended_peer_stays_stalled_while_the_outbox_waits_for_it() {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = World::new(seed, |plan, rng| Plan {
+            servers: 2,
+            on_outage: Some(OnOutage::Wait),
+            ..three_servers(plan, rng)
+        });
+        world.run_for(HEARTBEAT);
+        let now = world.now;
+        world.process(TWO).pause(now + OUTAGE, now);
+        world.run_for(HEARTBEAT / 2);
+        let flows = world.process(ONE).peer_states.flows;
+        world.run_for(OUTAGE - HEARTBEAT);
+        assert!(world.process(ONE).peer_states.is_stalled(TWO));
+        assert_eq!(world.process(ONE).peer_states.flows, flows);
+
+        world.heal();
+        world.idle();
+        assert!(!world.process(ONE).peer_states.is_stalled(TWO));
+    });
+}
+
 #[test]
 fn a_stop_beside_a_blocking_peer_changes_nothing_for_a_healthy_one() {
     run_seeds(seeds() / 5, |seed| {

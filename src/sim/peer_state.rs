@@ -24,6 +24,8 @@ pub(super) struct PeerStates {
     pub(super) downs: usize,
     /// How many of these times the peer had been silent for less than the peer timeout.
     pub(super) early_downs: usize,
+    /// How many times a peer was reported as flowing.
+    pub(super) flows: usize,
 }
 
 #[derive(Default)]
@@ -31,10 +33,10 @@ struct Peer {
     state: State,
     /// The process whose frames are accepted.
     process: Option<ProcessId>,
+    /// Whether that process has addressed a frame to this one.
+    is_aware: bool,
     /// All processes whose frames were ever accepted.
     accepted: BTreeSet<ProcessId>,
-    /// The processes that have addressed a frame to this one.
-    aware: BTreeSet<ProcessId>,
     /// All processes that were ever replaced by another one.
     replaced: BTreeSet<ProcessId>,
     /// The process that the last event named.
@@ -53,7 +55,7 @@ struct Peer {
     departures: u64,
     /// Whether the application knows that the peer was not heard in time.
     is_absent: bool,
-    /// Whether the last goodbye said that the peer has finished.
+    /// Whether the accepted process has said that it has finished.
     has_finished: bool,
     /// Whether the last frame said that the process has ended, or has removed this server.
     has_ended: bool,
@@ -82,10 +84,19 @@ enum State {
     Left,
 }
 
+impl Peer {
+    /// Whether the peer has restarted or started late, and has not heard this process yet.
+    fn is_half_back(&self) -> bool {
+        let was_away = self.is_absent || !self.replaced.is_empty();
+        was_away && !self.is_aware
+    }
+}
+
 impl PeerStates {
     pub(super) fn new(peers: &[Pid], idle_timeout: Option<Duration>, now: Duration) -> Self {
         let peers = peers.iter().map(|pid| (*pid, Peer::default())).collect();
-        Self { peers, idle_timeout, idle: Duration::ZERO, ran_at: now, downs: 0, early_downs: 0 }
+        let idle = Duration::ZERO;
+        Self { peers, idle_timeout, idle, ran_at: now, downs: 0, early_downs: 0, flows: 0 }
     }
 
     fn peer(&mut self, pid: Pid) -> &mut Peer {
@@ -111,6 +122,8 @@ impl PeerStates {
         let process = link.peer_process().map(IncarnationNumber::to_wire);
         if let Some(previous) = peer.process.filter(|previous| Some(*previous) != process) {
             peer.replaced.insert(previous);
+            peer.is_aware = false;
+            peer.has_finished = false;
         }
         peer.process = process;
         if let Some(process) = peer.process {
@@ -123,10 +136,7 @@ impl PeerStates {
     pub(super) fn note_frame(&mut self, header: &Header, own: ProcessId) {
         let peer = self.peer(header.from);
         peer.silence = Duration::ZERO;
-        let sender = header.incarnation.to_wire();
-        if header.acknowledgement.of.is_some_and(|process| process.to_wire() == own) {
-            peer.aware.insert(sender);
-        }
+        peer.is_aware |= header.acknowledgement.of.is_some_and(|process| process.to_wire() == own);
         peer.has_ended = header.acknowledgement.inbox.is_disconnected();
     }
 
@@ -134,10 +144,12 @@ impl PeerStates {
     pub(super) fn note_absences(&mut self, now: Duration) {
         for peer in self.peers.values_mut() {
             let is_away = match peer.state {
+                _ if peer.has_finished => false,
                 State::Unknown => peer.is_absent,
-                State::Restarted | State::Up | State::OneWay => peer.has_ended,
-                State::Down => true,
-                State::Left => !peer.has_finished,
+                State::Restarted | State::Up | State::OneWay => {
+                    peer.has_ended || peer.is_half_back()
+                }
+                State::Down | State::Left => true,
             };
             peer.away_since = is_away.then(|| peer.away_since.unwrap_or(now));
         }
@@ -145,7 +157,7 @@ impl PeerStates {
 
     /// Whether the application knows that the peer has finished.
     pub(super) fn has_finished(&self, pid: Pid) -> bool {
-        self.has_left(pid) && self.peers[&pid].has_finished
+        self.peers[&pid].has_finished
     }
 
     /// Whether the peer has been absent, down or stopped for the linger time.
@@ -153,18 +165,26 @@ impl PeerStates {
         self.peers[&pid].away_since.is_some_and(|since| now >= since + LINGER)
     }
 
-    /// The processes of the peer that have been in contact with this one, in both directions.
+    /// All processes of the peer whose frames were ever accepted.
     pub(super) fn senders(&self, pid: Pid) -> impl Iterator<Item = ProcessId> + '_ {
-        self.peers[&pid].aware.iter().copied()
+        self.peers[&pid].accepted.iter().copied()
     }
 
-    /// Records that a peer was removed or added again. Only its processes are remembered.
+    /// Records that a peer was removed or added again. Only its processes are remembered, and what
+    /// the current one has said.
     pub(super) fn forget(&mut self, pid: Pid) {
         let peer = self.peer(pid);
-        let Peer { process, accepted, replaced, departures, .. } = std::mem::take(peer);
-        let departures = departures + 1;
-        let was_removed = true;
-        *peer = Peer { process, accepted, replaced, departures, was_removed, ..Peer::default() };
+        let old = std::mem::take(peer);
+        *peer = Peer {
+            process: old.process,
+            is_aware: old.is_aware,
+            has_finished: old.has_finished,
+            accepted: old.accepted,
+            replaced: old.replaced,
+            departures: old.departures + 1,
+            was_removed: true,
+            ..Peer::default()
+        };
     }
 
     /// Whether the peer is up, as far as the application knows.
@@ -263,6 +283,7 @@ impl PeerStates {
                 let peer = self.peer(pid);
                 assert!(peer.stalled, "{event} and was not stalled");
                 peer.stalled = false;
+                self.flows += 1;
                 return;
             }
             ref other => panic!("{other}"),

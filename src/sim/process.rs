@@ -96,6 +96,7 @@ impl Process {
             peer_states: PeerStates::new(&peers, plan.idle_timeout, now),
             paused_until: Duration::ZERO,
             started: now,
+            ending_began_at: NEVER,
             end_by: None,
             unavailable_since: BTreeMap::new(),
             ran_at: now,
@@ -239,7 +240,7 @@ impl Process {
         let now = world.now;
         self.output.wait = None;
         self.ran_at = now;
-        self.note_goodbye(world.audit);
+        self.note_goodbye(world.audit, now);
         let Some(output) = &mut self.output.logic else { return };
         self.feedback.forward_some(self.id, world);
         self.had_late_feedback = false;

@@ -187,7 +187,11 @@ fn finish_succeeds_despite_slow_readers_late_starts_and_a_lost_goodbye() {
         lose_a_goodbye(&mut world, HEARTBEAT * 2);
         world.run_with_faults();
         run_to_the_end(&mut world);
-        assert_nothing_lost(&world);
+        // A server with nothing but a goodbye for a late peer does not wait for it.
+        let peers = world.plan.servers as usize - 1;
+        if world.audit.endings.ended.values().all(|ended| ended.receivers.len() == peers) {
+            assert_nothing_lost(&world);
+        }
     });
 }
 
@@ -211,16 +215,14 @@ fn finish_succeeds_despite_clean_restarts() {
         run_to_the_end(&mut world);
 
         let ended = &world.audit.endings.ended;
-        // Such a shutdown counts as a crash.
-        let is_cut_short = |stopped: &Ended| {
-            let has_said_all = stopped.losses.is_empty() && stopped.has_all_goodbyes;
-            stopped.ending == Ending::Shutdown && !has_said_all
-        };
+        // Such a shutdown loses what the peers had not acknowledged.
+        let is_cut_short =
+            |stopped: &Ended| stopped.ending == Ending::Shutdown && !stopped.losses.is_empty();
         // A server that has restarted does not hear the peers that ended before.
         let has_missed_a_restart = |finished: &Ended| {
             let mut others = ended.iter().filter(|(_, other)| other.pid != finished.pid);
             let is_later = |(id, other): (_, &Ended)| {
-                finished.receivers.get(&other.pid).is_some_and(|known| known < id)
+                finished.receivers.get(&other.pid).is_none_or(|known| known < id)
             };
             finished.ending != Ending::Shutdown && others.any(is_later)
         };

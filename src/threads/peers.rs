@@ -97,6 +97,10 @@ impl<P: Peer> Peers<P> {
         self.index_peers();
     }
 
+    pub(crate) fn former_links(&self) -> impl Iterator<Item = &P::Link> {
+        self.former.values()
+    }
+
     pub(crate) fn was_removed(&self, pid: Pid) -> bool {
         self.former.contains_key(&pid)
     }

@@ -172,6 +172,13 @@ impl Connector {
         Some(event)
     }
 
+    /// Makes the next poll begin a new attempt, unless there is a connection.
+    pub(crate) fn retry_at_once(&mut self, now: Duration) {
+        if !self.is_connected() {
+            self.reset(now);
+        }
+    }
+
     fn connect(&mut self, timeouts: Timeouts, now: Duration) {
         // The attempt that this one replaces has had no answer, so it ends a series of refusals.
         if matches!(self.state, State::Trying { .. }) {

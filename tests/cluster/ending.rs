@@ -11,8 +11,8 @@ use raft_cluster::{
 };
 
 use crate::support::{
-    Cluster, DAY, ONE, THREE, TWO, await_event, await_stats, fail_to_finish, finish, receive,
-    shut_down, start, until_end,
+    Cluster, DAY, ONE, THREE, TWO, await_connection, await_event, await_stats, fail_to_finish,
+    finish, receive, shut_down, start, until_end,
 };
 
 const SHORT: Duration = Duration::from_millis(10);
@@ -78,20 +78,85 @@ fn finish_fails_for_ordinary_messages_that_have_returned() {
 }
 
 #[test]
-fn both_sides_learn_of_a_crash_even_if_the_peer_restarts() {
-    for (sender, receiver) in [(ONE, TWO), (TWO, ONE)] {
-        let cluster = Cluster::new(2);
-        let [(one, server_one), (two, server_two)] = cluster.start_all();
-        let (mailbox, server) =
-            if sender == ONE { (&one, &server_one) } else { (&two, &server_two) };
-        send_numbered(mailbox, receiver, 1);
-        await_stats(server, receiver, |peer| peer.acknowledged == 1);
-        server_two.abort();
-        let _restarted = cluster.start(TWO);
-        await_event(&server_one, |event| matches!(event, Event::Restarted { .. }));
+fn a_receiver_that_has_missed_ordinary_messages_fails_to_finish() {
+    let cluster = Cluster::new(2);
+    let (one, server_one) = start(cluster.builder(ONE).max_message(100));
+    one.outbox.send(Envelope::to(TWO, "this may return").or_return()).unwrap();
+    one.outbox.send(Envelope::to(TWO, vec![0; 101])).unwrap();
+    await_stats(&server_one, TWO, |peer| peer.dropped.total() == 2);
+    let (two, server_two) = cluster.start(TWO);
+    drop(two.outbox);
+    fail_to_finish(server_one);
 
-        let losses = fail_to_finish(server_one).report.losses;
-        assert!(matches!(losses[..], [Loss::PeerCrashed { peer: TWO, .. }]), "{losses:?}");
+    assert_eq!(until_end(&two.inbox).count(), 0);
+    let error = fail_to_finish(server_two);
+    assert_eq!(error.to_string(), "peer 1 gave up 1 message to this server");
+    assert_eq!(error.report.stats.peer(ONE).unwrap().missed, 2);
+}
+
+#[test]
+fn finish_does_not_wait_for_a_peer_that_is_not_running_and_lacks_no_message() {
+    for cluster in [Cluster::over_tcp(3), Cluster::over_tcp(3).with_keys()] {
+        let (one, server_one) = start(cluster.builder(ONE).linger(DAY));
+        let (two, _server_two) = cluster.start(TWO);
+        one.outbox.send(Envelope::to(TWO, "a line")).unwrap();
+        finish(server_one);
+        assert_eq!(receive(&two).msg, "a line");
+    }
+}
+
+#[test]
+fn a_peer_that_has_finished_has_still_finished_after_a_removal() {
+    for cluster in [Cluster::over_tcp(2), Cluster::over_tcp(2).with_keys()] {
+        let [(one, server_one), (two, server_two)] =
+            cluster.start_all_with(|builder| builder.linger(DAY));
+        drop(one.outbox);
+        assert!(has_finished(&server_two));
+        server_two.reconfigure(&cluster.only(&[TWO])).unwrap();
+        server_two.reconfigure(&cluster.config).unwrap();
+        assert!(has_finished(&server_two));
+
+        two.outbox.send(Envelope::to(ONE, "welcome back")).unwrap();
+        drop(two.outbox);
+        assert_eq!(until_end(&two.inbox).count(), 0);
+        assert_eq!(until_end(&one.inbox).count(), 1);
+        finish(server_two);
+        finish(server_one);
+    }
+}
+
+#[test]
+fn a_removal_releases_an_inbox_that_waits_for_the_peer() {
+    for cluster in [Cluster::over_tcp(2), Cluster::over_tcp(2).with_keys()] {
+        let [(one, server_one), (two, server_two)] =
+            cluster.start_all_with(|builder| builder.linger(DAY));
+        drop(one.outbox);
+        assert!(has_finished(&server_two));
+        server_one.reconfigure(&cluster.only(&[ONE])).unwrap();
+        assert_eq!(until_end(&one.inbox).count(), 0);
+        finish(server_one);
+
+        drop(two.outbox);
+        assert_eq!(until_end(&two.inbox).count(), 0);
+        finish(server_two);
+    }
+}
+
+#[test]
+fn a_peer_that_removes_this_server_and_adds_it_again_has_not_finished_yet() {
+    for cluster in [Cluster::over_tcp(2), Cluster::over_tcp(2).with_keys()] {
+        let [(one, server_one), (two, server_two)] =
+            cluster.start_all_with(|builder| builder.linger(DAY));
+        await_connection(&server_one, (&one, &two));
+        drop(two.outbox);
+        server_one.reconfigure(&cluster.only(&[ONE])).unwrap();
+        assert!(!has_finished(&server_two));
+        server_one.reconfigure(&cluster.config).unwrap();
+        one.outbox.send(Envelope::to(TWO, "one more")).unwrap();
+        finish(server_one);
+
+        assert_eq!(until_end(&two.inbox).count(), 1);
+        finish(server_two);
     }
 }
 
@@ -109,7 +174,7 @@ fn an_inbox_that_ends_without_a_stopped_peer_makes_finish_fail() {
 }
 
 #[test]
-fn a_goodbye_says_finished_after_a_drop_but_not_after_a_panic() {
+fn a_goodbye_says_stopped_after_a_drop_or_a_panic() {
     for panics in [false, true] {
         let cluster = Cluster::new(2);
         let [(_one, server_one), (_two, server_two)] = cluster.start_all();
@@ -117,9 +182,27 @@ fn a_goodbye_says_finished_after_a_drop_but_not_after_a_panic() {
             let _server = server_one;
             assert!(!panics, "this panic is part of a test");
         });
-        assert_eq!(has_finished(&server_two), !panics);
+        assert!(!has_finished(&server_two));
         assert_eq!(program.join().is_err(), panics);
     }
+}
+
+/// The second message waits in the outbox, because the window is full until server 2 starts.
+#[test]
+fn a_goodbye_says_finished_if_the_outbox_was_dropped_first_although_it_held_messages() {
+    let cluster = Cluster::new(2);
+    let (one, server_one) = start(cluster.builder(ONE).window(1_000).linger(DAY));
+    for _ in 0..3 {
+        one.outbox.send(Envelope::to(TWO, vec![0; 1_000])).unwrap();
+    }
+    drop(one.outbox);
+    let ended = thread::spawn(move || drop(server_one));
+    assert_eq!(until_end(&one.inbox).count(), 0);
+
+    let (two, server_two) = cluster.start(TWO);
+    assert!(has_finished(&server_two));
+    assert_eq!(two.inbox.len(), 3);
+    ended.join().unwrap();
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn a_dropped_server_warns_of_undelivered_messages() {
     let (one, server_one) = start(cluster.builder(ONE).linger(Duration::ZERO));
     one.outbox.send(Envelope::to(TWO, "is anyone there?")).unwrap();
     drop(server_one);
-    let warning = "server 1 was dropped with undelivered messages: peer 2 has not acknowledged 1 \
+    let warning = "server 1 was dropped, and messages may be lost: peer 2 has not acknowledged 1 \
                    message. Call `Server::finish` to wait longer, and to get an error instead";
     assert_eq!(await_line(&lines, ONE, warning)["level"], "WARN");
 }

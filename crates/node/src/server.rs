@@ -217,7 +217,7 @@ fn exit_status(pid: Pid, report: ShutdownReport) -> Exit {
         warn(format_args!("server {pid} has failed: {:#}", anyhow!(failure)));
         return Exit::Incomplete;
     }
-    if report.all_acknowledged() { Exit::Success } else { Exit::Incomplete }
+    if report.losses.is_empty() { Exit::Success } else { Exit::Incomplete }
 }
 
 #[test]

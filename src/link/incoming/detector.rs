@@ -112,10 +112,9 @@ impl FailureDetector {
         now >= self.heard_at + self.peer_timeout
     }
 
-    /// Returns whether the peer has stayed silent ever since it was added, and that was at least a
-    /// peer timeout ago.
-    pub(super) fn is_absent(&self) -> bool {
-        self.absent && self.presence == Presence::Awaited
+    /// Returns whether the peer was silent for the first peer timeout after it was added.
+    pub(super) fn was_absent(&self) -> bool {
+        self.absent
     }
 
     /// Records the arrival of a frame from the current process.

@@ -40,6 +40,11 @@ impl Outgoing {
         self.peer.inbox() == InboxState::Removed
     }
 
+    /// Whether the peer has restarted or started late, and has not heard this server yet.
+    pub(crate) fn is_peer_half_back(&self) -> bool {
+        self.peer.status().is_half_back
+    }
+
     /// Returns the retransmission epoch of the mailbox's stream. Epochs are numbered from 1.
     pub(crate) fn epochs(&self) -> u32 {
         self.streams[StreamId::MAILBOX].epoch.to_wire()

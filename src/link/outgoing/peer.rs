@@ -24,7 +24,7 @@ pub(super) struct PeerView {
     up_since: Duration,
     /// Whether the peer has said that it needs no further acknowledgement. A late frame does not
     /// revoke that.
-    has_parted: bool,
+    has_last_ack: bool,
 }
 
 /// How a status differs from the previous one.
@@ -49,7 +49,7 @@ impl PeerView {
             status: PeerStatus::awaited(now),
             confirmed: now,
             up_since: now,
-            has_parted: false,
+            has_last_ack: false,
         }
     }
 
@@ -70,11 +70,11 @@ impl PeerView {
         self.status = PeerStatus { ack_timing, ..*status };
         if change.restarted || change.returned {
             self.up_since = status.heard_at;
-            self.has_parted = false;
+            self.has_last_ack = false;
         }
         let ack = &status.received_ack;
-        self.has_parted |= ack.knows_closed && ack.of == Some(self.own);
-        self.has_parted |= status.presence.has_left() && status.settled;
+        self.has_last_ack |= ack.knows_closed && ack.of == Some(self.own);
+        self.has_last_ack |= status.presence.has_left() && status.settled;
         change
     }
 
@@ -156,10 +156,10 @@ impl PeerView {
         self.inbox().is_disconnected()
     }
 
-    /// Returns whether the peer is heard, but has not confirmed that it has this server's final
+    /// Returns whether the peer is heard, but has not confirmed that it has this server's last
     /// acknowledgement.
-    pub(super) fn is_parting(&self) -> bool {
-        self.listens() && !self.has_parted && !self.is_disconnected()
+    pub(super) fn lacks_confirmation_of_last_ack(&self) -> bool {
+        self.listens() && !self.has_last_ack && !self.is_disconnected()
     }
 
     pub(super) fn state(&self, now: Duration) -> PeerState {

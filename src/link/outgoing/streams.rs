@@ -139,18 +139,6 @@ impl Streams {
         }
     }
 
-    /// Returns whether a crash of the peer's current process could destroy acknowledged messages.
-    /// Questions and answers do not count, because an asker notices their loss itself.
-    pub(super) fn have_delivered(&self) -> bool {
-        StreamId::all().any(|stream| !stream.is_for_askers() && self[stream].has_delivered)
-    }
-
-    pub(super) fn forget_delivered(&mut self) {
-        for queue in self.queues.used_mut() {
-            queue.has_delivered = false;
-        }
-    }
-
     /// Rewinds each stream where the peer reports a gap. Returns whether there was any gap.
     pub(super) fn go_back_to_gaps(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;

@@ -166,8 +166,11 @@ fn missed_envelopes_are_added_up_until_the_peer_is_up() {
         outgoing.refuse(returned(pair()), MAILBOX);
         sent(&mut outgoing, 0);
     }
+    let mixed = fixtures::pack(&[Envelope::broadcast(""), Envelope::broadcast("").or_return()]);
+    outgoing.refuse(returned(mixed), MAILBOX);
     outgoing.handle_status(&ack(1, 1)).unwrap();
-    assert_eq!(outgoing.poll_transmit(at(2)).map(|frame| frame.header.missed), Some(4));
+    let missed = outgoing.poll_transmit(at(2)).unwrap().header.missed;
+    assert_eq!(missed, Missed { all: 6, ordinary: 5 });
 }
 
 /// A peer that never acknowledges anything must not fill the memory with reports of missed
@@ -253,14 +256,14 @@ fn link_is_over_once_both_servers_have_left_and_know_it() {
 #[test]
 fn late_frame_does_not_revoke_the_confirmation_of_a_closed_inbox() {
     let mut outgoing = connected();
-    assert!(outgoing.is_parting());
+    assert!(outgoing.lacks_confirmation_of_last_ack());
     let mut confirmation = ack(2, 1);
     confirmation.received_ack.knows_closed = true;
     outgoing.handle_status(&confirmation).unwrap();
     outgoing.handle_status(&ack(3, 1)).unwrap();
-    assert!(!outgoing.is_parting());
+    assert!(!outgoing.lacks_confirmation_of_last_ack());
     outgoing.handle_status(&restarted(ack(4, 1))).unwrap();
-    assert!(outgoing.is_parting());
+    assert!(outgoing.lacks_confirmation_of_last_ack());
 }
 
 /// The last status of a peer that stopped after `entered` envelopes of the first payload.
@@ -298,12 +301,10 @@ fn half_a_batch_is_progress_but_is_cut_only_for_the_next_process() {
     outgoing.handle_status(&stopped(InboxState::Open, 1)).unwrap();
     assert_eq!(outgoing.progressed_at(), at(2));
     assert_eq!(sent(&mut outgoing, 3), [0; 0]);
-    assert!(!outgoing.has_crashed(at(3)));
 
     outgoing.handle_status(&restarted(ack(4, 1))).unwrap();
     let resent = data_frames(&mut outgoing, 5).map(|frame| frame.payload.envelopes());
     assert_eq!(resent.collect::<Vec<_>>(), [1]);
-    assert!(outgoing.has_crashed(at(5)));
 }
 
 #[test]
@@ -356,11 +357,11 @@ fn last_frame_for_the_previous_process_is_ignored() {
     final_frame.received_ack.inbox = InboxState::Ended;
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
     outgoing.handle_status(&final_frame).unwrap();
-    assert!(!outgoing.is_closed());
+    assert!(!outgoing.is_peer_inbox_closed());
     assert!(outgoing.poll_transmit(at(2)).is_some());
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN);
     outgoing.handle_status(&final_frame).unwrap();
-    assert!(outgoing.is_closed());
+    assert!(outgoing.is_peer_inbox_closed());
     assert_eq!(outgoing.poll_transmit(at(3)), None);
 }
 

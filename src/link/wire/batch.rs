@@ -237,6 +237,15 @@ pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split 
     Split { kept: kept.take(), taken: taken.take() }
 }
 
+/// Returns the delivery options of each envelope in a payload.
+pub(crate) fn deliveries(payload: &Payload) -> impl Iterator<Item = Delivery> {
+    let single = matches!(payload.kind, Kind::Single { .. }).then_some(payload.delivery);
+    let body = if single.is_some() { Bytes::new() } else { payload.body.clone() };
+    let mut batch = Reader::new(body);
+    let batched = std::iter::from_fn(move || batch.next().map(|(head, _)| head.delivery));
+    single.into_iter().chain(batched)
+}
+
 /// Iterates over the envelopes of a payload. Each message is a slice of the body.
 #[derive(Clone, Debug)]
 pub(crate) struct Envelopes {

@@ -46,7 +46,7 @@ fn any_frame(rng: &mut Rng) -> Frame {
     let mut header = Header {
         to: PEER,
         stream: StreamId::from_wire(rng.u8(..STREAMS as u8)).unwrap(),
-        missed: rng.u64(..),
+        missed: Missed { all: rng.u64(1 << 32..), ordinary: rng.u32(..).into() },
         wants_ack: rng.bool(),
         phase: rng.choice([Phase::Running, Phase::Stopping, Phase::Finished]).unwrap(),
         settled: rng.bool(),
@@ -155,9 +155,10 @@ fn heartbeat_and_goodbye_with_invalid_fields_are_rejected() {
         (5, FLAG_QUESTION, other_kind),
         (5, FLAG_ANSWER, other_kind),
         (6, STREAMS as u8, DecodeError::Field("stream")),
-        (52, 1, other_kind),        // a number of envelopes
-        (64, 1, other_kind),        // a `msg_id`
-        (92, 1, DecodeError::Body), // a length
+        (52, 1, other_kind),         // a number of envelopes
+        (72, 1, other_kind),         // a `msg_id`
+        (100, 1, DecodeError::Body), // a length
+        (64, 1, DecodeError::Field("missed")),
     ] {
         for payload in [Payload::HEARTBEAT, Payload::GOODBYE] {
             let mut header = encode_header(&header(5), &payload);
@@ -202,7 +203,7 @@ fn fragment_outside_its_payload_is_rejected() {
 #[test]
 fn numbers_out_of_range_are_rejected() {
     let header = encode_header(&header(5), &Payload::HEARTBEAT);
-    for (at, field) in [(32, "sequence"), (40, "base"), (104, "next"), (244, "next")] {
+    for (at, field) in [(32, "sequence"), (40, "base"), (112, "next"), (252, "next")] {
         for edge in [0, u64::MAX, u64::MAX / 2 + 1] {
             let mut header = header;
             header[at..at + 8].copy_from_slice(&edge.to_le_bytes());

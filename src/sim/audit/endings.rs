@@ -17,10 +17,8 @@ pub(crate) struct Endings {
     /// How many ordinary messages have returned to each process.
     pub(crate) returned: BTreeMap<ProcessId, u64>,
     pub(crate) ended: BTreeMap<ProcessId, Ended>,
-    /// The processes that were killed, and whether their inboxes were open.
-    pub(crate) crashes: BTreeMap<ProcessId, bool>,
-    /// Each goodbye that has arrived: its sender, and its receiver.
-    pub(crate) goodbyes: BTreeSet<(ProcessId, ProcessId)>,
+    /// The processes that were killed.
+    pub(crate) crashes: BTreeSet<ProcessId>,
 }
 
 /// A process whose server has ended in order.
@@ -29,22 +27,14 @@ pub(crate) struct Ended {
     pub(crate) pid: Pid,
     pub(crate) ending: Ending,
     pub(crate) losses: Vec<Loss>,
-    /// Whether each peer has acknowledged the goodbye, or had closed its inbox.
-    pub(crate) has_all_goodbyes: bool,
     /// The last process of each peer that it knew.
     pub(crate) receivers: BTreeMap<Pid, ProcessId>,
 }
 
 impl Endings {
-    /// Records the goodbye of a process, and checks what it says.
-    pub(crate) fn note_goodbye(&mut self, process: ProcessId, to: ProcessId, finished: bool) {
-        self.goodbyes.insert((process, to));
+    /// Checks what the goodbye of a process says.
+    pub(crate) fn check_goodbye(&self, process: ProcessId, finished: bool) {
         let senders = if finished { &self.finished } else { &self.stopped };
         assert!(senders.contains(&process), "{process} says goodbye with finished = {finished}");
     }
-}
-
-/// Returns whether a loss says that messages from this peer may be missing.
-pub(crate) fn names(loss: &Loss, pid: Pid) -> bool {
-    matches!(*loss, Loss::PeerCrashed { peer } | Loss::PeerLost { peer } if peer == pid)
 }

@@ -10,7 +10,7 @@ use super::program::Program;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Mailbox;
-use crate::threads::ending::{Command, Ending};
+use crate::threads::ending::Ending;
 
 /// The channels of an application, and its behaviour.
 #[derive(Default)]
@@ -24,7 +24,7 @@ pub(crate) struct Application {
     /// The last process of each peer that an envelope came from.
     pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
-    pub(super) stop: Option<Sender<Command>>,
+    pub(super) stop: Option<Sender<Ending>>,
     /// An envelope that found the outbox full.
     pub(super) unsent: Option<Envelope>,
     /// How many envelopes the application wrote.
@@ -45,6 +45,8 @@ pub(crate) struct Application {
     pub(super) ignores_inbox: bool,
     /// Whether the application dropped an inbox that was not empty.
     pub(super) dropped_unread: bool,
+    /// Whether the application sends everything with `or_return`.
+    pub(crate) never_waits: bool,
     /// How many envelopes the application still writes after the faults.
     pub(crate) extra_writes: usize,
 }
@@ -58,7 +60,7 @@ pub(super) struct ExtraOutbox {
 }
 
 impl Application {
-    pub(super) fn new(mailbox: Mailbox, stop: Sender<Command>, now: Duration) -> Self {
+    pub(super) fn new(mailbox: Mailbox, stop: Sender<Ending>, now: Duration) -> Self {
         Self {
             outbox: Some(mailbox.outbox),
             inbox: Some(mailbox.inbox),

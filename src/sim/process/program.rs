@@ -1,4 +1,4 @@
-//! A finite program, which follows one of the book's recipes.
+//! A finite program, which follows one of a few recipes.
 
 use std::time::Duration;
 

@@ -50,6 +50,8 @@ pub(crate) struct Process {
     pub(crate) peer_states: PeerStates,
     pub(crate) paused_until: Duration,
     pub(crate) started: Duration,
+    /// When the output thread began its first ending.
+    pub(super) ending_began_at: Duration,
     /// The time by which the process must end, if there is a limit.
     pub(super) end_by: Option<Duration>,
     /// Since when each peer has been unable to receive, according to the output thread's link.

@@ -24,7 +24,7 @@ impl Process {
                 *world.audit.endings.returned.entry(self.id).or_default() += u64::from(is_ordinary);
             }
             if let Event::Left { incarnation, finished, .. } = event {
-                world.audit.endings.note_goodbye(process_id(incarnation), self.id, finished);
+                world.audit.endings.check_goodbye(process_id(incarnation), finished);
             }
             match event {
                 Event::Missed { from, incarnation, count } => {
@@ -199,6 +199,7 @@ impl Process {
             Recipient::Broadcast => self.app.incarnations.values().next(),
         };
         match (world.rng.u32(..4), incarnation) {
+            _ if self.app.never_waits => envelope.or_return(),
             (0, _) if world.plan.delivery_options => envelope.or_return(),
             (1, Some(incarnation)) if world.plan.delivery_options => {
                 envelope.for_incarnation(*incarnation)

@@ -9,7 +9,7 @@ use super::*;
 use crate::event::Event;
 use crate::fixtures::{OWN, PEER, at, header, pack, process, single};
 use crate::id::Incarnation;
-use crate::link::frame::{Frame, Header, Kind, Payload, Sequence, StreamId};
+use crate::link::frame::{Frame, Header, Kind, Missed, Payload, Sequence, StreamId};
 use crate::message::{Delivery, Recipient, Role};
 use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
 
@@ -80,7 +80,7 @@ fn a_burst_of_gaps_loses_no_count_and_no_other_event() {
     const GAPS: u64 = 2_000;
     let mut bench = Bench::new(&Bounds::default());
     for sequence in 1..=GAPS {
-        let header = Header { missed: 3, ..header(sequence) };
+        let header = Header { missed: Missed { all: 3, ordinary: 0 }, ..header(sequence) };
         bench.put_frame(header, batch(&["one"]));
         bench.waits(0);
         bench.inbox.try_recv().unwrap();

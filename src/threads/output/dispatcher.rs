@@ -207,15 +207,11 @@ impl Dispatcher {
         let mut outcome = Outcome::default();
         for sender in self.peers.take_all() {
             let peer = sender.pid();
-            let has_crashed = sender.link.has_crashed(now);
             let report = sender.end(now, &mut self.returns);
             let is_ordinary = |envelope: &&Envelope| !envelope.delivery.is_for_one_process();
             let count = report.undelivered.iter().filter(is_ordinary).count() as u64;
             if count > 0 {
                 outcome.losses.push(Loss::Unacknowledged { peer, count });
-            }
-            if has_crashed {
-                outcome.losses.push(Loss::PeerCrashed { peer });
             }
             outcome.peers.push(report);
         }

@@ -29,7 +29,7 @@ pub(crate) struct OutboxIntake {
     /// The outbox that is served first in the next turn.
     next_outbox: usize,
     taken: Taken,
-    /// Whether a peer blocks an outbox.
+    /// Whether a peer blocks an outbox, or is still reported as stalled.
     any_stall: bool,
     counters: Arc<Counters>,
 }
@@ -138,7 +138,7 @@ impl OutboxIntake {
         self.outboxes.push(outbox);
     }
 
-    /// Returns whether all outboxes of the application were dropped and emptied.
+    /// Returns whether all outboxes of the application were dropped, and their channels are empty.
     pub(super) fn has_ended(&self) -> bool {
         !self.outboxes.iter().any(OutboxReceiver::keeps_server_open) && self.new_outboxes.is_empty()
     }
@@ -199,8 +199,9 @@ impl OutboxIntake {
         }
         for peer in 0..dispatcher.peers().len() {
             let blocks_outbox = is_blocked && self.is_blocked_by(peer, dispatcher, now);
-            self.any_stall |= blocks_outbox;
-            dispatcher.peers_mut()[peer].note_stall(blocks_outbox, now);
+            let peer = &mut dispatcher.peers_mut()[peer];
+            peer.note_stall(blocks_outbox, now);
+            self.any_stall |= blocks_outbox || peer.is_stalled();
         }
     }
 }

@@ -104,6 +104,11 @@ impl OutboxReceiver {
         if let Some(envelope) = self.deferred.pop_front() {
             return Some(envelope);
         }
+        self.receive()
+    }
+
+    #[inline]
+    fn receive(&mut self) -> Option<Envelope> {
         match self.envelopes.try_recv() {
             Ok(envelope) => Some(addressed(envelope, self.peer)),
             Err(TryRecvError::Empty) => None,
@@ -128,7 +133,7 @@ impl OutboxReceiver {
         !self.deferred.is_empty()
     }
 
-    /// Returns whether all senders were dropped and the outbox is empty.
+    /// Returns whether all senders were dropped and the channel is empty.
     pub(super) fn has_ended(&self) -> bool {
         self.has_ended
     }
@@ -136,7 +141,7 @@ impl OutboxReceiver {
     /// Returns whether the server waits for this outbox to end. The outboxes for questions and
     /// answers belong to the server itself, so they never end.
     pub(super) fn keeps_server_open(&self) -> bool {
-        !self.stream.is_for_askers()
+        !self.has_ended && !self.stream.is_for_askers()
     }
 
     /// Closes the outbox, and moves its envelopes from the channel to `deferred`. The number of
@@ -145,8 +150,10 @@ impl OutboxReceiver {
     /// the channel are discarded, and their number is returned.
     pub(super) fn close(&mut self) -> usize {
         let limit = 2 * self.envelopes.len().max(self.envelopes.capacity().unwrap_or_default());
-        for envelope in self.envelopes.try_iter().take(limit) {
-            self.deferred.push_back(addressed(envelope, self.peer));
+        // The last round finds out whether the application has dropped the outbox.
+        for _ in 0..=limit {
+            let Some(envelope) = self.receive() else { break };
+            self.deferred.push_back(envelope);
         }
         let left = self.envelopes.len();
         self.envelopes = never();

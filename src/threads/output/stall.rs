@@ -14,37 +14,34 @@ pub(super) struct Stall {
     reported: bool,
 }
 
-/// A change that is reported to the application as an event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum StallChange {
-    Stalled,
-    Flowing,
-}
-
 impl Stall {
     pub(super) fn new(stall_after: Duration) -> Self {
         Self { stall_after, since: None, before: Duration::ZERO, reported: false }
     }
 
-    /// Records whether the peer currently blocks an outbox. Returns `Stalled` when the peer has
-    /// been blocking for `stall_after`. Returns `Flowing` when a peer that was reported as stalled
-    /// stops blocking.
-    pub(super) fn update(&mut self, blocks_outbox: bool, now: Duration) -> Option<StallChange> {
+    /// Records whether the peer currently blocks an outbox.
+    pub(super) fn measure(&mut self, blocks_outbox: bool, now: Duration) {
         if blocks_outbox {
             self.since.get_or_insert(now);
-            if self.due().is_none_or(|due| now < due) {
-                return None;
-            }
-            self.reported = true;
-            return Some(StallChange::Stalled);
+        } else {
+            self.before = self.blocked(now);
+            self.since = None;
         }
-        self.before = self.blocked(now);
-        self.since = None;
-        if !self.reported {
-            return None;
-        }
+    }
+
+    /// Returns whether to report the peer as stalled now.
+    pub(super) fn poll_report(&mut self, now: Duration) -> bool {
+        let is_due = self.due().is_some_and(|due| now >= due);
+        self.reported |= is_due;
+        is_due
+    }
+
+    pub(super) fn is_reported(&self) -> bool {
+        self.reported
+    }
+
+    pub(super) fn end_report(&mut self) {
         self.reported = false;
-        Some(StallChange::Flowing)
     }
 
     /// Returns the time at which the peer must be reported as stalled if it keeps blocking. Returns
@@ -77,13 +74,13 @@ mod tests {
     #[test]
     fn short_stalls_are_only_counted() {
         let mut stall = Stall::new(STALL_AFTER);
-        assert_eq!(stall.update(true, at(0)), None);
+        stall.measure(true, at(0));
         assert_eq!(stall.due(), Some(at(1_000)));
-        assert_eq!(stall.update(false, at(999)), None);
-        assert_eq!(stall.update(true, at(2_000)), None);
+        stall.measure(false, at(999));
+        stall.measure(true, at(2_000));
         stall.handle_pause(at(500));
-        assert_eq!(stall.update(true, at(3_499)), None);
-        assert_eq!(stall.update(true, at(3_500)), Some(StallChange::Stalled));
+        assert!(!stall.poll_report(at(3_499)));
+        assert!(stall.poll_report(at(3_500)));
         assert_eq!(stall.blocked(at(3_500)), at(999 + 1_000));
     }
 }

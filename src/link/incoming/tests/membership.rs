@@ -141,6 +141,19 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
     assert_eq!(incoming.entered(StreamId::MAILBOX), 1);
 }
 
+/// The peer does not repeat a goodbye that was acknowledged, and may have ended since.
+#[test]
+fn peer_that_is_added_again_has_still_finished() {
+    let mut incoming = connected();
+    incoming.receive(finishing(goodbye(1)), 1);
+    incoming.pop_next(at(2));
+    incoming.retire();
+    incoming.revive(at(10));
+    assert!(incoming.has_finished());
+    incoming.receive(finishing(heartbeat(2)), 11);
+    assert_eq!(events(&mut incoming), [UP, FINISHED]);
+}
+
 /// Otherwise, a part of the next arrival would count as entered.
 #[test]
 fn entered_envelopes_are_forgotten_if_their_payload_is_not_resent() {
@@ -159,7 +172,10 @@ fn entered_envelopes_are_forgotten_if_their_payload_is_not_resent() {
 #[test]
 fn missed_envelopes_are_reported_once_although_the_next_payload_is_resent() {
     let mut incoming = connected();
-    let with_missed = |missed| Frame { header: Header { missed, ..header(1) }, ..batch(1) };
+    let with_missed = |all| {
+        let missed = Missed { all, ordinary: all - 1 };
+        Frame { header: Header { missed, ..header(1) }, ..batch(1) }
+    };
     incoming.receive(with_missed(3), 1);
     assert_eq!(
         [incoming.take_missed(StreamId::MAILBOX), incoming.take_missed(StreamId::MAILBOX)],
@@ -172,4 +188,5 @@ fn missed_envelopes_are_reported_once_although_the_next_payload_is_resent() {
         [incoming.take_missed(StreamId::MAILBOX), incoming.take_missed(StreamId::MAILBOX)],
         [2, 0]
     );
+    assert_eq!(incoming.missed(), Missed { all: 5, ordinary: 4 });
 }

@@ -165,34 +165,26 @@ fn a_peer_that_has_stopped_gets_the_linger_time_to_restart() {
 }
 
 #[test]
-fn a_crash_is_a_loss_if_the_peer_had_sent_messages_or_the_inbox_ends_by_itself() {
-    let crashed = [Loss::PeerCrashed { peer: PEER }];
-    for (ending, sent, losses) in [
-        (Ending::Leave, Payload::HEARTBEAT, &crashed[..]),
-        (Ending::Finish, batch(&["one"]), &crashed),
-        (Ending::Finish, Payload::HEARTBEAT, &[]),
-    ] {
-        let mut bench = Bench::new(&Bounds::default());
-        bench.put(1, sent);
-        bench.waits(0);
-        let restarted = Header { incarnation: process(9), ..in_phase(Phase::Finished, 1) };
-        bench.put_frame(restarted, Payload::GOODBYE);
-        bench.waits(1);
-        bench.end(ending);
-        assert_eq!(end_of_inbox(&mut bench, 2), 2);
-        assert_eq!(bench.input.outcome.losses, losses, "{ending:?}");
-    }
-}
-
-/// Two servers restart at the same time, so this process hears the last frame of the peer's old one.
-#[test]
-fn a_peer_that_stops_before_it_has_heard_this_process_has_not_crashed() {
+fn a_peer_that_crashes_and_finishes_in_its_next_process_is_no_loss() {
     let mut bench = leaving();
-    let last = Header { acknowledgement: Acknowledgement::NONE, ..in_phase(Phase::Stopping, 1) };
-    bench.put_frame(last, Payload::HEARTBEAT);
+    bench.put(1, batch(&["one"]));
     bench.waits(0);
     let restarted = Header { incarnation: process(9), ..in_phase(Phase::Finished, 1) };
     bench.put_frame(restarted, Payload::GOODBYE);
     assert_eq!(end_of_inbox(&mut bench, 1), 1);
     assert_eq!(bench.input.outcome.losses, []);
+}
+
+/// The peer is lost after 8 s. The application may react to its `Up` before it has heard us.
+#[test]
+fn a_lost_peer_that_has_just_come_up_gets_the_linger_time_to_hear_this_server() {
+    let mut bench = Bench::new(&Bounds::default());
+    for now in (0..10_000).step_by(500) {
+        bench.waits(now);
+    }
+    let first = Header { acknowledgement: Acknowledgement::NONE, ..header(1) };
+    bench.put_frame(first, Payload::HEARTBEAT);
+    bench.waits(10_000);
+    bench.end(Ending::Leave);
+    assert_eq!(end_of_inbox(&mut bench, 10_000), 13_000);
 }

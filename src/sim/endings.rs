@@ -1,0 +1,157 @@
+//! Tests that an ending waits for a peer no longer than it should.
+//!
+//! Each process checks for itself that it does not give up too early.
+
+use std::panic::RefUnwindSafe;
+use std::time::Duration;
+
+use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
+use super::process::Change;
+use super::runner::{run_seeds, seeds};
+use super::world::World;
+use crate::id::Pid;
+use crate::report::Loss;
+use crate::threads::ending::Ending;
+use crate::transport::memory::network::Route;
+
+const ONE: Pid = Pid::new(1);
+const TWO: Pid = Pid::new(2);
+
+const CLOSING_ENDINGS: [Ending; 3] = [Ending::Finish, Ending::Drop, Ending::Shutdown];
+
+/// Runs the scenario with two servers that have exchanged messages, and now send nothing more.
+fn with_quiet_servers(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = World::new(seed, Plan::with_small_inboxes);
+        world.run_for(HEARTBEAT);
+        world.heal();
+        world.idle();
+        scenario(&mut world);
+    });
+}
+
+fn end(world: &mut World, pid: Pid, ending: Ending) {
+    let now = world.now;
+    world.process(pid).end_server(ending, now);
+}
+
+fn has_ended(world: &World, pid: Pid) -> bool {
+    world.newest(pid).is_none()
+}
+
+/// Replaces both servers with new processes, of which only `running` starts now.
+fn start_anew(world: &mut World, running: Pid) {
+    for pid in [ONE, TWO] {
+        world.kill(pid, NEVER);
+    }
+    world.run_for(HEARTBEAT);
+    world.start(running);
+}
+
+#[test]
+fn finish_waits_for_questions_and_or_return_only_until_the_peer_is_stuck() {
+    with_quiet_servers(|world| {
+        world.process(TWO).stop_reading();
+        let asks = world.rng.bool();
+        for _ in 0..30 {
+            let app = &mut world.process(ONE).app;
+            if asks {
+                app.asking.final_questions.insert(TWO, 1);
+                app.busy_until = Duration::ZERO;
+            } else {
+                app.never_waits = true;
+                app.extra_writes = 3;
+            }
+            world.run_for(HEARTBEAT / 10);
+        }
+        let id = world.process(ONE).id;
+        world.run_for(HEARTBEAT);
+        assert!(world.audit.pending(id, TWO) > 0, "the peer is not stuck");
+
+        end(world, ONE, Ending::Finish);
+        // An inbox that is full by bytes still takes an envelope now and then, which is progress.
+        world.expect_within(LINGER * 2, |world| has_ended(world, ONE));
+        let losses = &world.audit.endings.ended[&id].losses;
+        assert!(!losses.iter().any(|loss| matches!(loss, Loss::Unacknowledged { .. })));
+    });
+}
+
+#[test]
+fn a_peer_that_keeps_restarting_without_hearing_this_server_is_lost() {
+    with_quiet_servers(|world| {
+        world.network.cut(Route { from: ONE, to: TWO }, NEVER);
+        world.process(ONE).app.extra_writes = 1;
+        world.run_for(HEARTBEAT / 10);
+        if world.rng.bool() {
+            world.leave_one(ONE);
+        } else {
+            end(world, ONE, Ending::Finish);
+        }
+        let deadline = world.now + PEER_TIMEOUT + LINGER * 2;
+        while !has_ended(world, ONE) {
+            assert!(world.now < deadline, "server 1 still waits");
+            world.kill(TWO, NEVER);
+            world.start(TWO);
+            let lifetime = HEARTBEAT + up_to(&mut world.rng, PEER_TIMEOUT);
+            world.run_for(lifetime);
+        }
+    });
+}
+
+#[test]
+fn a_drop_does_not_wait_for_a_peer_that_has_stopped() {
+    with_quiet_servers(|world| {
+        end(world, TWO, Ending::Drop);
+        world.expect_within(HEARTBEAT, |world| has_ended(world, TWO));
+        world.process(ONE).app.extra_writes = 5;
+        world.run_for(HEARTBEAT / 10);
+        end(world, ONE, Ending::Drop);
+        world.end_within(HEARTBEAT / 10);
+    });
+}
+
+#[test]
+fn no_ending_waits_for_a_peer_that_is_not_running_just_to_say_goodbye() {
+    with_quiet_servers(|world| {
+        start_anew(world, ONE);
+        let lifetime = up_to(&mut world.rng, HEARTBEAT * 3);
+        world.run_for(lifetime);
+        let ending = pick(&mut world.rng, &CLOSING_ENDINGS);
+        end(world, ONE, ending);
+        world.end_within(HEARTBEAT / 10);
+    });
+}
+
+#[test]
+fn a_running_peer_hears_the_goodbye_even_if_either_server_has_only_just_started() {
+    with_quiet_servers(|world| {
+        let [first, second] = pick(&mut world.rng, &[[ONE, TWO], [TWO, ONE]]);
+        start_anew(world, first);
+        let head_start = up_to(&mut world.rng, HEARTBEAT * 3);
+        world.run_for(head_start);
+        world.start(second);
+        let ending = pick(&mut world.rng, &CLOSING_ENDINGS);
+        end(world, ONE, ending);
+        world.expect_within(HEARTBEAT, |world| has_ended(world, ONE));
+        world.run_for(HEARTBEAT / 10);
+        assert!(world.process(TWO).peer_states.has_left(ONE));
+    });
+}
+
+#[test]
+fn a_peer_that_is_removed_and_added_again_has_still_finished() {
+    with_quiet_servers(|world| {
+        world.leave_one(ONE);
+        world.run_for(HEARTBEAT);
+        assert!(world.process(TWO).peer_states.has_finished(ONE));
+        let now = world.now;
+        world.process(TWO).change(ONE, Change::Remove(now), now);
+        world.run_for(HEARTBEAT);
+
+        let id = world.process(TWO).id;
+        world.leave_one(TWO);
+        world.end_within(HEARTBEAT);
+        let losses = &world.audit.endings.ended[&id].losses;
+        assert!(!losses.contains(&Loss::PeerLost { peer: ONE }));
+    });
+}
