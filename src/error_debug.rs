@@ -7,8 +7,8 @@ use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
 
 use crate::{
-    AnswerError, AskError, ConfigError, ConfigWarning, FinishError, KeyError, KeyFileError,
-    NoAnswer, ReconfigureError, StartError, UrlError,
+    AnswerError, AskError, ConfigError, ConfigWarning, FinishError, JobError, KeyError,
+    KeyFileError, NoAnswer, ReconfigureError, StartError, UrlError,
 };
 
 macro_rules! print_with_causes {
@@ -27,6 +27,7 @@ print_with_causes!(
     ConfigError,
     ConfigWarning,
     FinishError,
+    JobError,
     KeyError,
     KeyFileError,
     NoAnswer,

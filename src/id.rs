@@ -90,7 +90,8 @@ pub(crate) fn list(pids: &[Pid]) -> String {
 ///     before.is_some_and(|before| before != envelope.incarnation)
 /// }
 /// ```
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Incarnation(u64);
 
 impl Incarnation {

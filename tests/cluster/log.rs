@@ -28,7 +28,7 @@ impl Write for Log {
 }
 
 /// Sends the log of all servers that this thread starts to a channel.
-fn subscribe() -> (tracing::subscriber::DefaultGuard, Receiver<Vec<u8>>) {
+pub fn subscribe() -> (tracing::subscriber::DefaultGuard, Receiver<Vec<u8>>) {
     let (log, lines) = unbounded();
     let subscriber = tracing_subscriber::fmt().json().flatten_event(true);
     let subscriber = subscriber.with_max_level(Level::TRACE).with_writer(move || Log(log.clone()));
@@ -43,6 +43,16 @@ fn await_line(lines: &Receiver<Vec<u8>>, pid: Pid, message: &str) -> Value {
         let line: Value = serde_json::from_slice(&line).unwrap();
         if line["message"] == message && line["span"]["pid"] == pid.as_u32() {
             return line;
+        }
+    }
+}
+
+/// Skips log lines until a warning, and returns its message.
+pub fn await_warning(lines: &Receiver<Vec<u8>>) -> String {
+    loop {
+        let line: Value = serde_json::from_slice(&lines.recv_timeout(BOUND).unwrap()).unwrap();
+        if line["level"] == "WARN" {
+            return line["message"].as_str().unwrap().to_owned();
         }
     }
 }

@@ -11,6 +11,7 @@ mod examples;
 mod guarantees;
 mod hostile;
 mod interop;
+mod job;
 mod keys;
 mod listen;
 mod log;

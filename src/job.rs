@@ -1,0 +1,249 @@
+//! [`Job`]: servers that compute a result together, and succeed or fail together.
+//!
+//! This layer uses only the public API of [`Server`]. [`protocol`] makes all decisions, without I/O
+//! or clock, and [`relay`] drives it on a thread of its own.
+
+mod credits;
+mod error;
+mod protocol;
+mod relay;
+mod roster;
+#[cfg(test)]
+mod sim;
+mod status;
+mod wire;
+
+use std::any::Any;
+use std::error::Error;
+use std::panic::{self, AssertUnwindSafe};
+use std::time::Duration;
+
+use crossbeam_channel::{RecvError, SendError};
+
+pub use self::error::JobError;
+use crate::config::Config;
+use crate::id::{Pid, list};
+use crate::job::error::{Failure, with_causes};
+use crate::job::protocol::Protocol;
+use crate::job::relay::Relay;
+use crate::job::status::Plan;
+use crate::link::OnOutage;
+use crate::message::Envelope;
+use crate::server::{Builder, Mailbox, Server};
+
+/// How long the server waits for its last acknowledgements. It can be short, because the protocol
+/// has already waited for the peers to learn the outcome.
+const LINGER: Duration = Duration::from_secs(1);
+
+/// The capacity of the server's own inbox, which the relay always empties.
+const INBOX_CAPACITY: usize = 4_096;
+
+/// One server's part in a finite program that all servers of a cluster run together.
+///
+/// Use a job if a result is wrong unless every server has done its part. For a service, whose peers
+/// come and go, use a [`Server`].
+///
+/// ```
+/// use std::thread;
+/// use raft_cluster::{Config, Envelope, Job, JobError, Pid, Recipient};
+///
+/// /// Each server contributes a number, and learns the sum of all.
+/// fn sum(config: &Config, pid: Pid, own: u64) -> Result<u64, JobError> {
+///     Job::new(config, pid, config.pids()).run(|mailbox| {
+///         mailbox.outbox.send(Envelope::json(Recipient::Broadcast, &own)?)?;
+///         drop(mailbox.outbox);
+///         let mut sum = own;
+///         for envelope in mailbox.inbox {
+///             sum += envelope.parse_json::<u64>()?;
+///         }
+///         Ok(sum)
+///     })
+/// }
+///
+/// // In production, each server is a process of its own.
+/// let config = Config::local(2);
+/// thread::scope(|scope| {
+///     scope.spawn(|| assert_eq!(sum(&config, Pid::new(1), 40).unwrap(), 42));
+///     scope.spawn(|| assert_eq!(sum(&config, Pid::new(2), 2).unwrap(), 42));
+/// });
+/// ```
+///
+/// # Promises
+///
+/// 1. **[`run`](Self::run) returns `Ok` only if the closure of every server has, and every message
+///    was read.** Publish results after that, because within the closure a failure looks like an
+///    early end of the inbox.
+/// 2. An error, panic, crash or restart on one server ends the channels on all, and `run` names
+///    that server and its error.
+/// 3. The closure begins when all servers run. Late starts and outages are waited out, for the
+///    [`timeout`](Self::timeout).
+/// 4. The inbox ends when all sources have dropped their outboxes or returned. A server that is its
+///    own source must therefore drop its outbox before it reads to the end.
+///
+/// Servers may send everything before they read, which cannot deadlock. Delivery options such as
+/// [`or_return`](Envelope::or_return) are ignored, since a job delivers every message.
+///
+/// # Limits
+///
+/// - Join your threads within the closure, and return their errors. A thread that fails unnoticed
+///   only drops its outbox.
+/// - A server that crashes or is cut off after its closure has returned can fail, and so never
+///   publish its result, although the others succeed.
+/// - An inbox holds 4 MiB and one message from each source. But if servers read from each other in
+///   a cycle, and send faster than they read, their inboxes grow without a limit. An outbox holds
+///   [4,096 messages](Builder::outbox_capacity) of any size.
+/// - Runs that follow each other need a [`run_id`](Self::run_id) if a server might skip one.
+#[derive(Clone, Debug)]
+#[must_use = "a job does nothing until `run`"]
+pub struct Job<'a> {
+    builder: Builder<'a>,
+    pid: Pid,
+    plan: Plan,
+    sources: Vec<Pid>,
+    timeout: Duration,
+}
+
+impl<'a> Job<'a> {
+    /// Prepares the part of server `pid` in a job of all servers that the configuration lists.
+    ///
+    /// The `sources` are the servers that this one reads from, such as `config.pids()` for all,
+    /// `[SOURCE]` in a pipeline, or `[]` for a server that only sends. A server that lists itself
+    /// can send to its own pid. A broadcast omits its sender, so all other servers must list that
+    /// sender.
+    pub fn new(config: &'a Config, pid: Pid, sources: impl AsRef<[Pid]>) -> Self {
+        Self {
+            builder: Server::builder(config, pid),
+            pid,
+            plan: Plan { servers: config.pids().to_vec(), run_id: None },
+            sources: sources.as_ref().to_vec(),
+            timeout: Duration::from_secs(60),
+        }
+    }
+
+    /// Sets how long to wait for a server that starts late, or is [down](crate::Event::Down). The
+    /// default is 60 s. It does not limit how long a closure may take.
+    ///
+    /// Once the job has begun, a server whose port refuses connections gets only 5 s, because its
+    /// process has most likely crashed.
+    ///
+    /// If the inbox stays empty for this long, the server warns once, and names the sources that
+    /// still hold an outbox. The warning goes to the log if a subscriber of `tracing` takes it, and
+    /// otherwise to standard error.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Names this run, for example after its input. The job fails unless all servers give the same
+    /// id.
+    ///
+    /// Messages of different runs never mix, even without an id. But a server that has missed
+    /// Monday's run would bring Monday's input into the run that the others start on Tuesday.
+    pub fn run_id(mut self, run_id: impl Into<String>) -> Self {
+        self.plan.run_id = Some(run_id.into());
+        self
+    }
+
+    /// Sets options of the underlying server, such as its secret key.
+    ///
+    /// The job itself sets [`on_outage`](Builder::on_outage), [`linger`](Builder::linger),
+    /// [`inbox_capacity`](Builder::inbox_capacity) and [`idle_timeout`](Builder::idle_timeout), so
+    /// these four have no effect here.
+    ///
+    /// ```no_run
+    /// use raft_cluster::{Config, Job, Pid, SecretKey};
+    ///
+    /// let config = Config::load("config.json")?;
+    /// let key = SecretKey::load("server-1.key")?;
+    /// let job = Job::new(&config, Pid::new(1), []).options(|server| server.secret_key(key));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn options(mut self, set: impl FnOnce(Builder<'a>) -> Builder<'a>) -> Self {
+        self.builder = set(self.builder);
+        self
+    }
+
+    /// Starts the server, waits for all others, and calls `work` on this thread. Returns its value
+    /// once all servers have succeeded.
+    ///
+    /// If the job fails elsewhere, the inbox drops its messages and ends, and `send` fails. This
+    /// call still waits for `work` to return.
+    ///
+    /// # Errors
+    ///
+    /// The error names the first server that this one knew to have failed. A server fails if:
+    ///
+    /// - its closure returns an error or panics, or its process crashes or restarts;
+    /// - it cannot start, or is out of reach for the [`timeout`](Self::timeout);
+    /// - its configuration lists other servers or another order, or it has another
+    ///   [`run_id`](Self::run_id);
+    /// - it sends a message that is [too large](Builder::max_message), or whose recipient does not
+    ///   read from it;
+    /// - its closure leaves a message unread, or an outbox outlives the closure.
+    ///
+    /// # Panics
+    ///
+    /// If `work` panics, the panic continues once the peers have been told. If the job had failed
+    /// before, the panic is probably a consequence, so this returns an error that mentions both.
+    pub fn run<T>(
+        self,
+        work: impl FnOnce(Mailbox) -> Result<T, Box<dyn Error + Send + Sync>>,
+    ) -> Result<T, JobError> {
+        let pid = self.pid;
+        let own_failure = |reason| Failure::new(pid, reason);
+        let (mailbox, relay) = self.start().map_err(|error| {
+            JobError(own_failure(format!("did not start: {}", with_causes(&*error))))
+        })?;
+        if !relay.await_beginning() {
+            return Err(JobError(relay.fail(&own_failure("did not begin".to_owned()))));
+        }
+
+        match panic::catch_unwind(AssertUnwindSafe(|| work(mailbox))) {
+            Ok(Ok(value)) => {
+                relay.finish(Ok(())).map_err(JobError)?;
+                Ok(value)
+            }
+            Ok(Err(error)) => {
+                let own = own_failure(format!("failed: {}", with_causes(&*error)));
+                let first = relay.fail(&own);
+                // An ended channel is only how the closure has learned of the first failure.
+                let is_echo = error.is::<RecvError>() || error.is::<SendError<Envelope>>();
+                Err(JobError(if first == own || is_echo { first } else { first.and(&own) }))
+            }
+            Err(payload) => {
+                let own = own_failure(describe_panic(&*payload));
+                let first = relay.fail(&own);
+                if first == own {
+                    panic::resume_unwind(payload);
+                }
+                Err(JobError(first.and(&own)))
+            }
+        }
+    }
+
+    /// Starts the server and the relay. Returns the mailbox for the closure.
+    fn start(self) -> Result<(Mailbox, relay::Handle), Box<dyn Error>> {
+        let Self { builder, pid, plan, sources, timeout } = self;
+        if let Some(source) = sources.iter().find(|source| !plan.servers.contains(source)) {
+            let listed = list(&plan.servers);
+            return Err(format!("its source {source} is not among the servers {listed}").into());
+        }
+        let (mailbox, server) = builder
+            .on_outage(OnOutage::Wait)
+            .linger(LINGER)
+            .inbox_capacity(INBOX_CAPACITY)
+            .idle_timeout(None)
+            .start()?;
+        let protocol = Protocol::new(pid, server.incarnation(), plan, sources, timeout);
+        Ok(Relay::spawn(protocol, server, mailbox)?)
+    }
+}
+
+fn describe_panic(payload: &(dyn Any + Send)) -> String {
+    let formatted = payload.downcast_ref::<String>().map(String::as_str);
+    let literal = payload.downcast_ref::<&str>().copied();
+    match formatted.or(literal) {
+        Some(message) => format!("panicked: {message}"),
+        None => "panicked".to_owned(),
+    }
+}

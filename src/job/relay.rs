@@ -1,0 +1,355 @@
+//! The thread that drives the [`Protocol`]. It forwards messages between the channels of the closure
+//! and those of the server.
+
+use std::collections::BTreeMap;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+use std::{io, panic};
+
+use crossbeam_channel::{Receiver, RecvError, Select, Sender, TryRecvError, bounded, unbounded};
+
+use crate::event::Event;
+use crate::id::Pid;
+use crate::job::error::Failure;
+use crate::job::protocol::{Channels, Protocol};
+use crate::job::status::Outcome;
+use crate::job::wire;
+use crate::message::{Envelope, Recipient};
+use crate::server::{Mailbox, Server};
+use crate::spawn::spawn;
+use crate::trace::{Scope, warn_loudly};
+
+/// How many messages one turn sends at most, so that a busy closure cannot starve the rest.
+const BATCH: usize = 4_096;
+
+/// If a turn forwards this many messages, more are likely to follow. The relay then yields instead
+/// of blocking, because being woken for every few messages would cost more than forwarding them.
+const BURST: usize = 16;
+
+/// How long a status waits for its outbox, before a later turn tries again. Only an outbox with a
+/// tiny capacity is ever full.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
+
+pub(super) struct Relay {
+    protocol: Protocol,
+    started: Instant,
+    server: Server,
+    /// The mailbox of the server.
+    network: Mailbox,
+    /// Each has a stream of its own, so a status never waits behind messages.
+    status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
+    /// For each peer that is away, how many connections it had refused at the last look.
+    refusals: BTreeMap<Pid, u64>,
+
+    // The ends of the channels to the closure. Each is `None` once its channel has ended.
+    beginning: Option<Sender<()>>,
+    result: Option<Receiver<Outcome>>,
+    outbox: Option<Receiver<Envelope>>,
+    inbox: Option<Sender<Envelope>>,
+    /// The other end of the inbox. It keeps unread messages countable if the closure drops its own.
+    unread: Receiver<Envelope>,
+    /// The next message to send. It waits for credit, or for space in the server's outbox.
+    next: Option<Envelope>,
+}
+
+/// Connects the thread that runs the closure with the relay.
+pub(super) struct Handle {
+    beginning: Receiver<()>,
+    result: Sender<Outcome>,
+    thread: JoinHandle<Outcome>,
+}
+
+impl Handle {
+    /// Blocks until all servers have met. Returns `false` if the job fails before.
+    pub(super) fn await_beginning(&self) -> bool {
+        self.beginning.recv().is_ok()
+    }
+
+    /// Reports the result of the closure, and blocks until the job has ended.
+    pub(super) fn finish(self, result: Outcome) -> Outcome {
+        // If nobody receives this, the job has failed already.
+        let _ = self.result.send(result);
+        self.thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
+    }
+
+    /// Fails the job. Returns the first failure, which may be another one.
+    pub(super) fn fail(self, own: &Failure) -> Failure {
+        self.finish(Err(own.clone())).err().unwrap_or_else(|| own.clone())
+    }
+}
+
+impl Relay {
+    /// Starts the thread. Returns the mailbox for the closure.
+    pub(super) fn spawn(
+        protocol: Protocol,
+        server: Server,
+        network: Mailbox,
+    ) -> io::Result<(Mailbox, Handle)> {
+        let (outbox_sender, outbox) = bounded(network.outbox.capacity().unwrap_or(BATCH));
+        // The credits limit the inbox.
+        let (inbox, unread) = unbounded();
+        let mailbox = Mailbox { outbox: outbox_sender, inbox: unread.clone() };
+        let (beginning_sender, beginning) = bounded(1);
+        let (result, result_receiver) = bounded(1);
+
+        let open_outbox = |peer| Some((peer, server.outbox_to(peer)?));
+        let status_outboxes = server.peers().into_iter().filter_map(open_outbox).collect();
+        let name = format!("job-{}", server.pid());
+        let relay = Self {
+            protocol,
+            started: Instant::now(),
+            server,
+            network,
+            status_outboxes,
+            refusals: BTreeMap::new(),
+            beginning: Some(beginning_sender),
+            result: Some(result_receiver),
+            outbox: Some(outbox),
+            inbox: Some(inbox),
+            unread,
+            next: None,
+        };
+        let scope = Scope::current();
+        let thread = spawn(&name, move || scope.within(|| relay.run()))?;
+        Ok((mailbox, Handle { beginning, result, thread }))
+    }
+
+    fn run(mut self) -> Outcome {
+        loop {
+            let now = self.started.elapsed();
+            let forwarded = self.turn(now);
+            if let Some(outcome) = self.protocol.poll_exit(now) {
+                // The protocol knows better than the report whether anything was lost.
+                self.server.shutdown();
+                return outcome;
+            }
+            if forwarded >= BURST {
+                thread::yield_now();
+            } else if self.wait(now).is_err() {
+                let pid = self.server.pid();
+                let failure = match self.server.shutdown().failure {
+                    Some(cause) => Failure::new(pid, format!("has lost its sockets: {cause}")),
+                    None => Failure::new(pid, "has lost its sockets"),
+                };
+                return self.protocol.outcome().cloned().unwrap_or(Err(failure));
+            }
+        }
+    }
+
+    /// Does everything that is due. Returns how many envelopes it has taken from its channels.
+    fn turn(&mut self, now: Duration) -> usize {
+        // Events come first: a peer's last status is in the inbox before the event that it has left.
+        while let Ok(event) = self.server.events().try_recv() {
+            self.handle_event(&event, now);
+        }
+        self.count_refusals(now);
+        let received = self.network.inbox.len();
+        for _ in 0..received {
+            if let Ok(envelope) = self.network.inbox.try_recv() {
+                self.receive(envelope);
+            }
+        }
+        if let Some(Ok(result)) = self.result.as_ref().map(Receiver::try_recv) {
+            self.handle_result(result, now);
+        }
+        let sent = self.send_messages(now);
+
+        let channels = Channels {
+            unread: self.unread.len(),
+            waiting_for: self.next.as_ref().map(|envelope| envelope.to),
+            is_outbox_full: self.outbox.as_ref().is_some_and(Receiver::is_full),
+        };
+        self.protocol.advance(channels, now);
+        self.send_statuses(now);
+        self.update_closure();
+        if let Some(warning) = self.protocol.poll_warning(now) {
+            warn_loudly(&warning);
+        }
+        received + sent
+    }
+
+    /// An error explains the loss of a peer with the text of its last event. So whatever an event
+    /// says about the cause reaches the user from here.
+    fn handle_event(&mut self, event: &Event, now: Duration) {
+        match *event {
+            Event::Up { peer, incarnation, .. } => {
+                self.refusals.remove(&peer);
+                self.protocol.handle_up(peer, incarnation);
+            }
+            Event::Absent { peer, .. } => self.protocol.handle_away(peer, event.to_string(), now),
+            Event::Down { peer, .. } | Event::OneWay { peer, .. } => {
+                self.refusals.insert(peer, refused_by(&self.server, peer));
+                self.protocol.handle_away(peer, event.to_string(), now);
+            }
+            Event::Left { peer, .. } => self.protocol.handle_left(peer, event.to_string()),
+            Event::Undeliverable { peer, reason, .. } => {
+                self.fail(format!("could not send to server {peer}: {reason}"), now);
+            }
+            _ => {}
+        }
+    }
+
+    fn count_refusals(&mut self, now: Duration) {
+        for (&peer, known) in &mut self.refusals {
+            let count = refused_by(&self.server, peer);
+            if count > *known {
+                *known = count;
+                self.protocol.handle_refusal(peer, now);
+            }
+        }
+    }
+
+    fn handle_result(&mut self, result: Outcome, now: Duration) {
+        self.result = None;
+        self.protocol.handle_return(result, now);
+    }
+
+    fn fail(&mut self, reason: String, now: Duration) {
+        self.protocol.fail(Failure::new(self.server.pid(), reason), now);
+    }
+
+    fn receive(&mut self, envelope: Envelope) {
+        let from = envelope.from;
+        if wire::is_status(&envelope) {
+            // A peer that sends something else runs no job, and will be reported as not joining.
+            if let Ok(status) = envelope.parse_json() {
+                self.protocol.handle_status(from, status);
+            }
+        } else if let Some(inbox) = &self.inbox {
+            if self.protocol.handle_message(from, envelope.incarnation, envelope.msg.len()) {
+                // This cannot fail, because `unread` is a receiver.
+                let _ = inbox.send(wire::decode_message(envelope));
+            }
+        }
+    }
+
+    /// Returns how many messages it has taken from the outbox.
+    fn send_messages(&mut self, now: Duration) -> usize {
+        if let Some(envelope) = self.next.take() {
+            self.send(envelope);
+        }
+        let mut taken = 0;
+        while taken < BATCH && self.next.is_none() {
+            let Some(outbox) = &self.outbox else { break };
+            match outbox.try_recv() {
+                Ok(envelope) => {
+                    self.send(wire::encode_message(envelope));
+                    taken += 1;
+                }
+                Err(TryRecvError::Empty) => {
+                    self.protocol.handle_empty_outbox(now);
+                    break;
+                }
+                Err(TryRecvError::Disconnected) => {
+                    self.outbox = None;
+                    self.protocol.handle_outbox_end(now);
+                }
+            }
+        }
+        taken
+    }
+
+    /// Sends a message, or keeps it as the next one.
+    fn send(&mut self, mut envelope: Envelope) {
+        let to = envelope.to;
+        let size = envelope.msg.len();
+        if !self.protocol.may_send(to) {
+            self.next = Some(envelope);
+            return;
+        }
+        if to == self.own_address() {
+            envelope.from = self.server.pid();
+            envelope.incarnation = self.server.incarnation();
+            self.receive(envelope);
+        } else if let Err(refused) = self.network.outbox.try_send(envelope) {
+            self.next = Some(refused.into_inner());
+            return;
+        }
+        self.protocol.handle_sent(to, size);
+    }
+
+    fn own_address(&self) -> Recipient {
+        Recipient::Peer(self.server.pid())
+    }
+
+    fn send_statuses(&mut self, now: Duration) {
+        for (peer, status) in self.protocol.poll_statuses() {
+            let Some(outbox) = self.status_outboxes.get(&peer) else { continue };
+            match wire::encode_status(peer, &status) {
+                Ok(envelope) => {
+                    if outbox.send_timeout(envelope, STATUS_TIMEOUT).is_err() {
+                        self.protocol.handle_unsent_status(peer);
+                    }
+                }
+                Err(error) => self.fail(format!("cannot encode its status: {error}"), now),
+            }
+        }
+    }
+
+    /// Lets the closure begin, and ends its channels.
+    fn update_closure(&mut self) {
+        if let Some(beginning) = self.beginning.take_if(|_| self.protocol.is_running()) {
+            // The handle waits for this.
+            let _ = beginning.send(());
+        }
+        if self.protocol.outcome().is_some() {
+            self.beginning = None;
+            self.outbox = None;
+            self.next = None;
+            // Spare the closure the work on messages of a job that has failed.
+            while self.unread.try_recv().is_ok() {}
+        }
+        if self.protocol.has_inbox_ended() {
+            self.inbox = None;
+        }
+    }
+
+    /// Blocks until one channel is ready, and uses it. Fails if the server has ended by itself.
+    ///
+    /// `Select::ready` would be simpler, but it yields before it blocks, which takes milliseconds on
+    /// a busy machine.
+    fn wait(&mut self, now: Duration) -> Result<(), RecvError> {
+        let sendable =
+            self.next.as_ref().map(|next| next.to).filter(|&to| self.protocol.may_send(to));
+        if sendable == Some(self.own_address()) {
+            return Ok(());
+        }
+        let mut select = Select::new();
+        let on_event = select.recv(self.server.events());
+        let on_envelope = select.recv(&self.network.inbox);
+        let on_result = self.result.as_ref().map(|result| select.recv(result));
+        let outbox = self.outbox.as_ref().filter(|_| self.next.is_none());
+        let on_message = outbox.map(|outbox| select.recv(outbox));
+        if sendable.is_some() {
+            select.send(&self.network.outbox);
+        }
+        let deadline = self.started + self.protocol.poll_timeout(now);
+        let Ok(ready) = select.select_deadline(deadline) else { return Ok(()) };
+
+        let index = ready.index();
+        if index == on_event {
+            let event = ready.recv(self.server.events())?;
+            self.handle_event(&event, self.started.elapsed());
+        } else if index == on_envelope {
+            let envelope = ready.recv(&self.network.inbox)?;
+            self.receive(envelope);
+        } else if let Some(result) = self.result.as_ref().filter(|_| on_result == Some(index)) {
+            let result = ready.recv(result)?;
+            self.handle_result(result, self.started.elapsed());
+        } else if let Some(outbox) = outbox.filter(|_| on_message == Some(index)) {
+            // If the outbox has ended, the next turn notices that.
+            if let Ok(envelope) = ready.recv(outbox) {
+                self.send(wire::encode_message(envelope));
+            }
+        } else if let Some(envelope) = self.next.take() {
+            self.protocol.handle_sent(envelope.to, envelope.msg.len());
+            ready.send(&self.network.outbox, envelope).map_err(|_| RecvError)?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns how many connections the peer's port has refused.
+fn refused_by(server: &Server, peer: Pid) -> u64 {
+    server.stats_of(peer).map_or(0, |stats| stats.connection_failures.refused)
+}

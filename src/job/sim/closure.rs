@@ -1,0 +1,145 @@
+//! The closure of a job, as a state machine with its two channels.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::id::{Incarnation, Pid};
+use crate::job::sim::scenario::{Fault, Server, Style};
+use crate::message::Recipient;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Message {
+    pub(super) from: Pid,
+    pub(super) process: Incarnation,
+    /// Counts the messages of that process.
+    pub(super) number: usize,
+    pub(super) to: Recipient,
+    pub(super) size: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum State {
+    Running,
+    /// It has dropped its channels, and returns an error at this time.
+    Failing(Duration),
+    Failed,
+    Succeeded,
+    Crashed,
+}
+
+pub(super) struct Closure<'a> {
+    server: &'a Server,
+    fault: Option<Fault>,
+    pub(super) state: State,
+    steps: u32,
+    /// All messages that it means to send.
+    pub(super) messages: Vec<Message>,
+    /// How many of them it has put into the outbox.
+    submitted: usize,
+    pub(super) read: Vec<Message>,
+
+    pub(super) outbox: VecDeque<Message>,
+    pub(super) has_dropped_outbox: bool,
+    /// Whether it was an error that dropped the outbox.
+    pub(super) has_failed_with_outbox: bool,
+    pub(super) inbox: VecDeque<Message>,
+    pub(super) has_inbox_ended: bool,
+    /// Whether the relay has dropped the receiver of the outbox.
+    pub(super) is_cut_off: bool,
+}
+
+impl<'a> Closure<'a> {
+    pub(super) fn new(
+        from: Pid,
+        process: Incarnation,
+        server: &'a Server,
+        fault: Option<Fault>,
+    ) -> Self {
+        let mut planned = server.messages.clone();
+        if let Some(Fault::Misaddressed(to)) = fault {
+            planned.insert(planned.len() / 2, (Recipient::Peer(to), 1));
+        }
+        let message = |(number, (to, size))| Message { from, process, number, to, size };
+        Self {
+            server,
+            fault,
+            state: State::Running,
+            steps: 0,
+            messages: planned.into_iter().enumerate().map(message).collect(),
+            submitted: 0,
+            read: Vec::new(),
+            outbox: VecDeque::new(),
+            has_dropped_outbox: false,
+            has_failed_with_outbox: false,
+            inbox: VecDeque::new(),
+            has_inbox_ended: false,
+            is_cut_off: false,
+        }
+    }
+
+    pub(super) fn is_outbox_full(&self) -> bool {
+        self.outbox.len() >= self.server.outbox_capacity
+    }
+
+    /// Returns whether the closure has made progress.
+    pub(super) fn run(&mut self, now: Duration, random: &mut Rng) -> bool {
+        let before = self.steps;
+        for _ in 0..random.usize(1..=self.server.speed) {
+            match self.state {
+                State::Running => self.step(now, random),
+                State::Failing(until) if now >= until => self.state = State::Failed,
+                _ => break,
+            }
+        }
+        self.steps > before
+    }
+
+    fn step(&mut self, now: Duration, random: &mut Rng) {
+        let has_sent_all = self.submitted == self.messages.len();
+        let has_read_all = self.has_inbox_ended && self.inbox.is_empty();
+        let is_reading = !has_read_all && self.fault != Some(Fault::NeverReads);
+        let keeps_outbox = self.fault == Some(Fault::KeepsOutbox);
+        let is_complete = has_sent_all && !is_reading;
+        let is_due = |steps| self.steps >= steps || is_complete;
+        match self.fault {
+            Some(Fault::Crash(steps)) if is_due(steps) => return self.state = State::Crashed,
+            Some(Fault::Error(steps, cleanup)) if is_due(steps) => return self.fail(now + cleanup),
+            _ => {}
+        }
+
+        if has_sent_all && !keeps_outbox && (self.server.style != Style::Forward || !is_reading) {
+            self.has_dropped_outbox = true;
+        }
+        let prefers_sending = match self.server.style {
+            Style::SendFirst => true,
+            Style::Threads => self.inbox.is_empty() || !self.is_outbox_full() && random.bool(),
+            Style::Forward => self.submitted < self.read.len(),
+        };
+        if is_complete {
+            self.state = State::Succeeded;
+        } else if !has_sent_all && (prefers_sending || !is_reading) {
+            self.send(now);
+        } else if let Some(message) = self.inbox.pop_front() {
+            self.read.push(message);
+            self.steps += 1;
+        }
+    }
+
+    fn send(&mut self, now: Duration) {
+        if self.is_cut_off {
+            self.fail(now);
+        } else if !self.is_outbox_full() {
+            self.outbox.push_back(self.messages[self.submitted]);
+            self.submitted += 1;
+            self.steps += 1;
+        }
+    }
+
+    fn fail(&mut self, returns_at: Duration) {
+        self.has_failed_with_outbox = !self.has_dropped_outbox;
+        self.has_dropped_outbox = true;
+        self.state = State::Failing(returns_at);
+    }
+}

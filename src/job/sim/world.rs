@@ -1,0 +1,301 @@
+//! Starts, kills and restarts the processes of a scenario, and checks what they do.
+
+use std::fmt;
+use std::time::Duration;
+
+use fastrand::Rng;
+use harness::seeds::is_traced;
+
+use crate::id::{Incarnation, IncarnationNumber, Pid};
+use crate::job::credits::{WINDOW, weight};
+use crate::job::protocol::SENT_DELAY;
+use crate::job::sim::closure::{Message, State};
+use crate::job::sim::network::Network;
+use crate::job::sim::process::Process;
+use crate::job::sim::scenario::{Expectation, Fault, Scenario, TIMEOUT, includes, index, up_to};
+use crate::job::status::Outcome;
+
+/// No process runs longer. It may wait out the timeout to meet, in an outage, and to leave.
+const LONGEST_JOB: Duration = TIMEOUT.saturating_mul(6);
+
+const LONGEST_RESTART: Duration = Duration::from_secs(1);
+
+pub(super) struct World<'a> {
+    scenario: &'a Scenario,
+    random: Rng,
+    now: Duration,
+    network: Network<'a>,
+    /// All processes that have ever run. Their incarnations count from 1.
+    processes: Vec<Process<'a>>,
+    supervisors: Vec<Supervisor>,
+    kills: Vec<(Pid, Duration)>,
+}
+
+/// Runs the jobs of one server.
+#[derive(Default)]
+struct Supervisor {
+    /// The index of the running process.
+    current: Option<usize>,
+    /// When the current process has started, or the next one will. `None` after the last.
+    starts_at: Option<Duration>,
+    starts: usize,
+    round: u32,
+    retries: u32,
+    results: Vec<Outcome>,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn new(scenario: &'a Scenario, random: Rng) -> Self {
+        trace(Duration::ZERO, format_args!("{scenario:?}"));
+        let mut supervisors = Vec::new();
+        for server in &scenario.servers {
+            supervisors
+                .push(Supervisor { starts_at: Some(server.starts_at), ..Default::default() });
+        }
+        Self {
+            scenario,
+            random,
+            now: Duration::ZERO,
+            network: Network::new(scenario),
+            processes: Vec::new(),
+            supervisors,
+            kills: scenario.kills.clone(),
+        }
+    }
+
+    /// Runs until all servers have ended for good.
+    pub(super) fn run(&mut self) {
+        let mut quiet_steps = 0;
+        while self.supervisors.iter().any(|supervisor| supervisor.starts_at.is_some()) {
+            // Hurry while everybody waits.
+            let longest_step = Duration::from_millis(if quiet_steps < 3 { 20 } else { 300 });
+            self.now += up_to(longest_step, &mut self.random);
+            quiet_steps += 1;
+
+            while let Some(due) = self.kills.iter().position(|&(_, time)| time <= self.now) {
+                let (pid, _) = self.kills.swap_remove(due);
+                self.kill(pid);
+            }
+            self.network.step(self.now, &mut self.random);
+            for pid in self.scenario.pids() {
+                self.start_if_due(pid);
+                if self.step(pid) {
+                    quiet_steps = 0;
+                }
+            }
+        }
+    }
+
+    fn start_if_due(&mut self, pid: Pid) {
+        let supervisor = &mut self.supervisors[index(pid)];
+        let is_due = supervisor.starts_at.is_some_and(|time| time <= self.now);
+        if !is_due || self.network.is_listening(pid) {
+            return;
+        }
+        let fault = self.scenario.server(pid).faults.get(supervisor.starts).copied().flatten();
+        if fault == Some(Fault::NeverStarts) {
+            supervisor.starts_at = None;
+            return;
+        }
+        supervisor.starts += 1;
+        supervisor.starts_at = Some(self.now);
+        supervisor.current = Some(self.processes.len());
+        let number = IncarnationNumber::from_wire(self.processes.len() as u64 + 1).unwrap();
+        let incarnation = Incarnation::of(number);
+        trace(self.now, format_args!("server {pid} starts as {incarnation:?}, with {fault:?}"));
+        self.network.start(pid, incarnation);
+        let round = supervisor.round;
+        self.processes.push(Process::new(self.scenario, pid, incarnation, round, fault, self.now));
+    }
+
+    fn kill(&mut self, pid: Pid) {
+        let supervisor = &mut self.supervisors[index(pid)];
+        if supervisor.current.take().is_some() {
+            trace(self.now, format_args!("server {pid} is killed"));
+            self.network.kill(pid);
+            supervisor.starts_at = Some(self.now + up_to(LONGEST_RESTART, &mut self.random));
+        }
+    }
+
+    /// Returns whether the server has made progress.
+    fn step(&mut self, pid: Pid) -> bool {
+        let Supervisor { current: Some(current), starts_at: Some(started_at), .. } =
+            self.supervisors[index(pid)]
+        else {
+            return false;
+        };
+        assert!(self.now < started_at + LONGEST_JOB, "server {pid} hangs");
+
+        let process = &mut self.processes[current];
+        let had_begun = process.has_begun;
+        let had_inbox_ended = process.closure.has_inbox_ended;
+        let has_worked = had_begun && process.closure.run(self.now, &mut self.random);
+        if process.closure.state == State::Crashed && self.may_crash() {
+            self.kill(pid);
+            if self.scenario.retries == 0 && self.random.bool() {
+                self.supervisors[index(pid)].starts_at = None;
+            }
+            return true;
+        }
+        let has_relayed =
+            self.processes[current].turn(&mut self.network, self.now, &mut self.random);
+
+        let process = &self.processes[current];
+        if process.has_begun && !had_begun {
+            trace(self.now, format_args!("server {pid} begins with {:?}", process.view));
+            self.check_beginning(process);
+        }
+        if process.protocol.is_running() {
+            self.check_inbox_size(process);
+            if process.closure.has_inbox_ended && !had_inbox_ended {
+                self.check_inbox_end(process);
+            }
+        }
+        if let Some(result) = process.result.clone() {
+            self.check_end(process);
+            self.conclude(pid, result);
+        }
+        has_worked || has_relayed
+    }
+
+    /// A server that has not begun would wait for a restart, instead of naming the crashed one.
+    fn may_crash(&self) -> bool {
+        let has_begun = |it: &Supervisor| it.current.is_some_and(|at| self.processes[at].has_begun);
+        self.scenario.expectation == Expectation::Anything || self.supervisors.iter().all(has_begun)
+    }
+
+    /// Ends a process, and plans the next round or a retry.
+    fn conclude(&mut self, pid: Pid, result: Outcome) {
+        trace(self.now, format_args!("server {pid} returns {result:?}"));
+        self.network.shut_down(pid, self.now);
+        let supervisor = &mut self.supervisors[index(pid)];
+        let goes_on = if result.is_ok() {
+            supervisor.round += 1;
+            supervisor.round < self.scenario.rounds
+        } else {
+            supervisor.retries += 1;
+            supervisor.retries <= self.scenario.retries
+        };
+        let pause = if self.random.bool() { Duration::ZERO } else { LONGEST_RESTART };
+        supervisor.starts_at = goes_on.then(|| self.now + up_to(pause, &mut self.random));
+        supervisor.current = None;
+        supervisor.results.push(result);
+    }
+
+    /// Returns the process of a server in the run of another process.
+    fn partner(&self, process: &Process<'_>, server: Pid) -> &Process<'a> {
+        let number = process.view[&server].number().unwrap().to_wire();
+        &self.processes[number as usize - 1]
+    }
+
+    /// Promise 3: all servers have started, with the same plan.
+    fn check_beginning(&self, process: &Process<'_>) {
+        for server in self.scenario.pids() {
+            assert_eq!(self.partner(process, server).plan, process.plan);
+        }
+    }
+
+    fn check_inbox_size(&self, process: &Process<'_>) {
+        for source in self.scenario.pids() {
+            let unread = process.closure.inbox.iter().filter(|message| message.from == source);
+            let all_but_newest: u64 = unread.rev().skip(1).map(|it| weight(it.size)).sum();
+            let may_grow =
+                || process.has_waited_for_cycle && self.scenario.share_a_cycle(process.pid, source);
+            assert!(all_but_newest < WINDOW || may_grow(), "server {source} exceeds its credit");
+        }
+    }
+
+    /// Promise 4: the inbox ends after the last message of each source.
+    fn check_inbox_end(&self, process: &Process<'_>) {
+        for &source in &self.scenario.server(process.pid).sources {
+            let source = self.partner(process, source);
+            assert!(source.closure.has_dropped_outbox, "the inbox ends early");
+            if source.closure.state == State::Succeeded {
+                let arrived = process.closure.read.iter().chain(&process.closure.inbox);
+                assert_eq!(from(source, arrived), meant_for(process, source));
+            }
+            if let Some(Fault::Error(_, cleanup)) = source.fault {
+                let was_failing = source.closure.has_failed_with_outbox;
+                assert!(!was_failing || cleanup >= SENT_DELAY, "an error looks like an end");
+            }
+        }
+    }
+
+    fn check_end(&self, process: &Process<'_>) {
+        // Even in a run that fails, a closure reads only messages of this run, without gaps.
+        for server in self.scenario.pids().filter(|_| process.has_begun) {
+            let source = self.partner(process, server);
+            let read = from(source, &process.closure.read);
+            let has_gap = source.fault == Some(Fault::TooLarge);
+            assert!(has_gap || meant_for(process, source).starts_with(&read));
+            assert!(read.is_empty() || source.view == process.view, "two runs mix");
+        }
+        self.check_origin_of_outcome(process);
+        // Promise 2: a failure ends the channels.
+        assert!(process.closure.has_inbox_ended && process.closure.is_cut_off);
+        if process.result != Some(Ok(())) {
+            return;
+        }
+        // Promise 1: every closure has succeeded, and has read every message.
+        for server in self.scenario.pids() {
+            let reader = self.partner(process, server);
+            assert_eq!(reader.view, process.view);
+            assert_eq!(reader.closure.state, State::Succeeded);
+            for server in self.scenario.pids() {
+                let source = self.partner(process, server);
+                assert_eq!(from(source, &reader.closure.read), meant_for(reader, source));
+            }
+        }
+    }
+
+    /// A closure's error must stay within its run, or retries would fail each other for ever.
+    fn check_origin_of_outcome(&self, process: &Process<'_>) {
+        let Some(Err(failure)) = &process.result else { return };
+        if failure.to_string().contains("disk full") {
+            let is_origin = |other: &Process<'_>| {
+                other.closure.state == State::Failed
+                    && other.view[&process.pid] == process.view[&process.pid]
+            };
+            assert!(self.processes.iter().any(is_origin), "{failure} in another run");
+        }
+    }
+
+    /// Promises 2 and 3: a fault is named by all, and anything less is waited out.
+    pub(super) fn check_outcomes(&self) {
+        let successes = vec![Ok(()); self.scenario.rounds as usize];
+        for (pid, supervisor) in self.scenario.pids().zip(&self.supervisors) {
+            let results = &supervisor.results[..];
+            match self.scenario.expectation {
+                Expectation::Anything => {}
+                Expectation::Success => assert_eq!(results, successes, "at server {pid}"),
+                Expectation::Blame(culprit, Fault::Crash(_) | Fault::NeverStarts)
+                    if pid == culprit => {}
+                Expectation::Blame(culprit, fault) => {
+                    let failure = results[0].as_ref().unwrap_err();
+                    assert!(failure.to_string().contains(fault.symptom()), "{pid}: {failure}");
+                    // Each side of a mismatch takes the other one for wrong.
+                    assert!(failure.server == culprit || fault == Fault::OtherOrder, "{failure}");
+                    if self.scenario.retries > 0 {
+                        assert_eq!(results[1..], successes, "at server {pid}");
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Selects the messages from any process of the source's server.
+fn from<'a>(source: &Process<'_>, all: impl IntoIterator<Item = &'a Message>) -> Vec<Message> {
+    all.into_iter().filter(|message| message.from == source.pid).copied().collect()
+}
+
+fn meant_for(reader: &Process<'_>, source: &Process<'_>) -> Vec<Message> {
+    let all = source.closure.messages.iter();
+    all.filter(|message| includes(source.pid, message.to, reader.pid)).copied().collect()
+}
+
+fn trace(now: Duration, step: fmt::Arguments<'_>) {
+    if is_traced() {
+        eprintln!("{now:>12?} {step}");
+    }
+}

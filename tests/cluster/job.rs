@@ -1,0 +1,315 @@
+//! Jobs with real threads. Their simulation (`src/job/sim.rs`) covers the protocol and its timing.
+
+use std::error::Error;
+use std::sync::Barrier;
+use std::time::Duration;
+use std::{io, panic, thread};
+
+use harness::within_bound;
+use raft_cluster::{Bytes, Config, Envelope, Job, JobError, Mailbox, Pid};
+
+use crate::log::{await_warning, subscribe};
+use crate::support::{Cluster, ONE, THREE, TWO};
+
+type Work<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+
+fn job(cluster: &Cluster, pid: Pid, sources: impl AsRef<[Pid]>) -> Job<'_> {
+    Job::new(&cluster.config, pid, sources).options(|_| cluster.builder(pid))
+}
+
+/// Calls `run` for each server on a thread of its own, and returns the results.
+fn on_all<T: Send + 'static>(
+    cluster: Cluster,
+    run: impl Fn(&Cluster, Pid) -> T + Send + Sync + 'static,
+) -> Vec<T> {
+    within_bound("all servers end", move || {
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for &pid in cluster.config.pids() {
+                let run = &run;
+                let cluster = &cluster;
+                threads.push(scope.spawn(move || run(cluster, pid)));
+            }
+            threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+        })
+    })
+}
+
+/// Runs a job in which all servers read from all.
+fn run_all<T: Send + 'static>(
+    cluster: Cluster,
+    work: impl Fn(Pid, Mailbox) -> Work<T> + Send + Sync + 'static,
+) -> Vec<Result<T, JobError>> {
+    on_all(cluster, move |cluster, pid| {
+        job(cluster, pid, cluster.config.pids()).run(|mailbox| work(pid, mailbox))
+    })
+}
+
+/// Drops the outbox, and reads the inbox to its end.
+fn read_all(mailbox: Mailbox) -> Vec<Envelope> {
+    drop(mailbox.outbox);
+    mailbox.inbox.iter().collect()
+}
+
+#[track_caller]
+fn assert_all_name<T>(results: &[Result<T, JobError>], server: Pid, text: &str) {
+    for result in results {
+        let error = result.as_ref().err().expect("the job fails");
+        assert_eq!(error.server(), server, "{error}");
+        assert!(error.to_string().contains(text), "{error}");
+    }
+}
+
+/// Each server sends each one three times its credit, and more than an outbox holds, before it reads.
+fn exchange_before_reading(cluster: Cluster) {
+    const COUNT: i64 = 200;
+    let results = on_all(cluster, |cluster, pid| {
+        let job = job(cluster, pid, [ONE, TWO]).options(|server| server.outbox_capacity(8));
+        job.run(|mailbox| {
+            let message = Bytes::from(vec![7; 64 << 10]);
+            for id in 0..COUNT {
+                mailbox.outbox.send(Envelope::to(pid, message.clone()).with_id(id))?;
+                mailbox.outbox.send(Envelope::broadcast(message.clone()).with_id(id))?;
+            }
+            Ok(read_all(mailbox))
+        })
+    });
+    for inbox in results.into_iter().map(Result::unwrap) {
+        for source in [ONE, TWO] {
+            let ids = inbox.iter().filter(|it| it.from == source).map(|it| it.msg_id);
+            assert_eq!(Vec::from_iter(ids), Vec::from_iter(0..COUNT));
+        }
+    }
+}
+
+#[test]
+fn sending_before_reading_does_not_deadlock_over_libzmq() {
+    exchange_before_reading(Cluster::over_tcp(2));
+}
+
+#[test]
+fn sending_before_reading_does_not_deadlock_with_keys() {
+    exchange_before_reading(Cluster::over_tcp(2).with_keys());
+}
+
+#[test]
+fn sending_before_reading_does_not_deadlock_on_a_lossy_network() {
+    let cluster = Cluster::simulated(2);
+    cluster.network().lose(ONE, TWO, 0.01);
+    exchange_before_reading(cluster);
+}
+
+#[test]
+fn outboxes_without_capacity_work() {
+    let results = on_all(Cluster::new(2), |cluster, pid| {
+        let job = job(cluster, pid, [ONE, TWO]).options(|server| server.outbox_capacity(0));
+        job.run(|mailbox| {
+            for _ in 0..20 {
+                mailbox.outbox.send(Envelope::broadcast("x"))?;
+            }
+            Ok(read_all(mailbox).len())
+        })
+    });
+    assert_eq!(Vec::from_iter(results.into_iter().map(Result::unwrap)), [20, 20]);
+}
+
+#[test]
+fn no_id_is_reserved() {
+    let messages = [&b""[..], b"\0", b"{}"];
+    let results = run_all(Cluster::simulated(2), move |_, mailbox| {
+        for message in messages {
+            mailbox.outbox.send(Envelope::to(TWO, message).with_id(i64::MIN))?;
+        }
+        Ok(read_all(mailbox))
+    });
+    for source in [ONE, TWO] {
+        let inbox = results[1].as_ref().unwrap().iter().filter(|it| it.from == source);
+        let got = Vec::from_iter(inbox.map(|it| (it.msg_id, &it.msg[..])));
+        assert_eq!(got, messages.map(|message| (i64::MIN, message)));
+    }
+}
+
+#[test]
+fn delivery_options_are_ignored() {
+    let results = run_all(Cluster::simulated(2), |_, mailbox| {
+        let no_process = Default::default();
+        mailbox.outbox.send(Envelope::broadcast("x").or_return().for_incarnation(no_process))?;
+        Ok(read_all(mailbox).len())
+    });
+    assert_eq!(Vec::from_iter(results.into_iter().map(Result::unwrap)), [1, 1]);
+}
+
+#[test]
+fn consecutive_runs_do_not_mix() {
+    on_all(Cluster::new(3), |cluster, pid| {
+        for round in 0..5 {
+            let inbox = job(cluster, pid, cluster.config.pids()).run(|mailbox| {
+                mailbox.outbox.send(Envelope::broadcast("x").with_id(round))?;
+                Ok(read_all(mailbox))
+            });
+            assert_eq!(Vec::from_iter(inbox.unwrap().iter().map(|it| it.msg_id)), [round, round]);
+        }
+    });
+}
+
+#[test]
+fn an_error_ends_the_channels_of_all_servers() {
+    let results = run_all(Cluster::new(3).with_keys(), |pid, mailbox| -> Work {
+        match pid {
+            ONE => loop {
+                mailbox.outbox.send(Envelope::to(THREE, "x"))?;
+            },
+            TWO => loop {
+                mailbox.inbox.recv()?;
+            },
+            _ => Err(io::Error::other("disk full").into()),
+        }
+    });
+    for result in results {
+        assert_eq!(result.unwrap_err().to_string(), "server 3 failed: disk full");
+    }
+}
+
+#[test]
+fn an_own_error_is_not_hidden_behind_the_first_one() {
+    let have_begun = Barrier::new(3);
+    let results = run_all(Cluster::simulated(3), move |pid, mailbox| -> Work {
+        have_begun.wait();
+        if pid == ONE {
+            return Err("disk full".into());
+        }
+        mailbox.inbox.recv().unwrap_err();
+        if pid == TWO { Err("no input".into()) } else { panic!("a bug") }
+    });
+    assert_all_name(&results, ONE, "disk full");
+    assert_all_name(&results[1..2], ONE, "and server 2 failed: no input");
+    assert_all_name(&results[2..], ONE, "and server 3 panicked: a bug");
+}
+
+#[test]
+fn a_panic_continues_after_the_peers_were_told() {
+    let mut results = on_all(Cluster::simulated(2), |cluster, pid| {
+        let job = job(cluster, pid, [ONE]);
+        panic::catch_unwind(panic::AssertUnwindSafe(|| {
+            job.run(|mailbox| if pid == ONE { panic!("bug {pid}") } else { Ok(read_all(mailbox)) })
+        }))
+    });
+    assert_all_name(&[results.pop().unwrap().unwrap()], ONE, "server 1 panicked: bug 1");
+    assert_eq!(results.pop().unwrap().unwrap_err().downcast_ref::<String>().unwrap(), "bug 1");
+}
+
+#[test]
+fn peers_get_a_long_error_shortened_and_escaped() {
+    let results = run_all(Cluster::simulated(2), |pid, mailbox| match pid {
+        ONE => Err(format!("\x1b[2J{}", "x".repeat(5_000)).into()),
+        _ => Ok(read_all(mailbox)),
+    });
+    assert_all_name(&results, ONE, r"failed: \u{1b}[2Jxxx");
+    let lengths = Vec::from_iter(results.into_iter().map(|it| it.unwrap_err().to_string().len()));
+    assert!(lengths[0] > 5_000 && lengths[1] < 1_100, "{lengths:?}");
+}
+
+#[test]
+fn an_unread_message_fails_the_job() {
+    let results = run_all(Cluster::simulated(2), |_, mailbox| {
+        Ok(mailbox.outbox.send(Envelope::to(TWO, "x"))?)
+    });
+    assert_all_name(&results, TWO, "has left messages unread");
+}
+
+#[test]
+fn an_outbox_that_outlives_the_closure_fails_the_job() {
+    let results =
+        run_all(Cluster::simulated(2), |pid, mailbox| Ok((pid == TWO).then_some(mailbox.outbox)));
+    assert_all_name(&results, TWO, "has an outbox that outlives its closure");
+}
+
+#[test]
+fn a_message_to_a_server_that_does_not_read_it_fails_the_job() {
+    let results = on_all(Cluster::simulated(2), |cluster, pid| {
+        job(cluster, pid, [TWO]).run(|mailbox| {
+            mailbox.outbox.send(Envelope::broadcast("x"))?;
+            Ok(read_all(mailbox))
+        })
+    });
+    assert_all_name(&results, ONE, "add 1 to the sources of 2");
+}
+
+#[test]
+fn a_message_that_is_too_large_fails_the_job() {
+    let results = on_all(Cluster::simulated(2), |cluster, pid| {
+        let job = job(cluster, pid, [ONE]).options(|server| server.max_message(2_000));
+        job.run(|mailbox| {
+            if pid == ONE {
+                mailbox.outbox.send(Envelope::to(TWO, vec![0; 2_001]))?;
+            }
+            Ok(read_all(mailbox))
+        })
+    });
+    assert_all_name(&results, ONE, "larger than the limit of 2000 bytes");
+}
+
+/// Runs a job that must not begin, and returns its error.
+fn fail_to_begin(job: Job<'_>) -> String {
+    job.run(|_| -> Work { unreachable!("the job has begun") }).unwrap_err().to_string()
+}
+
+#[test]
+fn another_run_id_fails_the_job() {
+    let errors = on_all(Cluster::simulated(2), |cluster, pid| {
+        fail_to_begin(job(cluster, pid, []).run_id(if pid == ONE { "Monday" } else { "Tuesday" }))
+    });
+    for error in errors {
+        assert!(error.contains("Monday") && error.contains("Tuesday"), "{error}");
+    }
+}
+
+#[test]
+fn another_list_of_servers_fails_the_job() {
+    let errors = on_all(Cluster::simulated(3), |cluster, pid| {
+        let config = cluster.only(if pid == ONE { &[ONE, TWO] } else { &[ONE, TWO, THREE] });
+        fail_to_begin(Job::new(&config, pid, []).options(|_| cluster.builder_with(&config, pid)))
+    });
+    for error in errors {
+        assert!(error.contains("[1, 2]") && error.contains("[1, 2, 3]"), "{error}");
+    }
+}
+
+#[test]
+fn a_server_that_never_starts_is_named() {
+    let cluster = Cluster::simulated(2);
+    let error = fail_to_begin(job(&cluster, ONE, []).timeout(Duration::from_millis(10)));
+    assert_eq!(error, "server 2 did not join server 1 within 10ms: peer 2 has not been heard yet");
+}
+
+#[test]
+fn a_server_that_cannot_start_says_why() {
+    let config = Config::local(1);
+    let error = fail_to_begin(Job::new(&config, ONE, [TWO]));
+    assert_eq!(error, "server 1 did not start: its source 2 is not among the servers 1");
+    let error = fail_to_begin(Job::new(&config, TWO, []));
+    assert!(error.starts_with("server 2 did not start: server 2 is not listed"), "{error}");
+}
+
+#[test]
+fn an_outage_beyond_the_timeout_is_explained_by_the_last_event() {
+    let have_begun = Barrier::new(2);
+    let results = on_all(Cluster::simulated(2), move |cluster, pid| {
+        let job = job(cluster, pid, [ONE, TWO]).timeout(Duration::from_secs(5));
+        job.options(|server| server.peer_timeout(Duration::from_secs(1))).run(|mailbox| {
+            have_begun.wait();
+            cluster.network().cut(ONE, TWO);
+            Ok(mailbox.inbox.recv()?)
+        })
+    });
+    assert_all_name(&results[..1], TWO, "was out of reach of server 1 for 5s: peer 2 is down");
+}
+
+#[test]
+fn an_inbox_that_waits_for_the_timeout_names_its_sources() {
+    let (_guard, lines) = subscribe();
+    let cluster = Cluster::simulated(1);
+    let job = job(&cluster, ONE, [ONE]).timeout(Duration::from_millis(10));
+    let warning = job.run(|_mailbox| Ok(await_warning(&lines))).unwrap();
+    assert!(warning.ends_with("when the sources [1] have dropped their outboxes"), "{warning}");
+}
