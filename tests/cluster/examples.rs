@@ -7,7 +7,9 @@ mod request_reply;
 #[path = "../../examples/with_keys.rs"]
 mod with_keys;
 
-use harness::{Finished, Process, command, example, within_bound};
+use std::process::Stdio;
+
+use harness::{Finished, Process, Site, command, example, within_bound};
 
 #[test]
 fn hello_ends() {
@@ -33,6 +35,27 @@ fn the_word_count_counts_each_word_at_one_server() {
     let expected = "be 20000, dream 10000, is 10000, not 10000, or 10000, question 10000, \
                     sleep 10000, that 10000, the 10000, to 40000";
     assert_eq!(lines.join(", "), expected);
+}
+
+#[test]
+fn the_word_count_names_a_process_that_is_killed() {
+    let site = Site::of(&[1, 2, 3]);
+    let start = |pid, input| {
+        Process::spawn(site.command(example("word_count")).args(["--pid", pid]).stdin(input))
+    };
+    // Server 2 keeps waiting for its input.
+    let mut victim = start("2", Stdio::piped());
+    let others = [start("1", Stdio::null()), start("3", Stdio::null())];
+    for process in others.iter().chain([&victim]) {
+        process.stderr.until("has begun");
+    }
+    victim.kill();
+
+    for mut process in others {
+        let finished = process.finish();
+        assert_eq!(finished.code, Some(1));
+        assert!(finished.text().contains("server 2 is gone"), "{finished:?}");
+    }
 }
 
 #[test]
