@@ -20,6 +20,11 @@ use crate::message::Recipient;
 /// the peers would end first, and their closures would fail for the wrong reason.
 pub(super) const SENT_DELAY: Duration = Duration::from_millis(50);
 
+/// How long a server delays a peer's failure, in order to hear all servers of that run first. If it
+/// left and retried without them, its next process would meet them and fail again. The wait has a
+/// limit, because a server with another configuration may never be heard.
+const CATCH_UP_TIME: Duration = Duration::from_secs(5);
+
 /// The longest pause between two calls of `advance`, which checks the timeouts.
 const TICK: Duration = Duration::from_millis(100);
 
@@ -38,6 +43,8 @@ pub(super) struct Protocol {
     stage: Stage,
     /// The first outcome that this server has learned, and when.
     outcome: Option<(Outcome, Duration)>,
+    /// Since when the outcome of a peer waits for [`CATCH_UP_TIME`].
+    lagging_since: Option<Duration>,
     /// The peers that need a new status.
     due: BTreeSet<Pid>,
     outbox_ended_at: Option<Duration>,
@@ -75,6 +82,7 @@ impl Protocol {
             timeout,
             stage: Stage::Meeting,
             outcome: None,
+            lagging_since: None,
             due: BTreeSet::new(),
             outbox_ended_at: None,
             has_returned: false,
@@ -177,16 +185,29 @@ impl Protocol {
 
     /// Acts on the inputs since the last call, and on the passing of time.
     pub(super) fn advance(&mut self, channels: Channels, now: Duration) {
-        match self.roster.announced_outcome() {
-            Some(Ok(())) if self.stage < Stage::Done => {} // No honest peer says this.
-            Some(outcome) if self.outcome.is_none() => self.end(outcome.clone(), now),
-            _ => {}
+        if self.outcome.is_none() {
+            self.adopt_outcome(now);
         }
         if self.outcome.is_none() && self.stage == Stage::Meeting {
             self.meet(now);
         }
         if self.is_running() {
             self.work(channels, now);
+        }
+    }
+
+    fn adopt_outcome(&mut self, now: Duration) {
+        let Some((outcome, view)) = self.roster.announced_outcome() else {
+            self.lagging_since = None;
+            return;
+        };
+        // No honest peer announces a success before this server is done.
+        if outcome.is_ok() && self.stage < Stage::Done {
+            return;
+        }
+        let has_heard_all = view.keys().all(|server| self.roster.view().contains_key(server));
+        if has_heard_all || now - *self.lagging_since.get_or_insert(now) >= CATCH_UP_TIME {
+            self.end(outcome.clone(), now);
         }
     }
 

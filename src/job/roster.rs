@@ -151,10 +151,11 @@ impl Roster {
         self.peers.keys().filter_map(|&pid| Some((pid, self.status(pid)?)))
     }
 
-    /// Returns an outcome that a peer has announced for this run.
-    pub(super) fn announced_outcome(&self) -> Option<&Outcome> {
+    /// Returns an outcome that a peer has announced for this run, and the view of that peer.
+    pub(super) fn announced_outcome(&self) -> Option<(&Outcome, &View)> {
         self.statuses().find_map(|(_, status)| {
-            status.outcome.as_ref().filter(|_| !self.conflicts_with(status))
+            let outcome = status.outcome.as_ref().filter(|_| !self.conflicts_with(status))?;
+            Some((outcome, &status.view))
         })
     }
 
