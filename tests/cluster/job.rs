@@ -310,6 +310,6 @@ fn an_inbox_that_waits_for_the_timeout_names_its_sources() {
     let (_guard, lines) = subscribe();
     let cluster = Cluster::simulated(1);
     let job = job(&cluster, ONE, [ONE]).timeout(Duration::from_millis(10));
-    let warning = job.run(|_mailbox| Ok(await_warning(&lines))).unwrap();
+    let warning = job.run(|_mailbox| Ok(await_warning(&lines, "received nothing"))).unwrap();
     assert!(warning.ends_with("when the sources [1] have dropped their outboxes"), "{warning}");
 }

@@ -47,12 +47,13 @@ fn await_line(lines: &Receiver<Vec<u8>>, pid: Pid, message: &str) -> Value {
     }
 }
 
-/// Skips log lines until a warning, and returns its message.
-pub fn await_warning(lines: &Receiver<Vec<u8>>) -> String {
+/// Skips log lines until a warning contains this text, and returns its message.
+pub fn await_warning(lines: &Receiver<Vec<u8>>, text: &str) -> String {
     loop {
         let line: Value = serde_json::from_slice(&lines.recv_timeout(BOUND).unwrap()).unwrap();
-        if line["level"] == "WARN" {
-            return line["message"].as_str().unwrap().to_owned();
+        let message = line["message"].as_str().unwrap();
+        if line["level"] == "WARN" && message.contains(text) {
+            return message.to_owned();
         }
     }
 }
