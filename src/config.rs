@@ -7,7 +7,6 @@ mod fields;
 mod keys;
 pub(crate) mod listen;
 mod local;
-mod place;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -18,16 +17,14 @@ use std::str::{self, FromStr};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::id::Pid;
+use crate::id::{Pid, list};
 use crate::key::PublicKey;
 use address::{Address, Port, is_lock_of_other};
-use fields::{fields, pid_of};
+use error::Place;
+use fields::{Field, fields, pid_of};
 
-pub use address::UrlError;
 pub use builder::{ConfigBuilder, ServerEntry};
 pub use error::ConfigError;
-pub(crate) use error::LISTEN_WANTED;
-pub use place::ConfigPlace;
 
 /// The servers of a cluster, with their urls and keys.
 ///
@@ -88,7 +85,7 @@ pub struct Config {
     pids: Vec<Pid>,
     members: BTreeMap<Pid, Member>,
     cluster: Option<String>,
-    warnings: Vec<ConfigWarning>,
+    warnings: Vec<String>,
 }
 
 /// The configuration of one server.
@@ -118,11 +115,15 @@ impl Config {
     /// ```
     pub fn load(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         let path = path.as_ref();
-        let bytes =
-            fs::read(path).map_err(|source| ConfigError::Read { path: path.to_owned(), source })?;
-        let text = str::from_utf8(&bytes)
-            .map_err(|source| ConfigError::NotUtf8 { path: path.to_owned(), source })?;
-        Self::parse(text, &ConfigPlace::file_at(path))
+        let place = Place::file(path);
+        let bytes = fs::read(path).map_err(|source| {
+            ConfigError::caused_by(source, format!("cannot read the configuration file {place}"))
+        })?;
+        let text = str::from_utf8(&bytes).map_err(|source| {
+            let message = format!("{place} is not UTF-8; save the configuration as UTF-8 text");
+            ConfigError::caused_by(source, message)
+        })?;
+        Self::parse(text, &place)
     }
 
     /// Creates a configuration for tests and demonstrations. It lists the servers 1 to `servers`,
@@ -246,85 +247,91 @@ impl Config {
     ///     .parse()?;
     /// assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:34465"));
     /// assert_eq!(
-    ///     config.warnings()[0].to_string(),
+    ///     config.warnings()[0],
     ///     "server 1 (pid 1): port 100001 in `url` is above 65535 and wraps to 34465",
     /// );
     /// # Ok::<(), raft_cluster::ConfigError>(())
     /// ```
-    pub fn warnings(&self) -> &[ConfigWarning] {
+    pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    fn parse(text: &str, place: &ConfigPlace) -> Result<Self, ConfigError> {
-        let [object] = fields(read_json(text, place)?, &["object"], place)?;
+    fn parse(text: &str, whole: &Place) -> Result<Self, ConfigError> {
+        let [object] = fields(read_json(text, whole)?, &["object"], whole)?;
         let object = object.required("an object with `total` and `Servers`")?;
-        let place = place.object();
+        let place = whole.object();
         let [total, cluster, servers] = fields(object, &["total", "cluster", "Servers"], &place)?;
 
-        let total: usize = total.required("a whole number, the number of servers")?;
-        let cluster: Option<String> = cluster.optional("a string, the cluster's name")?;
-        if cluster.as_ref().is_some_and(|name| name.trim().is_empty()) {
-            return Err(ConfigError::BlankCluster { place });
+        let expected: usize = total.required("a whole number, the number of servers")?;
+        let name: Option<String> = cluster.optional("a string, the cluster's name")?;
+        if name.as_ref().is_some_and(|name| name.trim().is_empty()) {
+            return Err(cluster.error("is blank; give the cluster a name, or leave the field out"));
         }
-        let servers: Vec<&RawValue> = servers.required("a list of servers")?;
-        if servers.is_empty() {
-            return Err(ConfigError::NoServers { place });
+        let entries: Vec<&RawValue> = servers.required("a list of servers")?;
+        let count = entries.len();
+        if count == 0 {
+            return Err(servers.error("is empty; it must list at least one server"));
         }
-        if servers.len() != total {
-            return Err(ConfigError::WrongTotal { total, servers: servers.len(), place });
+        if count != expected {
+            let mistake = format!("is {expected}, but `Servers` lists {count}; make them agree");
+            return Err(total.error(mistake));
         }
 
         let mut config = Self {
-            pids: Vec::with_capacity(total),
+            pids: Vec::with_capacity(count),
             members: BTreeMap::new(),
-            cluster,
+            cluster: name,
             warnings: Vec::new(),
         };
-        for (index, server) in servers.into_iter().enumerate() {
-            config.add(server, place.server(index + 1, pid_of(server)))?;
+        for (index, server) in entries.into_iter().enumerate() {
+            config.add(server, &whole.server(index + 1, pid_of(server)))?;
         }
-        config.require_all_keys_or_none(place)?;
+        config.require_all_keys_or_none(&place)?;
         Ok(config)
     }
 
     /// Adds the next server of the list.
-    fn add(&mut self, server: &RawValue, place: ConfigPlace) -> Result<(), ConfigError> {
-        let [pid, url, listen, key, voter, info] =
-            fields(server, &["mypid", "url", "listen", "public_key", "voter", "info"], &place)?;
-        let pid: Pid = pid.required("a whole number from 0 to 4294967295")?;
-        let listed: String = url.required("a string, `host:port` or `ipc:///path`")?;
+    fn add(&mut self, server: &RawValue, place: &Place) -> Result<(), ConfigError> {
+        let [pid_field, url_field, listen, key, voter, info] =
+            fields(server, &["mypid", "url", "listen", "public_key", "voter", "info"], place)?;
+        let pid: Pid = pid_field.required("a whole number from 0 to 4294967295")?;
+        let listed: String = url_field.required("a string, `host:port` or `ipc:///path`")?;
         let is_voter = voter.optional("`true` or `false`")?.unwrap_or(true);
         let info: Option<Value> = info.optional("any JSON")?;
 
         if let Some(index) = self.pids.iter().position(|&other| other == pid) {
-            return Err(ConfigError::RepeatedPid { place, pid, first: index + 1 });
+            let first = index + 1;
+            let mistake =
+                format!("is {pid}, the same as for server {first}; each must have its own");
+            return Err(pid_field.error(mistake));
         }
-        let Address { url, wrapped } = match listed.parse() {
-            Ok(address) => address,
-            Err(reason) => return Err(ConfigError::InvalidUrl { place, url: listed, reason }),
-        };
-        self.reject_taken_address(&place, listed, &url)?;
-        let listen = listen::from_field(listen, &place)?;
-        let public_keys = keys::from_field(key, &place)?;
-        self.reject_taken_key(&place, &public_keys)?;
+        let Address { url, wrapped } =
+            listed.parse().map_err(|reason| url_field.error(format!("is {listed:?}: {reason}")))?;
+        self.reject_taken_address(url_field, &listed, &url)?;
+        let listen = listen::from_field(listen)?;
+        let public_keys = keys::from_field(key, place)?;
+        self.reject_taken_key(place, &public_keys)?;
 
         self.pids.push(pid);
         if let Some(Port { listed, port }) = wrapped {
             let position = self.pids.len();
-            self.warnings.push(ConfigWarning::WrappedPort { position, pid, listed, port });
+            self.warnings.push(format!(
+                "server {position} (pid {pid}): port {listed} in `url` is above 65535 and wraps \
+                 to {port}"
+            ));
         }
         self.members.insert(pid, Member { url, listen, public_keys, is_voter, info });
         Ok(())
     }
 
     /// Rejects a key of another server, since either server could pretend to be the other.
-    fn reject_taken_key(&self, place: &ConfigPlace, keys: &[PublicKey]) -> Result<(), ConfigError> {
+    fn reject_taken_key(&self, place: &Place, keys: &[PublicKey]) -> Result<(), ConfigError> {
         for (index, key) in keys.iter().enumerate() {
             let has_it = |(_, member): &(&Pid, &Member)| member.public_keys.contains(key);
-            if let Some((&first, _)) = self.members.iter().find(has_it) {
-                let place = place.clone();
-                let entry = keys::entry(index, keys.len());
-                return Err(ConfigError::RepeatedKey { place, entry, first });
+            if let Some((first, _)) = self.members.iter().find(has_it) {
+                let name = keys::name(index, keys.len());
+                let mistake = format!("{name} is the key of pid {first}; each must have its own");
+                return Err(place.error(mistake));
             }
         }
         Ok(())
@@ -332,31 +339,40 @@ impl Config {
 
     /// Rejects a configuration where only some servers have a key. Servers with and without keys
     /// cannot connect to each other.
-    fn require_all_keys_or_none(&self, place: ConfigPlace) -> Result<(), ConfigError> {
+    fn require_all_keys_or_none(&self, place: &Place) -> Result<(), ConfigError> {
         let has_none = |pid: &&Pid| self.public_keys(**pid).is_empty();
         let without: Vec<_> = self.pids.iter().filter(has_none).copied().collect();
         if without.is_empty() || without.len() == self.pids.len() {
             return Ok(());
         }
-        Err(ConfigError::MissingKeys { place, without })
+        Err(place.error(format!(
+            "only some servers have a `public_key`, and these have none: {}; give a key to all \
+             servers or to none",
+            list(&without)
+        )))
     }
 
-    /// Rejects the address of another server, and the path of its lock file.
+    /// Rejects the address of another server, and the path of its lock file. `listed` is the value
+    /// of the field, and `url` its normalized form.
     fn reject_taken_address(
         &self,
-        place: &ConfigPlace,
-        listed: String,
+        field: Field<'_>,
+        listed: &str,
         url: &str,
     ) -> Result<(), ConfigError> {
-        let place = place.clone();
         let taken = |(_, member): &(&Pid, &Member)| member.url == url;
-        if let Some((&first, _)) = self.members.iter().find(taken) {
-            return Err(ConfigError::RepeatedAddress { place, listed, url: url.to_owned(), first });
+        if let Some((first, _)) = self.members.iter().find(taken) {
+            return Err(field.error(format!(
+                "is {listed:?}, which is {url}, the address of pid {first}; each must have its own"
+            )));
         }
         let beside = |(_, member): &(&Pid, &Member)| is_lock_of_other(&member.url, url);
-        if let Some((&first, member)) = self.members.iter().find(beside) {
-            let first_url = member.url.clone();
-            return Err(ConfigError::PathOfLock { place, listed, first, first_url });
+        if let Some((first, member)) = self.members.iter().find(beside) {
+            return Err(field.error(format!(
+                "is {listed:?}, which conflicts with {:?} of pid {first}: a server also locks the \
+                 file `PATH.lock` beside its own path; rename one of the two",
+                member.url
+            )));
         }
         Ok(())
     }
@@ -366,41 +382,21 @@ impl FromStr for Config {
     type Err = ConfigError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        Self::parse(text, &ConfigPlace::default())
+        Self::parse(text, &Place::text())
     }
 }
 
-fn read_json<'a>(text: &'a str, place: &ConfigPlace) -> Result<&'a RawValue, ConfigError> {
+fn read_json<'a>(text: &'a str, place: &Place) -> Result<&'a RawValue, ConfigError> {
     // Some editors put a byte order mark at the start of a text file.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if text.trim().is_empty() {
-        return Err(ConfigError::Empty { place: place.clone() });
+        let message = format!("{place} is empty; it must be a JSON object with the field `object`");
+        return Err(ConfigError::new(message));
     }
     // A raw value may contain errors that only decoding finds, such as half of a surrogate pair.
     // The whole text is therefore decoded first. After that, the only possible error in a field is
     // a wrong type.
     serde_json::from_str::<Value>(text)
         .and_then(|_| serde_json::from_str(text))
-        .map_err(|source| ConfigError::NotJson { place: place.clone(), source })
-}
-
-/// A value in the configuration that is accepted but may be a mistake.
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConfigWarning {
-    /// A port is above 65535. The server uses its remainder modulo 65536, as libzmq does.
-    #[error(
-        "server {position} (pid {pid}): port {listed} in `url` is above 65535 and wraps to {port}"
-    )]
-    #[non_exhaustive]
-    WrappedPort {
-        /// The position of the server in the list, counted from 1.
-        position: usize,
-        /// The server.
-        pid: Pid,
-        /// The port in the file.
-        listed: u64,
-        /// The port that the server uses.
-        port: u16,
-    },
+        .map_err(|source| ConfigError::caused_by(source, format!("{place} is not JSON")))
 }

@@ -7,8 +7,8 @@ use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
 
 use crate::{
-    AnswerError, AskError, ConfigError, ConfigWarning, FinishError, JobError, KeyError,
-    KeyFileError, NoAnswer, ReconfigureError, StartError, UrlError,
+    AnswerError, AskError, ConfigError, FinishError, JobError, KeyError, KeyFileError, NoAnswer,
+    ReconfigureError, StartError,
 };
 
 macro_rules! print_with_causes {
@@ -25,7 +25,6 @@ print_with_causes!(
     AnswerError,
     AskError,
     ConfigError,
-    ConfigWarning,
     FinishError,
     JobError,
     KeyError,
@@ -33,7 +32,6 @@ print_with_causes!(
     NoAnswer,
     ReconfigureError,
     StartError,
-    UrlError,
 );
 
 /// Writes the message and all causes, separated by colons.

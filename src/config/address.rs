@@ -37,93 +37,48 @@ impl FromStr for Address {
 }
 
 /// Why a url in the configuration is invalid.
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum UrlError {
-    /// The scheme is neither `tcp://` nor `ipc://`.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum UrlError {
     #[error("unknown scheme `{}`; write `tcp://host:port` or `ipc:///path`", scheme.escape_debug())]
-    #[non_exhaustive]
-    UnknownScheme {
-        /// The text before `://`.
-        scheme: String,
-    },
-    /// The host is missing.
+    UnknownScheme { scheme: String },
     #[error("no host; write `host:port`")]
     NoHost,
-    /// The host stands for all addresses of a machine, so no peer can connect to it.
     #[error(
         "host `{host}` is a wildcard, which no peer can connect to; name the address where peers \
          find this server, and write the wildcard in the field `listen`"
     )]
-    #[non_exhaustive]
-    WildcardHost {
-        /// The host.
-        host: String,
-    },
-    /// The host is neither a name nor an address.
+    WildcardHost { host: String },
     #[error(
         "invalid host {host:?}; use a name of letters, digits, `-`, `_` and dots, or an address"
     )]
-    #[non_exhaustive]
-    InvalidHost {
-        /// The host.
-        host: String,
-    },
-    /// The host ends in a number, but is not a valid IPv4 address.
+    InvalidHost { host: String },
     #[error("invalid IPv4 address {host:?}; write four numbers from 0 to 255, separated by dots")]
-    #[non_exhaustive]
-    InvalidIpv4 {
-        /// The host.
-        host: String,
-    },
-    /// The text in brackets is not an IPv6 address, or the closing bracket is missing.
+    InvalidIpv4 { host: String },
     #[error("invalid IPv6 address in brackets; write it like `[::1]:34465`")]
     InvalidIpv6,
-    /// A link-local address is valid only together with a network interface.
     #[error(
         "a link-local address needs the network interface that leads there, such as \
          `[fe80::1%eth0]:34465`; its name must be the same on all machines"
     )]
     NoInterface,
-    /// An IPv6 address lacks its brackets, so its port cannot be recognized.
     #[error("an IPv6 address must stand in brackets; write it like `[::1]:34465`")]
     NoBrackets,
-    /// The port is missing.
     #[error("no port; write `host:port`, with a port from 1 to 65535")]
     NoPort,
-    /// The port is not a number.
     #[error("invalid port {port:?}; use a number from 1 to 65535")]
-    #[non_exhaustive]
-    InvalidPort {
-        /// The port.
-        port: String,
-    },
-    /// The port is 0. The system would choose another port at each start.
+    InvalidPort { port: String },
     #[error("no peer can connect to port 0; use 1 to 65535")]
     PortZero,
-    /// The port is a multiple of 65536, so it wraps to 0.
     #[error("port {port} is above 65535 and wraps to 0; use 1 to 65535")]
-    #[non_exhaustive]
-    PortWrapsToZero {
-        /// The port.
-        port: u64,
-    },
-    /// The path of the socket is relative, so it would depend on the current directory.
+    PortWrapsToZero { port: u64 },
     #[error("the path must begin with `/`; write `ipc:///path`")]
     PathNotAbsolute,
-    /// The path of the socket is a directory.
     #[error("the path must end with the name of a file; write `ipc:///path`")]
     PathWithoutName,
-    /// The path of the socket contains control characters.
     #[error("the path contains control characters; remove them")]
     InvalidPath,
-    /// The path of the socket exceeds 107 bytes, the limit of Linux.
     #[error("the path has {length} bytes; the maximum is {MAX_PATH_BYTES}, so use a shorter path")]
-    #[non_exhaustive]
-    PathTooLong {
-        /// The length of the path in bytes.
-        length: usize,
-    },
+    PathTooLong { length: usize },
 }
 
 /// Returns whether one url names the path of the other's lock file.

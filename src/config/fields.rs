@@ -9,8 +9,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::error::ConfigError;
-use super::place::ConfigPlace;
+use super::error::{ConfigError, Place};
 use crate::id::Pid;
 
 /// Splits a JSON object into its fields, in the order of `known`.
@@ -19,22 +18,21 @@ use crate::id::Pid;
 pub(super) fn fields<'a, const N: usize>(
     json: &'a RawValue,
     known: &'static [&'static str; N],
-    place: &'a ConfigPlace,
+    place: &'a Place,
 ) -> Result<[Field<'a>; N], ConfigError> {
+    let names = || format!("`{}`", known.join("`, `"));
     let Ok(Entries(entries)) = serde_json::from_str(json.get()) else {
-        let place = place.clone();
         let found = describe(json);
-        return Err(ConfigError::NotAnObject { place, known, found });
+        return Err(place.error(format!("must be an object with {}, not {found}", names())));
     };
     let mut fields = known.map(|name| Field { name, place, value: None });
     for (name, value) in entries {
         let Some(field) = fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(&name))
         else {
-            let place = place.clone();
-            return Err(ConfigError::UnknownField { place, field: name, known });
+            return Err(place.error(format!("unknown field {name:?}; known here: {}", names())));
         };
         if field.value.is_some() {
-            return Err(ConfigError::RepeatedField { place: place.clone(), field: field.name });
+            return Err(field.error("appears twice; remove one of them"));
         }
         field.value = Some(value);
     }
@@ -45,7 +43,7 @@ pub(super) fn fields<'a, const N: usize>(
 #[derive(Clone, Copy)]
 pub(super) struct Field<'a> {
     name: &'static str,
-    place: &'a ConfigPlace,
+    place: &'a Place,
     value: Option<&'a RawValue>,
 }
 
@@ -55,14 +53,8 @@ impl<'a> Field<'a> {
         self,
         wanted: &'static str,
     ) -> Result<T, ConfigError> {
-        match self.optional(wanted)? {
-            Some(value) => Ok(value),
-            None => Err(ConfigError::MissingField {
-                place: self.place.clone(),
-                field: self.name,
-                wanted,
-            }),
-        }
+        let value = self.optional(wanted)?;
+        value.ok_or_else(|| self.error(format!("is missing; it must be {wanted}")))
     }
 
     /// Parses a field that may be missing.
@@ -71,12 +63,13 @@ impl<'a> Field<'a> {
         wanted: &'static str,
     ) -> Result<Option<T>, ConfigError> {
         let Some(value) = self.value else { return Ok(None) };
-        serde_json::from_str(value.get()).map(Some).map_err(|_| ConfigError::WrongType {
-            place: self.place.clone(),
-            field: self.name,
-            wanted,
-            found: describe(value),
-        })
+        let wrong_type = |_| self.error(format!("must be {wanted}, not {}", describe(value)));
+        serde_json::from_str(value.get()).map(Some).map_err(wrong_type)
+    }
+
+    /// Returns an error that names this field. `mistake` continues the sentence.
+    pub(super) fn error(self, mistake: impl fmt::Display) -> ConfigError {
+        self.place.error(format!("field `{}` {mistake}", self.name))
     }
 }
 

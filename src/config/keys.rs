@@ -2,9 +2,8 @@
 
 use serde_json::value::RawValue;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, Place};
 use super::fields::{Field, describe};
-use super::place::ConfigPlace;
 use crate::key::PublicKey;
 
 /// How many keys a server may list: an old one and a new one.
@@ -15,39 +14,41 @@ const WANTED: &str =
     "a string, the server's public key, or a list of two, the old key and the new one";
 
 /// Returns the keys in the field, in their order. The result is empty if the field is absent.
-pub(super) fn from_field(
-    field: Field<'_>,
-    place: &ConfigPlace,
-) -> Result<Vec<PublicKey>, ConfigError> {
+pub(super) fn from_field(field: Field<'_>, place: &Place) -> Result<Vec<PublicKey>, ConfigError> {
     let entries: Vec<&RawValue> = match field.optional::<String>(WANTED) {
         Ok(None) => return Ok(Vec::new()),
-        Ok(Some(text)) => return Ok(vec![parse(&text, None, place)?]),
+        Ok(Some(text)) => return Ok(vec![parse(&text, &name(0, 1), place)?]),
         Err(_) => field.required(WANTED)?,
     };
-    if !(1..=MAX_KEYS).contains(&entries.len()) {
-        return Err(ConfigError::WrongNumberOfKeys { place: place.clone(), found: entries.len() });
+    let count = entries.len();
+    if !(1..=MAX_KEYS).contains(&count) {
+        let mistake = format!("lists {count} keys; it must list one, or the old one and the new");
+        return Err(field.error(mistake));
     }
     let mut keys = Vec::with_capacity(MAX_KEYS);
     for (index, json) in entries.iter().enumerate() {
-        let text: String = serde_json::from_str(json.get()).map_err(|_| {
-            let place = place.clone();
-            let found = describe(json);
-            ConfigError::KeyNotAString { place, entry: index + 1, found }
-        })?;
-        keys.push(parse(&text, entry(index, entries.len()), place)?);
+        let Ok(text) = serde_json::from_str::<String>(json.get()) else {
+            let mistake = format!("must be a string, a public key, not {}", describe(json));
+            return Err(place.error(format!("{} {mistake}", entry_name(index))));
+        };
+        keys.push(parse(&text, &name(index, count), place)?);
     }
     if matches!(keys[..], [old, new] if old == new) {
-        return Err(ConfigError::SameKeyTwice { place: place.clone() });
+        let mistake = "lists the same key twice; list the old one and the new, or the one alone";
+        return Err(field.error(mistake));
     }
     Ok(keys)
 }
 
-fn parse(text: &str, entry: Option<usize>, place: &ConfigPlace) -> Result<PublicKey, ConfigError> {
-    text.parse().map_err(|reason| ConfigError::InvalidKey { place: place.clone(), entry, reason })
+fn parse(text: &str, name: &str, place: &Place) -> Result<PublicKey, ConfigError> {
+    text.parse().map_err(|reason| place.error(format!("{name}: {reason}")))
 }
 
-/// Returns the position of a key for error messages, counted from 1, or `None` if it is the only
-/// key.
-pub(super) fn entry(index: usize, keys: usize) -> Option<usize> {
-    (keys > 1).then_some(index + 1)
+/// Names one of a server's `count` keys in error messages.
+pub(super) fn name(index: usize, count: usize) -> String {
+    if count > 1 { entry_name(index) } else { "field `public_key`".to_owned() }
+}
+
+fn entry_name(index: usize) -> String {
+    format!("entry {} of field `public_key`", index + 1)
 }

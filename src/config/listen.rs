@@ -2,18 +2,18 @@
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-use super::error::{ConfigError, LISTEN_WANTED};
+use super::error::ConfigError;
 use super::fields::Field;
-use super::place::ConfigPlace;
+
+/// The expected value of the field `listen`, for error messages.
+pub(crate) const WANTED: &str = "an address of the server's machine with a port, such as \
+                                 `0.0.0.0:34465`, `[::]:34465` or `10.0.0.1:34465`";
 
 /// Returns the address in the field, if the field is present.
-pub(super) fn from_field(
-    field: Field<'_>,
-    place: &ConfigPlace,
-) -> Result<Option<SocketAddr>, ConfigError> {
-    let Some(listen) = field.optional::<String>(LISTEN_WANTED)? else { return Ok(None) };
+pub(super) fn from_field(field: Field<'_>) -> Result<Option<SocketAddr>, ConfigError> {
+    let Some(listen) = field.optional::<String>(WANTED)? else { return Ok(None) };
     match parse(&listen) {
-        None => Err(ConfigError::InvalidListen { place: place.clone(), listen }),
+        None => Err(field.error(format!("is {listen:?}; it must be {WANTED}"))),
         address => Ok(address),
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use crate::config::LISTEN_WANTED;
+use crate::config::listen;
 use crate::id::{Pid, list};
 use crate::key::PublicKey;
 
@@ -28,7 +28,7 @@ pub enum StartError {
         listed: Vec<Pid>,
     },
     /// The address of [`Builder::listen`](crate::Builder::listen) is invalid.
-    #[error("cannot listen on {listen:?}: it must be {}", LISTEN_WANTED)]
+    #[error("cannot listen on {listen:?}: it must be {}", listen::WANTED)]
     #[non_exhaustive]
     InvalidListen {
         /// The text that was set.

@@ -8,7 +8,7 @@ use std::fs;
 use std::iter;
 use std::path::Path;
 
-use raft_cluster::{Config, ConfigError, Pid, UrlError};
+use raft_cluster::{Config, Pid};
 
 /// Returns a configuration with one server for each url. Pids start at 1.
 fn with_urls(urls: &[&str]) -> String {
@@ -40,7 +40,7 @@ fn the_shipped_file_has_two_servers_and_no_warnings() {
         assert_eq!(config.url(*pid), Some(format!("tcp://127.0.0.1:{port}").as_str()));
     }
     assert_eq!(config.cluster(), None);
-    assert_eq!(config.warnings(), []);
+    assert!(config.warnings().is_empty());
 }
 
 #[test]
@@ -90,12 +90,8 @@ fn urls_are_normalised() {
 fn a_path_may_have_107_bytes() {
     let longest = format!("ipc:///{}", "x".repeat(106));
     assert_eq!(normalised(&longest).as_ref(), Some(&longest));
-    match with_urls(&[&format!("{longest}x")]).parse::<Config>() {
-        Err(ConfigError::InvalidUrl { reason, .. }) => {
-            assert!(matches!(reason, UrlError::PathTooLong { length: 108, .. }), "{reason}");
-        }
-        other => panic!("{other:?}"),
-    }
+    let error = with_urls(&[&format!("{longest}x")]).parse::<Config>().unwrap_err();
+    assert_has(&error.to_string(), &["the path has 108 bytes"], &longest);
 }
 
 #[test]
@@ -263,6 +259,7 @@ fn errors_name_the_file_and_the_fault() {
         assert_has(&message, &[name], &text);
         let error = text.parse::<Config>().expect_err(&text);
         assert_eq!(format!("{error:?}"), message.replace(name, "the configuration"));
+        assert_eq!(error.io_error_kind(), None);
         let source = error.source().map(ToString::to_string);
         assert!(!source.is_some_and(|source| error.to_string().contains(&source)), "{error}");
     }
@@ -276,23 +273,6 @@ fn unreadable_files_are_named_with_the_cause() {
     assert_has(&message(), &["cannot read", "latin1.json", "No such file"], "no file");
     fs::write(&path, b"{\"object\": \"caf\xe9\"}").unwrap();
     assert_has(&message(), &["latin1.json", "is not UTF-8", "index 15"], "Latin 1");
-}
-
-#[test]
-fn errors_have_their_place_as_a_field() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("cluster.json");
-    fs::write(&path, with_urls(&["a:1", "b"])).unwrap();
-    match Config::load(&path) {
-        Err(ConfigError::InvalidUrl { place, url, reason, .. }) => {
-            assert_eq!(place.file(), Some(path.as_path()));
-            assert_eq!(place.position(), Some(2));
-            assert_eq!(place.pid(), Some(Pid::new(2)));
-            assert_eq!(url.as_str(), "b");
-            assert_eq!(reason, UrlError::NoPort);
-        }
-        other => panic!("{other:?}"),
-    }
 }
 
 #[test]

@@ -58,10 +58,8 @@ fn run(args: &Args) -> Result<Exit> {
 }
 
 fn lacks_configuration(error: &anyhow::Error) -> bool {
-    match error.downcast_ref() {
-        Some(ConfigError::Read { source, .. }) => source.kind() == ErrorKind::NotFound,
-        _ => false,
-    }
+    let kind = error.downcast_ref().and_then(ConfigError::io_error_kind);
+    kind == Some(ErrorKind::NotFound)
 }
 
 fn key_advice(step: NextStep) -> String {

@@ -51,7 +51,7 @@ fn check_config(config: &Config) {
     check_keys(config);
     assert!(config.cluster().is_none_or(|name| !name.trim().is_empty()), "the name is not blank");
     for warning in config.warnings() {
-        assert!(!warning.to_string().is_empty());
+        assert!(!warning.is_empty());
     }
 
     let again: Config = to_json(config).parse().expect("the round trip loads");
