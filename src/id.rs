@@ -72,7 +72,8 @@ pub(crate) fn list(pids: &[Pid]) -> String {
 ///
 /// [`Server::incarnation`](crate::Server::incarnation) returns the incarnation of this process.
 /// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations are
-/// unordered, and the number that `Display` shows is opaque.
+/// unordered, and the number that `Display` shows is opaque. serde treats an incarnation as a `u64`,
+/// so you can send it in a message.
 ///
 /// A [`reply`](crate::Envelope::reply) goes only to the process that asked, and
 /// [`for_incarnation`](crate::Envelope::for_incarnation) does the same for any envelope. If the

@@ -34,7 +34,7 @@ pub use prometheus_client;
 mod endpoint;
 mod metrics;
 
-pub use endpoint::{Endpoint, serve, serve_registry, serve_with_liveness};
+pub use endpoint::{Endpoint, serve, serve_with_liveness};
 
 use std::fmt;
 

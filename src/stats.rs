@@ -27,8 +27,6 @@ pub struct Stats {
     /// Undelivered messages to peers that were [removed](crate::Server::reconfigure) since. All of
     /// them were returned.
     pub removed: u64,
-    /// Rejected frames and connections: the total of `rejections`.
-    pub rejected: u64,
     /// Rejected frames and connections by reason.
     pub rejections: Rejections,
     /// Events that were dropped because the application did not read them: see
@@ -55,11 +53,22 @@ impl Stats {
     pub fn peer(&self, pid: Pid) -> Option<&PeerStats> {
         self.peers.iter().find(|peer| peer.pid == pid)
     }
+
+    /// Returns how many messages have left the outboxes and are not acknowledged: those that are
+    /// under way, were returned or were discarded.
+    ///
+    /// This counts messages of all kinds, so it can be above zero although
+    /// [`finish`](crate::Server::finish) succeeds.
+    pub fn undelivered(&self) -> u64 {
+        let without_peer = self.no_such_peer + self.discarded + self.removed;
+        let unacknowledged = self.peers.iter().map(|peer| peer.accepted - peer.acknowledged);
+        without_peer + unacknowledged.sum::<u64>()
+    }
 }
 
 /// A server's counters for one peer. Counts are in messages, unless the field says bytes.
 ///
-/// In every snapshot, `accepted == acknowledged + dropped.total() + queued + in_flight`, so every
+/// In every snapshot, `accepted == acknowledged + returned.total() + queued + in_flight`, so every
 /// message is accounted for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -120,11 +129,11 @@ pub struct PeerStats {
     /// The bytes of all frames received from this peer, counted in the same way. Repeated frames
     /// are included, [rejected](crate::Rejection) frames are not.
     pub bytes_received: u64,
-    /// Messages that were dropped and returned to the application.
-    pub dropped: Dropped,
+    /// Messages that were returned to the application.
+    pub returned: ReturnCounts,
     /// Messages received from this peer for the inbox.
     pub received: u64,
-    /// Messages to this server that the peer dropped.
+    /// Messages to this server that the peer gave up.
     pub missed: u64,
     /// The total time that the peer blocked an outbox of this server, or delayed its end.
     pub blocked: Duration,
@@ -132,10 +141,10 @@ pub struct PeerStats {
     pub connection_failures: ConnectionFailures,
 }
 
-/// The number of dropped messages to one peer, by [`ReturnReason`](crate::ReturnReason).
+/// The number of returned messages to one peer, by [`ReturnReason`](crate::ReturnReason).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub struct Dropped {
+pub struct ReturnCounts {
     /// The message was larger than this server or the peer accepts.
     pub too_large: u64,
     /// The peer was down, and its window was full or the message was sent with
@@ -153,7 +162,7 @@ pub struct Dropped {
     pub removed: u64,
 }
 
-impl Dropped {
+impl ReturnCounts {
     /// Returns the total.
     pub const fn total(&self) -> u64 {
         let returned = self.peer_down + self.window_full + self.restarted + self.removed;

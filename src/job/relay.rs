@@ -182,7 +182,7 @@ impl Relay {
                 self.protocol.handle_away(peer, event.to_string(), now);
             }
             Event::Left { peer, .. } => self.protocol.handle_left(peer, event.to_string()),
-            Event::Undeliverable { peer, reason, .. } => {
+            Event::Returned { peer, reason, .. } => {
                 self.fail(format!("could not send to server {peer}: {reason}"), now);
             }
             _ => {}

@@ -18,7 +18,7 @@ pub(crate) const MIN_WINDOW: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnOutage {
-    /// Further messages for the peer return as [`Undeliverable`](crate::Event::Undeliverable), so
+    /// Further messages for the peer return as [`Returned`](crate::Event::Returned), so
     /// a dead peer does not stop the messages to the others.
     #[default]
     Return,

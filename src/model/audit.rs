@@ -90,7 +90,7 @@ impl Audit {
     }
 
     fn check_event(&mut self, event: &Event) {
-        let is_drop = matches!(event, Event::Missed { .. } | Event::Undeliverable { .. });
+        let is_drop = matches!(event, Event::Missed { .. } | Event::Returned { .. });
         self.require(!is_drop, "an envelope was dropped");
         // Other rejections are legitimate, such as that of a frame from an older process.
         if let Event::Rejected { reason: Rejection::FalseAcknowledgement(_), .. } = event {

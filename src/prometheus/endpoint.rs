@@ -71,20 +71,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub fn serve(address: impl ToSocketAddrs, monitor: Monitor) -> io::Result<Endpoint> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Collector::new(monitor)));
-    serve_registry(address, registry)
-}
-
-/// Serves all metrics of a registry, like [`serve`]. Use this if the application exports metrics of
-/// its own.
-///
-/// # Errors
-///
-/// If the address is invalid or in use, or if a thread cannot be started.
-pub fn serve_registry(address: impl ToSocketAddrs, registry: Registry) -> io::Result<Endpoint> {
     serve_with_liveness(address, registry, || true)
 }
 
-/// Works like [`serve_registry`], but `/live` responds with 503 while `is_live` returns false.
+/// Serves all metrics of a registry, like [`serve`]. `/live` responds with 503 while `is_live`
+/// returns false.
 /// `is_live` must not block, because it runs on the thread that serves all connections.
 ///
 /// # Errors
@@ -118,7 +109,7 @@ pub fn serve_with_liveness(
 #[must_use = "dropping it ends the service"]
 pub struct Endpoint {
     address: SocketAddr,
-    /// Dropped to end the thread.
+    /// ReturnCounts to end the thread.
     stop: Option<UnixStream>,
     thread: Option<JoinHandle<()>>,
 }
@@ -149,7 +140,7 @@ struct Service {
     connections: Vec<Connection>,
     max_connections: usize,
     is_live: Box<dyn Fn() -> bool + Send>,
-    /// Dropped last, so that a slow collection does not keep the port open.
+    /// ReturnCounts last, so that a slow collection does not keep the port open.
     worker: Worker,
 }
 
@@ -317,7 +308,7 @@ mod tests {
         let (permits, gate) = unbounded();
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Gate(gate)));
-        (serve_registry("127.0.0.1:0", registry).unwrap(), permits)
+        (serve_with_liveness("127.0.0.1:0", registry, || true).unwrap(), permits)
     }
 
     #[test]
@@ -408,7 +399,7 @@ mod tests {
         // the connection could time out.
         let name = "x".repeat(4 << 20);
         registry.register(name, "", Counter::<u64>::default());
-        let endpoint = serve_registry("127.0.0.1:0", registry).unwrap();
+        let endpoint = serve_with_liveness("127.0.0.1:0", registry, || true).unwrap();
         let mut slow = TcpStream::connect(endpoint.address()).unwrap();
         slow.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
         slow.read_exact(&mut [0]).unwrap();

@@ -108,7 +108,7 @@ pub(super) const METRICS: &[Metric] = &[
     counter("peer_received_messages", "Messages received for the inbox.", |stats| {
         each(stats, |peer| peer.received)
     }),
-    counter("peer_missed_messages", "Messages to this server that the peer dropped.", |stats| {
+    counter("peer_missed_messages", "Messages to this server that the peer gave up.", |stats| {
         each(stats, |peer| peer.missed)
     }),
     counter("peer_accepted_bytes", "Bytes of the accepted messages.", |stats| {
@@ -126,7 +126,7 @@ pub(super) const METRICS: &[Metric] = &[
     counter("peer_blocked_seconds", "Time for which the peer blocked an outbox.", |stats| {
         each_time(stats, |peer| Some(peer.blocked))
     }),
-    counter("peer_dropped_messages", "Messages returned to the application, by reason.", dropped),
+    counter("peer_returned_messages", "Messages returned to the application, by reason.", returned),
     counter("peer_connection_failures", "Failed attempts to connect, by cause.", failures),
     gauge("peer_queued_messages", "Messages that wait to be sent.", |stats| {
         each(stats, |peer| peer.queued)
@@ -180,15 +180,15 @@ fn rejected(stats: &Stats) -> Vec<Sample> {
     samples.map(sample).into()
 }
 
-fn dropped(stats: &Stats) -> Vec<Sample> {
-    each_by(stats, "reason", |PeerStats { dropped, .. }| {
+fn returned(stats: &Stats) -> Vec<Sample> {
+    each_by(stats, "reason", |PeerStats { returned, .. }| {
         [
-            ("too_large", dropped.too_large),
-            ("peer_down", dropped.peer_down),
-            ("window_full", dropped.window_full),
-            ("restarted", dropped.restarted),
-            ("inbox_closed", dropped.inbox_closed),
-            ("removed", dropped.removed),
+            ("too_large", returned.too_large),
+            ("peer_down", returned.peer_down),
+            ("window_full", returned.window_full),
+            ("restarted", returned.restarted),
+            ("inbox_closed", returned.inbox_closed),
+            ("removed", returned.removed),
         ]
     })
 }

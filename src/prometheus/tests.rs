@@ -5,7 +5,7 @@ use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 
 use super::*;
-use crate::stats::{ConnectionFailures, Dropped, PeerState, PeerStats, Rejections};
+use crate::stats::{ConnectionFailures, PeerState, PeerStats, Rejections, ReturnCounts};
 
 /// Exports statistics that are made up.
 #[derive(Debug)]
@@ -28,8 +28,9 @@ fn export(stats: Stats) -> Vec<String> {
 
 /// Returns statistics in which each number is different.
 fn stats_of_different_numbers() -> Stats {
-    let dropped = Dropped { too_large: 11, peer_down: 12, window_full: 13, ..Dropped::default() };
-    let dropped = Dropped { restarted: 14, inbox_closed: 15, removed: 16, ..dropped };
+    let returned =
+        ReturnCounts { too_large: 11, peer_down: 12, window_full: 13, ..ReturnCounts::default() };
+    let returned = ReturnCounts { restarted: 14, inbox_closed: 15, removed: 16, ..returned };
     let connection_failures = ConnectionFailures {
         name: 51,
         refused: 52,
@@ -45,7 +46,6 @@ fn stats_of_different_numbers() -> Stats {
         no_such_peer: 3,
         discarded: 4,
         removed: 5,
-        rejected: 91,
         rejections: rejections_from(61),
         events_missed: 7,
         inbox_messages: 10,
@@ -71,7 +71,7 @@ fn stats_of_different_numbers() -> Stats {
             acknowledged_bytes: 32,
             bytes_sent: 33,
             bytes_received: 34,
-            dropped,
+            returned,
             connection_failures,
             received: 35,
             missed: 36,
@@ -100,7 +100,7 @@ fn each_number_of_the_statistics_has_one_series() {
         r#"peer_state{peer="2",state="one-way"} 1.0"#,
         r#"peer_state{peer="2",state="up"} 0.0"#,
         r#"peer_sent_messages_total{peer="2"} 26.0"#,
-        r#"peer_dropped_messages_total{peer="2",reason="too_large"} 11.0"#,
+        r#"peer_returned_messages_total{peer="2",reason="too_large"} 11.0"#,
     ] {
         assert!(samples.contains(&format!("raft_cluster_{sample}")), "{sample} in {samples:#?}");
     }

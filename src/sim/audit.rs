@@ -24,7 +24,7 @@ use crate::sim::audit::endings::Endings;
 use crate::sim::audit::questions::QuestionAudit;
 use crate::sim::id::{ProcessId, process_id};
 use crate::sim::message::{Mode, Record};
-use crate::stats::{Dropped, PeerStats};
+use crate::stats::{PeerStats, ReturnCounts};
 
 /// Checks every step of every server. A violated guarantee fails the test.
 #[derive(Default)]
@@ -41,7 +41,7 @@ pub(super) struct Link {
     /// The indices of the entries that are neither acknowledged nor dropped, in order.
     pending: BTreeSet<usize>,
     acknowledged: u64,
-    dropped: Dropped,
+    returned: ReturnCounts,
     /// The deliveries to each process of the peer.
     receivers: BTreeMap<ProcessId, Receiver>,
     /// The sum of the `Missed` events at all of them.
@@ -178,7 +178,7 @@ impl Link {
         self.acknowledged += 1;
     }
 
-    /// Records that the sender reports an envelope as undeliverable, and checks its reason.
+    /// Records that the sender reports an envelope, and checks its reason.
     pub(super) fn return_to_sender(
         &mut self,
         record: Record,
@@ -190,14 +190,14 @@ impl Link {
             return;
         }
         let mode = self.entry(record).mode;
-        let dropped = &mut self.dropped;
+        let returned = &mut self.returned;
         let (count, outcome) = match reason {
-            ReturnReason::TooLarge { .. } => (&mut dropped.too_large, Outcome::Missed),
-            ReturnReason::PeerDown => (&mut dropped.peer_down, Outcome::Missed),
-            ReturnReason::WindowFull => (&mut dropped.window_full, Outcome::Missed),
-            ReturnReason::Restarted => (&mut dropped.restarted, Outcome::Returned),
-            _ if mode == Mode::Plain => (&mut dropped.inbox_closed, Outcome::Missed),
-            _ => (&mut dropped.inbox_closed, Outcome::Returned),
+            ReturnReason::TooLarge { .. } => (&mut returned.too_large, Outcome::Missed),
+            ReturnReason::PeerDown => (&mut returned.peer_down, Outcome::Missed),
+            ReturnReason::WindowFull => (&mut returned.window_full, Outcome::Missed),
+            ReturnReason::Restarted => (&mut returned.restarted, Outcome::Returned),
+            _ if mode == Mode::Plain => (&mut returned.inbox_closed, Outcome::Missed),
+            _ => (&mut returned.inbox_closed, Outcome::Returned),
         };
         *count += 1;
         self.resolve(record, outcome);
@@ -240,7 +240,7 @@ impl Link {
         if self.is_removed_by_peer {
             self.removed_at = self.entries.len();
         }
-        self.dropped.too_large += 1;
+        self.returned.too_large += 1;
     }
 
     /// Records that an envelope returns because its peer was removed. An envelope that was sent
@@ -307,7 +307,7 @@ impl Link {
     pub(super) fn add_peer(&mut self) {
         assert!(self.pending.is_empty(), "an envelope was sent to a removed peer");
         self.acknowledged = 0;
-        self.dropped = Dropped::default();
+        self.returned = ReturnCounts::default();
         self.first = self.entries.len();
     }
 
@@ -342,9 +342,9 @@ impl Link {
     /// Compares the audit with the sender's statistics. Call this after each turn.
     pub(super) fn check_stats(&self, stats: &PeerStats) {
         assert_eq!(stats.acknowledged, self.acknowledged, "{stats:?}");
-        assert_eq!(stats.dropped, self.dropped, "{stats:?}");
+        assert_eq!(stats.returned, self.returned, "{stats:?}");
         let unacknowledged = stats.queued + stats.in_flight;
-        assert_eq!(stats.accepted, stats.acknowledged + stats.dropped.total() + unacknowledged);
+        assert_eq!(stats.accepted, stats.acknowledged + stats.returned.total() + unacknowledged);
         assert_eq!(stats.oldest_unacknowledged.is_some(), unacknowledged > 0, "{stats:?}");
         let put = (self.entries.len() - self.first) as u64;
         assert!(stats.accepted <= put, "{put} envelopes were sent: {stats:?}");
@@ -425,7 +425,7 @@ impl Link {
         let needed = self.count_missed(end, at, outbox);
         // Missed envelopes of another outbox may be reported first. Those of the same outbox are
         // reported at the beginning of their batch.
-        let Dropped { too_large, peer_down, window_full, inbox_closed, .. } = self.dropped;
+        let ReturnCounts { too_large, peer_down, window_full, inbox_closed, .. } = self.returned;
         let missed = too_large + peer_down + window_full + inbox_closed;
         let early = if self.has_several_outboxes() { u64::MAX } else { missed };
         self.receiver(at).match_reports(needed, Some(early), at);

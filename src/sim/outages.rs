@@ -70,14 +70,14 @@ fn a_long_outage_blocks_the_outbox_or_returns_messages_as_the_option_says() {
         let sender = world.process(ONE);
         let is_stalled = sender.peer_states.is_stalled(THREE);
         let stats = *sender.stats().peer(THREE).expect("a peer");
-        let dropped = stats.dropped;
+        let returned = stats.returned;
         match sender.limits.on_outage {
             OnOutage::Wait => {
                 assert!(is_stalled, "the application does not learn why it waits: {stats:?}");
             }
             OnOutage::Return => {
                 assert!(!is_stalled, "the outbox still waits");
-                assert!(dropped.peer_down + dropped.inbox_closed > 0, "the window is not full");
+                assert!(returned.peer_down + returned.inbox_closed > 0, "the window is not full");
             }
         }
         world.heal();

@@ -7,7 +7,7 @@ use crate::event::Event;
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::Header;
 use crate::link::{Incoming, Presence};
-use crate::report::ShutdownCause;
+use crate::report::EndCause;
 use crate::sim::id::{ProcessId, process_id};
 use crate::sim::message::Record;
 use crate::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT, RECONNECT_GRACE};
@@ -340,12 +340,12 @@ impl PeerStates {
     pub(super) fn check_end_of_inbox(
         &self,
         id: ProcessId,
-        cause: ShutdownCause,
+        cause: EndCause,
         members: impl Iterator<Item = Pid>,
         now: Duration,
     ) {
         const SLACK: Duration = Duration::from_millis(100);
-        if cause == ShutdownCause::Idle {
+        if cause == EndCause::Idle {
             let is_idle = self.idle_timeout.is_some_and(|timeout| self.idle + SLACK > timeout);
             assert!(is_idle, "{id}: the inbox ends, idle for {:?}", self.idle);
             return;

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use crate::link::Outgoing;
 use crate::link::frame::Phase;
-use crate::report::ShutdownCause;
+use crate::report::EndCause;
 use crate::threads::clock::NEVER;
 
 /// The least time that peers get to confirm the last acknowledgement, however short the linger
@@ -46,6 +46,7 @@ pub(crate) enum Ending {
 }
 
 impl Ending {
+    #[cfg(test)]
     pub(crate) fn closes_inbox(self) -> bool {
         self != Self::Leave
     }
@@ -123,13 +124,13 @@ impl InboxEnd {
 
     /// Returns when the inbox ends unless something changes, and why. From `alone_at` on, every
     /// peer has finished or is lost.
-    pub(super) fn due(&self, alone_at: Duration) -> Option<(Duration, ShutdownCause)> {
+    pub(super) fn due(&self, alone_at: Duration) -> Option<(Duration, EndCause)> {
         let idle_since = self.idle_since?;
         let idle_at = self.idle_timeout.map_or(NEVER, |timeout| idle_since.saturating_add(timeout));
         if alone_at <= idle_at {
-            Some((alone_at, ShutdownCause::PeersLeft))
+            Some((alone_at, EndCause::PeersLeft))
         } else {
-            Some((idle_at, ShutdownCause::Idle))
+            Some((idle_at, EndCause::Idle))
         }
     }
 }

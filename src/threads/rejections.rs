@@ -160,7 +160,7 @@ mod tests {
         rejections.report(INTERVAL);
         assert_eq!(reported(), [(rejection(1), 2)]);
         assert_eq!(rejections.poll_timeout(), None);
-        assert_eq!(rejections.counters.snapshot(Duration::ZERO).rejected, 37);
+        assert_eq!(rejections.counters.snapshot(Duration::ZERO).rejections.total(), 37);
         // Old reasons make room for new ones.
         rejections.report(INTERVAL * 10);
         rejections.note(rejection(20), None);

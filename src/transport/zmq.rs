@@ -11,10 +11,7 @@ mod listener;
 mod monitor;
 mod shared;
 mod socket;
-mod version;
 mod waker;
-
-pub use version::{Libzmq, libzmq};
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -80,6 +77,12 @@ impl Dialer for ZmqDialer {
         let attempt = Attempt::new(peer, url, Arc::new(opener), None);
         Box::new(NetOutlet::new(attempt, self.launcher.clone()))
     }
+}
+
+/// Returns the version of the libzmq that this library is linked with, such as `4.3.4`.
+pub fn libzmq_version() -> String {
+    let (major, minor, patch) = zmq::version();
+    format!("{major}.{minor}.{patch}")
 }
 
 #[cfg(test)]

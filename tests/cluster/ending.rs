@@ -7,7 +7,7 @@ use std::time::Duration;
 use harness::{poll, wait_until};
 use raft_cluster::crossbeam_channel::TryRecvError;
 use raft_cluster::{
-    Bytes, Envelope, Event, Loss, Mailbox, Pid, ReconfigureError, Server, ShutdownCause, StartError,
+    Bytes, EndCause, Envelope, Event, Loss, Mailbox, Pid, ReconfigureError, Server, StartError,
 };
 
 use crate::support::{
@@ -83,7 +83,7 @@ fn a_receiver_that_has_missed_ordinary_messages_fails_to_finish() {
     let (one, server_one) = start(cluster.builder(ONE).max_message(100));
     one.outbox.send(Envelope::to(TWO, "this may return").or_return()).unwrap();
     one.outbox.send(Envelope::to(TWO, vec![0; 101])).unwrap();
-    await_stats(&server_one, TWO, |peer| peer.dropped.total() == 2);
+    await_stats(&server_one, TWO, |peer| peer.returned.total() == 2);
     let (two, server_two) = cluster.start(TWO);
     drop(two.outbox);
     fail_to_finish(server_one);
@@ -245,7 +245,7 @@ fn a_server_without_an_outbox_leaves_and_still_receives() {
     assert_eq!(rest, ["are you there?"]);
     for server in [server_one, server_two] {
         let report = finish(server);
-        assert_eq!(report.ended, ShutdownCause::PeersLeft);
+        assert_eq!(report.ended, EndCause::PeersLeft);
     }
 }
 
@@ -281,7 +281,7 @@ fn an_idle_server_ends_although_its_peer_has_not_finished() {
     until_end(server_one.events()).count();
     let change = server_one.reconfigure(&cluster.config);
     assert!(matches!(change, Err(ReconfigureError::Ended)), "{change:?}");
-    assert_eq!(finish(server_one).ended, ShutdownCause::Idle);
+    assert_eq!(finish(server_one).ended, EndCause::Idle);
 }
 
 #[test]

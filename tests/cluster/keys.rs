@@ -86,7 +86,7 @@ fn messages_of_all_sizes_arrive() {
         drop(one);
         drop(two);
         for report in [server_one, server_two].map(finish) {
-            assert!(report.all_acknowledged() && report.stats.rejected == 0, "{report:?}");
+            assert!(report.losses.is_empty() && report.stats.rejections.total() == 0, "{report:?}");
         }
     }
 }

@@ -116,7 +116,7 @@ fn an_unanswered_question_returns_the_reason() {
     let asker = server_one.asker();
     assert_eq!(asker.ask(THREE, "you?", BOUND), Err(NoAnswer::NoSuchPeer));
     let too_large = asker.ask(TWO, vec![0; 1_001], BOUND);
-    let Err(NoAnswer::Undeliverable(reason)) = too_large else { panic!("{too_large:?}") };
+    let Err(NoAnswer::Returned(reason)) = too_large else { panic!("{too_large:?}") };
     assert!(matches!(reason, ReturnReason::TooLarge { limit: 1_000, .. }), "{reason:?}");
 
     let ask = |asker: &Asker| {

@@ -9,8 +9,8 @@ use harness::{BOUND, Site, free_address, poll, within_bound};
 use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Config, Envelope, Event, FinishError, Mailbox, PeerStats, Pid, Receiver, Rejection,
-    ReturnReason, SecretKey, Server, ServerEntry, ShutdownReport,
+    Builder, Config, Envelope, Event, FinalReport, FinishError, Mailbox, PeerStats, Pid, Receiver,
+    Rejection, ReturnReason, SecretKey, Server, ServerEntry,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
@@ -208,8 +208,8 @@ pub fn await_rejection(server: &Server, wanted: Rejection) {
 /// Waits for the next undelivered envelope. Returns the peer, the id of the envelope and the
 /// reason.
 pub fn await_returned(server: &Server) -> (Pid, i64, ReturnReason) {
-    match await_event(server, |event| matches!(event, Event::Undeliverable { .. })) {
-        Event::Undeliverable { peer, envelope, reason, .. } => (peer, envelope.msg_id, reason),
+    match await_event(server, |event| matches!(event, Event::Returned { .. })) {
+        Event::Returned { peer, envelope, reason, .. } => (peer, envelope.msg_id, reason),
         other => unreachable!("{other}"),
     }
 }
@@ -228,7 +228,7 @@ pub fn await_connection(server: &Server, (one, two): (&Mailbox, &Mailbox)) {
 }
 
 /// Finishes the server, which must not have lost anything.
-pub fn finish(server: Server) -> ShutdownReport {
+pub fn finish(server: Server) -> FinalReport {
     within_bound("the server finishes", move || server.finish()).unwrap()
 }
 
@@ -238,6 +238,6 @@ pub fn fail_to_finish(server: Server) -> FinishError {
 }
 
 /// Shuts the server down.
-pub fn shut_down(server: Server) -> ShutdownReport {
+pub fn shut_down(server: Server) -> FinalReport {
     within_bound("the server shuts down", move || server.shutdown())
 }

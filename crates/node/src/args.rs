@@ -119,7 +119,7 @@ enum Tool {
 /// The versions of the program and of libzmq.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     #[cfg(feature = "zmq")]
-    let libzmq = raft_cluster::libzmq();
+    let libzmq = format!("libzmq {}", raft_cluster::libzmq_version());
     #[cfg(not(feature = "zmq"))]
     let libzmq = "without libzmq";
     format!("{} ({libzmq})", env!("CARGO_PKG_VERSION"))

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Envelope, FinishError, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server,
-    ShutdownReport, StartError, prometheus,
+    Envelope, FinalReport, FinishError, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError,
+    Server, StartError, prometheus,
 };
 
 use self::files::{Files, Settings};
@@ -175,7 +175,7 @@ fn control(
     shutdown: &Trigger,
     reloads: &Receiver<Result<Settings>>,
     results: &Sender<Result<PeerChanges>>,
-) -> Result<ShutdownReport, FinishError> {
+) -> Result<FinalReport, FinishError> {
     let reconfigure = |Settings { config, secret_key }| match secret_key {
         Some(key) => server.reconfigure_with_key(&config, key),
         None => server.reconfigure(&config),
@@ -212,7 +212,7 @@ fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
     items
 }
 
-fn exit_status(pid: Pid, report: ShutdownReport) -> Exit {
+fn exit_status(pid: Pid, report: FinalReport) -> Exit {
     if let Some(failure) = report.failure {
         warn(format_args!("server {pid} has failed: {:#}", anyhow!(failure)));
         return Exit::Incomplete;
@@ -222,7 +222,7 @@ fn exit_status(pid: Pid, report: ShutdownReport) -> Exit {
 
 #[test]
 fn a_failure_sets_the_exit_status() {
-    let mut report = ShutdownReport::default();
+    let mut report = FinalReport::default();
     report.failure = Some(std::io::Error::other("this failure is part of a test"));
     assert_eq!(exit_status(Pid::new(1), report), Exit::Incomplete);
 }

@@ -142,7 +142,7 @@ fn worker() -> Result<()> {
     let respond = |stats: Stats| {
         let descriptors = fs::read_dir("/proc/self/fd")?.count();
         worker::respond(&Report {
-            rejected: stats.rejected,
+            rejected: stats.rejections.total(),
             blamed_keys: stats.rejections.wrong_server_key + stats.rejections.impostor,
             metrics: metrics.address(),
             descriptors,

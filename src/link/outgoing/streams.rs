@@ -211,8 +211,8 @@ impl Streams {
         }
     }
 
-    pub(super) fn poll_dropped(&mut self) -> Option<Returned> {
-        self.queues.used_mut().find_map(SendQueue::poll_dropped)
+    pub(super) fn poll_returned(&mut self) -> Option<Returned> {
+        self.queues.used_mut().find_map(SendQueue::poll_returned)
     }
 
     /// When the oldest unacknowledged envelope was pushed.

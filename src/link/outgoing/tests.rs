@@ -83,7 +83,7 @@ fn verdict(outgoing: &Outgoing, stream: StreamId, millis: u64) -> Verdict {
 }
 
 fn dropped(outgoing: &mut Outgoing) -> Vec<ReturnReason> {
-    std::iter::from_fn(|| outgoing.poll_dropped()).map(|returned| returned.reason).collect()
+    std::iter::from_fn(|| outgoing.poll_returned()).map(|returned| returned.reason).collect()
 }
 
 #[test]

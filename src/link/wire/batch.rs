@@ -262,7 +262,7 @@ struct Addressing {
     incarnation: Incarnation,
     to: Pid,
     /// Whether this server sent the envelopes itself, and is now handing them back to its
-    /// application as undeliverable. Envelopes that are handed back keep their original delivery
+    /// application. Envelopes that are handed back keep their original delivery
     /// options. A broadcast is readdressed to the one peer that missed it, so the application can
     /// resend it without giving the other peers a duplicate.
     returned: bool,

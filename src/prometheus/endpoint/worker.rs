@@ -13,7 +13,7 @@ use crate::spawn::spawn;
 
 /// The thread that owns the registry. It runs one collection at a time.
 pub(super) struct Worker {
-    /// Dropped to end the thread.
+    /// ReturnCounts to end the thread.
     requests: Option<Sender<()>>,
     responses: Receiver<Response>,
     /// Receives a byte after each response, since `poll` cannot wait for a channel.

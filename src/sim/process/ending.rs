@@ -7,7 +7,7 @@ use super::state::Process;
 use crate::id::Pid;
 use crate::link::{Availability, Outgoing};
 use crate::message::Recipient;
-use crate::report::{Loss, PeerReport, ShutdownCause};
+use crate::report::{EndCause, Loss, PeerReport};
 use crate::sim::audit::Audit;
 use crate::sim::audit::endings::Ended;
 use crate::sim::context::Context;
@@ -98,8 +98,11 @@ impl Process {
     pub(super) fn check_end_of_inbox(&self, world: &mut Context<'_>) {
         let outcome = self.input.logic.as_ref().expect("the input thread runs").outcome();
         match outcome.cause {
-            ShutdownCause::Shutdown => assert!(self.app.ended.is_some()),
-            ShutdownCause::InboxDropped => assert!(self.app.inbox.is_none()),
+            EndCause::Finish => assert!(matches!(self.app.ended, Some((Ending::Finish, _)))),
+            EndCause::Shutdown => {
+                assert!(matches!(self.app.ended, Some((Ending::Drop | Ending::Shutdown, _))));
+            }
+            EndCause::InboxDropped => assert!(self.app.inbox.is_none()),
             cause => {
                 assert!(!self.app.has_outbox(), "{}: the inbox ends before the outboxes", self.id);
                 self.peer_states.check_end_of_inbox(self.id, cause, self.members(), world.now);
@@ -115,8 +118,7 @@ impl Process {
             let is_lost = outcome.losses.contains(&Loss::PeerLost { peer });
             let has_finished = self.peer_states.has_finished(peer);
             assert!(!(is_lost && has_finished), "{} forgets the goodbye of {peer}", self.id);
-            if outcome.cause == ShutdownCause::PeersLeft && !is_lost && !self.link(peer).was_removed
-            {
+            if outcome.cause == EndCause::PeersLeft && !is_lost && !self.link(peer).was_removed {
                 self.check_has_all_messages(peer, missed, world.audit);
             }
         }

@@ -177,7 +177,7 @@ impl Process {
             let Err(no_answer) = result else { continue };
             let has_cause = match no_answer {
                 NoAnswer::PeerGone => question.returned || gone,
-                NoAnswer::Undeliverable(_) => question.returned,
+                NoAnswer::Returned(_) => question.returned,
                 NoAnswer::Ended => ended,
                 _ => false,
             };

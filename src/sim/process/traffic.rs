@@ -19,7 +19,7 @@ impl Process {
     /// Reads the events, and passes them to the checks.
     pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
         for event in self.events.try_iter() {
-            if let Event::Undeliverable { envelope, .. } = &event {
+            if let Event::Returned { envelope, .. } = &event {
                 let is_ordinary = Mode::of(envelope) == Mode::Plain;
                 *world.audit.endings.returned.entry(self.id).or_default() += u64::from(is_ordinary);
             }
@@ -27,15 +27,15 @@ impl Process {
                 world.audit.endings.check_goodbye(process_id(incarnation), finished);
             }
             match event {
-                Event::Missed { from, incarnation, count } => {
+                Event::Missed { peer, incarnation, count } => {
                     let sender = process_id(incarnation);
-                    assert_eq!(sender, self.peer_states.process_of(from));
+                    assert_eq!(sender, self.peer_states.process_of(peer));
                     world.audit.link(sender, self.pid).report_missed(count, self.id);
                 }
-                Event::Undeliverable { reason: ReturnReason::NoSuchPeer, envelope, .. } => {
+                Event::Returned { reason: ReturnReason::NoSuchPeer, envelope, .. } => {
                     assert_eq!(envelope.to, Recipient::Peer(message::UNKNOWN_PID));
                 }
-                Event::Undeliverable { peer, envelope, reason } => {
+                Event::Returned { peer, envelope, reason } => {
                     assert_eq!(envelope.to, Recipient::Peer(peer));
                     self.note_returned(
                         peer,
@@ -64,7 +64,7 @@ impl Process {
         }
     }
 
-    /// Records that a message of `bytes` returned as undeliverable.
+    /// Records that a message of `bytes` returned.
     pub(super) fn note_returned(
         &self,
         peer: Pid,

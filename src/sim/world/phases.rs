@@ -203,7 +203,7 @@ impl World {
     fn drops_and_resends(&self) -> u64 {
         let stats = self.processes.iter().flat_map(|process| process.stats().peers);
         let resent = u64::from(self.plan.window.is_some());
-        stats.map(|stats| stats.dropped.peer_down + resent * stats.resent).sum()
+        stats.map(|stats| stats.returned.peer_down + resent * stats.resent).sum()
     }
 
     /// Makes all servers leave, and checks that they end in a bounded time.

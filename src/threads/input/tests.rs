@@ -295,7 +295,7 @@ fn dropped_inbox_above_its_limit_is_noticed_behind_an_answer() {
         bench.turn(tick * 900);
     }
     assert!(!bench.input.is_inbox_open());
-    assert_eq!(bench.input.outcome.cause, ShutdownCause::InboxDropped);
+    assert_eq!(bench.input.outcome.cause, EndCause::InboxDropped);
 }
 
 /// Sends a frame of the process with this number.

@@ -25,7 +25,7 @@ use crate::threads::shared::Shared;
 use crate::transport::Outlet;
 
 /// Owns the sending halves of all links. Queues each envelope in the links of its receivers, or
-/// returns it to the application as undeliverable.
+/// returns it to the application.
 pub(crate) struct Dispatcher {
     own: Pid,
     peers: Peers<PeerSender>,
@@ -40,7 +40,7 @@ pub(crate) struct Dispatcher {
     applies_backpressure: bool,
     /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. Such a
     /// change can make many envelopes in the outboxes undeliverable. The thread then exempts those
-    /// envelopes from the quota of unread events, so that the application gets an `Undeliverable`
+    /// envelopes from the quota of unread events, so that the application gets a `Returned`
     /// event for each of them.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
@@ -318,7 +318,7 @@ impl Dispatcher {
     ///
     /// This is needed because the application may already have seen `Event::Up` for a peer that
     /// the output thread still believes to be down. If the application reacts by sending to that
-    /// peer, the envelope must not be rejected as undeliverable.
+    /// peer, the envelope must not return.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;

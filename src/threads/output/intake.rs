@@ -94,7 +94,7 @@ impl OutboxIntake {
     }
 
     /// Exempts all envelopes that are currently in the outboxes from the quota of unread events. If
-    /// they turn out to be undeliverable, the application then gets an `Undeliverable` event for
+    /// they turn out to be undeliverable, the application then gets a `Returned` event for
     /// each of them, however many there are. Call this when a peer may have gone down, stopped,
     /// restarted or been removed.
     pub(super) fn protect_contents(&mut self) {

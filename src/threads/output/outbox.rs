@@ -31,7 +31,7 @@ pub(crate) struct OutboxReceiver {
     /// How much space the first deferred envelope needs, if it is blocked by a full link.
     waits_for: Option<Needed>,
     /// How many of the next envelopes are exempt from the quota of unread events. If an exempt
-    /// envelope is undeliverable, the application gets an `Undeliverable` event even if the quota
+    /// envelope is undeliverable, the application gets a `Returned` event even if the quota
     /// is used up. The exemption covers the envelopes that were in the outbox when a peer last went
     /// down, stopped, restarted or was removed.
     protected: usize,

@@ -10,7 +10,7 @@ use crate::threads::events::{EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::shared::Shared;
 
-/// The minimum byte quota for undeliverable messages that the application has not yet read from its
+/// The minimum byte quota for returned messages that the application has not yet read from its
 /// event channel. The quota is normally computed from the size of the send window. If the window is
 /// smaller than this value, the quota is computed from this value.
 const MIN_RETURNED: usize = 1024 * 1024;
@@ -42,14 +42,14 @@ impl Returns {
         }
     }
 
-    /// Emits an `Undeliverable` event. If the envelope is a question whose asker is still waiting,
+    /// Emits a `Returned` event. If the envelope is a question whose asker is still waiting,
     /// the asker gets an error instead.
     pub(super) fn hand_back(&mut self, peer: Pid, envelope: Envelope, reason: ReturnReason) {
         if !envelope.delivery.is_for_one_process() {
             self.count(peer, reason);
         }
         if !self.questions.return_to_asker(peer, &envelope, reason) {
-            self.events.emit(Event::Undeliverable { peer, envelope, reason });
+            self.events.emit(Event::Returned { peer, envelope, reason });
         }
     }
 

@@ -89,7 +89,7 @@ fn fill_outbox(server: &mut ServerParts) {
 }
 
 fn count_returned(server: &ServerParts) -> usize {
-    server.events.try_iter().filter(|event| matches!(event, Event::Undeliverable { .. })).count()
+    server.events.try_iter().filter(|event| matches!(event, Event::Returned { .. })).count()
 }
 
 /// The quota of events is 16 MiB here, and the window takes two messages.
@@ -132,7 +132,7 @@ fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_tur
     }
     server.output.send(HEARTBEAT);
     let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
-    assert_eq!(stats.dropped.restarted, 1);
+    assert_eq!(stats.returned.restarted, 1);
     assert_eq!(stats.sent, 1);
 }
 
@@ -168,7 +168,7 @@ fn a_reply_does_not_go_to_a_new_process_while_another_peer_is_away() {
     server.mailbox.outbox.send(reply).unwrap();
     server.output.send(HEARTBEAT);
     let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
-    assert_eq!(stats.dropped.restarted, 1);
+    assert_eq!(stats.returned.restarted, 1);
     assert_eq!(stats.sent, 0);
 }
 

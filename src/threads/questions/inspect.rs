@@ -3,7 +3,7 @@
 use super::{AskResult, Asked, Passed, Questions};
 
 impl Questions {
-    /// Returns the answers and undeliverable questions that were logged since the last call, in
+    /// Returns the answers and returned questions that were logged since the last call, in
     /// order.
     pub(crate) fn take_passed(&self) -> Vec<Passed> {
         std::mem::take(&mut self.state().passed)

@@ -24,7 +24,7 @@ fn a_slow_peer_holds_one_window_and_then_blocks_the_outbox() {
     harness::wait_until(|| matches!(one.outbox.try_send(message()), Err(TrySendError::Full(_))));
     let peer = server_one.stats_of(TWO).unwrap();
     assert!(peer.window_bytes <= WINDOW as u64, "{peer:?}");
-    assert_eq!(peer.dropped.total(), 0);
+    assert_eq!(peer.returned.total(), 0);
 }
 
 /// Server 1 never reads its events, and server 2 keeps running.

@@ -23,7 +23,7 @@ fn shutdown_reports_messages_to_a_peer_that_never_started() {
     assert!(one.outbox.send(Envelope::broadcast("too late")).is_err());
     let [peer] = &report.peers[..] else { panic!("{report:?}") };
     assert!(peer.undelivered.iter().map(|envelope| envelope.msg_id).eq(0..100));
-    assert!(!report.all_acknowledged());
+    assert!(!report.losses.is_empty());
 }
 
 #[test]

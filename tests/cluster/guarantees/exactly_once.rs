@@ -110,5 +110,5 @@ fn a_removal_releases_a_waiting_outbox() {
         assert_eq!(await_returned(&server_one), (TWO, id, ReturnReason::Removed));
     }
     sender.join().unwrap();
-    assert_eq!(shut_down(server_one).undelivered(), MANY as u64);
+    assert_eq!(shut_down(server_one).stats.undelivered(), MANY as u64);
 }

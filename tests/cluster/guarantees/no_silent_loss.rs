@@ -30,11 +30,11 @@ fn undeliverable_messages_are_returned() {
 
     drop(one);
     let report = shut_down(server_one);
-    assert_eq!(report.undelivered(), 3);
+    assert_eq!(report.stats.undelivered(), 3);
     let peer = report.stats.peer(TWO).unwrap();
     assert_eq!(peer.accepted, 3);
     assert_eq!(peer.acknowledged, 1);
-    assert_eq!(peer.dropped.total(), 2);
+    assert_eq!(peer.returned.total(), 2);
 }
 
 /// The outbox holds 25 times as much as the quota of events. The application reads its events only
@@ -58,7 +58,7 @@ fn all_that_an_outbox_holds_returns_when_its_peer_stops() {
     let mut ids: Vec<_> = until_end(&two.inbox).map(|envelope| envelope.msg_id).collect();
     ids.extend(report.peers[0].undelivered.iter().map(|envelope| envelope.msg_id));
     for event in until_end(&events) {
-        if let Event::Undeliverable { envelope, .. } = event {
+        if let Event::Returned { envelope, .. } = event {
             ids.push(envelope.msg_id);
         }
     }
@@ -92,8 +92,8 @@ fn a_returned_broadcast_is_addressed_to_the_peer_that_missed_it() {
     let (two, _server_two) = cluster.start(TWO);
     await_event(&server_one, |event| matches!(event, Event::Up { peer: TWO, .. }));
     one.outbox.send(Envelope::broadcast("once").or_return()).unwrap();
-    let returned = await_event(&server_one, |event| matches!(event, Event::Undeliverable { .. }));
-    let Event::Undeliverable { envelope, .. } = returned else { unreachable!() };
+    let returned = await_event(&server_one, |event| matches!(event, Event::Returned { .. }));
+    let Event::Returned { envelope, .. } = returned else { unreachable!() };
     assert_eq!(envelope.to, Recipient::Peer(THREE));
 
     let (three, _server_three) = cluster.start(THREE);

@@ -86,9 +86,9 @@ const PEERS: &[Case] = &[
         quiet: &["raft_cluster_rejected_total{}: 0 1x19"],
     },
     Case {
-        alert: "RaftClusterUndeliverable",
-        fires: &["raft_cluster_peer_dropped_messages_total{}: 0x15 1x4"],
-        quiet: &["raft_cluster_peer_dropped_messages_total{}: 0 1x19"],
+        alert: "RaftClusterReturned",
+        fires: &["raft_cluster_peer_returned_messages_total{}: 0x15 1x4"],
+        quiet: &["raft_cluster_peer_returned_messages_total{}: 0 1x19"],
     },
     Case {
         alert: "RaftClusterCulprit",

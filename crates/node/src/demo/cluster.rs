@@ -35,7 +35,7 @@ enum Line {
         from: Pid,
         msg: String,
     },
-    #[serde(alias = "missed", alias = "undeliverable")]
+    #[serde(alias = "missed", alias = "returned")]
     Loss,
     #[serde(other)]
     Other,

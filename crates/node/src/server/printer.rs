@@ -5,7 +5,7 @@ use std::str;
 use std::time::Instant;
 
 use anyhow::Result;
-use raft_cluster::{Envelope, Event, PeerChanges, Pid, Recipient, ShutdownReport};
+use raft_cluster::{Envelope, Event, FinalReport, PeerChanges, Pid, Recipient};
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -80,9 +80,9 @@ impl Printer {
     }
 
     /// Prints the last line, and reports an error of stdout.
-    pub fn stopped(mut self, report: &ShutdownReport) -> Exit {
+    pub fn stopped(mut self, report: &FinalReport) -> Exit {
         let received = report.stats.messages_received;
-        let undelivered = report.undelivered();
+        let undelivered = report.stats.undelivered();
         let pid = self.pid;
         self.print(
             format!("server {pid} has stopped: {received} received, {undelivered} undelivered"),
@@ -137,13 +137,13 @@ fn event_fields(event: &Event) -> (&'static str, Vec<Field>) {
         Event::OneWay { peer: pid, .. } => ("one_way", vec![peer(pid)]),
         Event::Stalled { peer: pid, .. } => ("stalled", vec![peer(pid)]),
         Event::Flowing { peer: pid, .. } => ("flowing", vec![peer(pid)]),
-        Event::Missed { from, count, .. } => {
-            ("missed", vec![("from", json!(from)), ("count", json!(count))])
+        Event::Missed { peer: pid, count, .. } => {
+            ("missed", vec![peer(pid), ("count", json!(count))])
         }
-        Event::Undeliverable { peer: pid, envelope, reason, .. } => {
+        Event::Returned { peer: pid, envelope, reason, .. } => {
             let [to, msg_id, msg] = envelope_fields(envelope);
             let reason = ("reason", json!(reason.to_string()));
-            ("undeliverable", vec![peer(pid), to, msg_id, msg, reason])
+            ("returned", vec![peer(pid), to, msg_id, msg, reason])
         }
         Event::Rejected { reason, address, count, .. } => {
             let mut fields = vec![("reason", json!(reason.to_string()))];

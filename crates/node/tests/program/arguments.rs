@@ -78,7 +78,8 @@ fn the_parent_alone_prints_the_warnings_of_a_configuration() {
 #[test]
 fn help_and_version_are_on_stdout() {
     let site = Site::empty();
-    let version = format!("node {} ({})", env!("CARGO_PKG_VERSION"), raft_cluster::libzmq());
+    let libzmq = raft_cluster::libzmq_version();
+    let version = format!("node {} (libzmq {libzmq})", env!("CARGO_PKG_VERSION"));
     assert_eq!(site.succeeds("--version"), [version]);
     let help = site.succeeds("--help").join("\n");
     assert!(help.contains("--pid") && !help.contains("supervised"), "{help}");

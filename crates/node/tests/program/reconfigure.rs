@@ -85,7 +85,7 @@ fn json_reports_changes_and_errors() {
     server.signal(Signal::HUP);
     server.stdout.until_all(&[
         r#"{"event":"reconfigured","pid":1,"added":[3,4],"removed":[2],"changed":[],"at":"#,
-        r#"{"event":"undeliverable","pid":1,"peer":2,"to":2,"msg_id":0,"msg":"hello there","reason":"#,
+        r#"{"event":"returned","pid":1,"peer":2,"to":2,"msg_id":0,"msg":"hello there","reason":"#,
     ]);
     site.list(&[3, 4]);
     server.signal(Signal::HUP);

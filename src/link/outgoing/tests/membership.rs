@@ -19,7 +19,7 @@ fn removed_peer_gets_a_goodbye_and_its_envelopes_return() {
     assert_eq!(dropped(&mut outgoing), [ReturnReason::Removed; 2]);
     let stats = outgoing.stats(at(4));
     assert_eq!(stats.accepted, 4);
-    assert_eq!(stats.dropped.removed, 4);
+    assert_eq!(stats.returned.removed, 4);
     assert_eq!(stats.queued, 0);
     assert_eq!(stats.in_flight, 0);
 }

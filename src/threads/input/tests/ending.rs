@@ -23,7 +23,7 @@ fn a_shutdown_closes_the_inbox_before_further_envelopes_enter() {
     bench.put(1, batch(&["for the next process"]));
     bench.waits(0);
     assert_eq!(bench.inbox.try_recv(), Err(TryRecvError::Disconnected));
-    assert_eq!(bench.input.outcome.cause, ShutdownCause::Shutdown);
+    assert_eq!(bench.input.outcome.cause, EndCause::Shutdown);
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn the_idle_timeout_starts_when_the_last_outbox_ends() {
     assert!(bench.input.is_inbox_open());
     bench.waits(11_500);
     assert!(!bench.input.is_inbox_open());
-    assert_eq!(bench.input.outcome.cause, ShutdownCause::Idle);
+    assert_eq!(bench.input.outcome.cause, EndCause::Idle);
 }
 
 #[test]

@@ -112,7 +112,7 @@ fn run_server(pid: Pid) -> History {
     let returned = thread::spawn(move || {
         let mut returned = BTreeMap::<Pid, Vec<i64>>::new();
         for event in events {
-            if let Event::Undeliverable { peer, envelope, .. } = event {
+            if let Event::Returned { peer, envelope, .. } = event {
                 returned.entry(peer).or_default().push(envelope.msg_id);
             }
         }

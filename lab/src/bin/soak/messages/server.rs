@@ -181,7 +181,7 @@ impl Producer<'_> {
         self.server.reconfigure(&self.servers.config()?)?;
         // This count includes the messages that were dropped before the removal.
         let removed = self.server.stats().removed - before.removed;
-        self.peers[at].lock().must_return = removed - stats.dropped.total();
+        self.peers[at].lock().must_return = removed - stats.returned.total();
         Ok(())
     }
 
@@ -255,7 +255,7 @@ impl Consumer<'_> {
 
     fn observe(&self, event: &Event) {
         match event {
-            Event::Undeliverable { peer, .. } => self.peers[index(*peer)].lock().returned += 1,
+            Event::Returned { peer, .. } => self.peers[index(*peer)].lock().returned += 1,
             // A removed peer continues to send.
             Event::Rejected { reason: Rejection::UnknownSender(_), .. } => {}
             Event::Rejected { reason, .. } => eprintln!("server {}: {reason}", self.server.pid()),
@@ -267,7 +267,7 @@ impl Consumer<'_> {
     fn report(&self) -> Result<()> {
         let stats = self.server.stats();
         for peer in &stats.peers {
-            let sum = peer.acknowledged + peer.dropped.total() + peer.queued + peer.in_flight;
+            let sum = peer.acknowledged + peer.returned.total() + peer.queued + peer.in_flight;
             ensure!(peer.accepted == sum, "the statistics do not add up: {peer:?}");
         }
         let memory_bytes = peak_memory_bytes()?.saturating_sub(self.base_memory_bytes);

@@ -233,7 +233,7 @@ fn handle_event(engine: &mut Engine, transport_faults: &mut TransportFaults, eve
             engine.handle_link(peer, Link::Down);
             engine.handle_link(peer, Link::Up);
         }
-        Event::Undeliverable { peer, .. } => engine.handle_undeliverable(peer),
+        Event::Returned { peer, .. } => engine.handle_undeliverable(peer),
         Event::Rejected { reason, .. } => transport_faults.handle_rejection(reason),
         _ => {}
     }
