@@ -1,12 +1,13 @@
 //! Values that the unit tests share. Process 7 of server [`OWN`] talks to process 8 of [`PEER`].
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, never};
 use fastrand::Rng;
 
-use crate::id::{IncarnationNumber, Pid};
+use crate::id::{Incarnation, IncarnationNumber, Pid};
 use crate::link::frame::{
     Acknowledgement, ClusterId, Epoch, Header, Kind, Missed, Payload, Phase, Position, Sequence,
     Stamp, StreamId,
@@ -15,8 +16,11 @@ use crate::link::wire::BatchBuilder;
 use crate::link::{Ends, FrameSizes, LARGE_MESSAGE, Limits, OnOutage};
 use crate::message::{Delivery, Envelope, Recipient, Role};
 use crate::server::assembly::{ServerParts, Transport};
+use crate::server::outboxes::Outboxes;
+use crate::server::{Asker, Monitor};
+use crate::threads::clock::Clock;
 use crate::threads::feedback::Feedback;
-use crate::threads::shared::Plan;
+use crate::threads::shared::{Plan, Shared};
 use crate::transport::Outlet;
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet};
 
@@ -63,6 +67,7 @@ pub(crate) fn header(sequence: u64) -> Header {
         epoch: Epoch::FIRST,
         missed: Missed::NONE,
         max_message: 1_000,
+        heartbeat: Limits::TEST.heartbeat,
         wants_ack: false,
         stamp: Stamp::ZERO,
         phase: Phase::Running,
@@ -132,4 +137,12 @@ pub(crate) fn for_each_seed(check: impl Fn(&mut Rng)) {
         println!("seed {seed}");
         check(&mut Rng::with_seed(seed));
     }
+}
+
+/// Returns an asker of an assembled server.
+pub(crate) fn asker(shared: &Shared, outboxes: &Arc<Outboxes>) -> Asker {
+    let Plan { own, incarnation, .. } = shared.plan;
+    let counters = Arc::clone(&shared.counters);
+    let monitor = Monitor::new(own, Incarnation::of(incarnation), counters, Clock::start());
+    Asker::new(Arc::clone(&shared.questions), Arc::clone(outboxes), monitor)
 }

@@ -1,10 +1,11 @@
 //! The statistics of a server.
 
 use std::fmt;
+use std::io;
 use std::time::Duration;
 
-use crate::event::Rejection;
 use crate::id::{Incarnation, Pid};
+use crate::rejection::Rejection;
 
 /// The counters of a server since its start. [`Server::stats`](crate::Server::stats) returns a
 /// snapshot.
@@ -249,10 +250,11 @@ pub struct ConnectionFailures {
     /// connection and sent nothing.
     pub unanswered: u64,
     /// The system reported another error. There may be no route to the peer, a firewall may forbid
-    /// the connection, or this process may be out of file descriptors. The log names the error.
+    /// the connection, or this process may be out of file descriptors. A [`Diagnosis`](crate::Diagnosis)
+    /// names the error.
     pub unreachable: u64,
-    /// The other side closed the connection during the handshake. It is another program, or a
-    /// server that does not accept the key of this server.
+    /// The other side closed the connection during the handshake. It is another program, or the
+    /// keys of the two servers do not match.
     pub handshake: u64,
     /// The peer accepted the connection, and then confirmed nothing for some seconds. If this
     /// repeats, the network may lose large packets, because a part of it has a smaller MTU.
@@ -265,8 +267,8 @@ impl ConnectionFailures {
             ConnectionFailure::Name => &mut self.name,
             ConnectionFailure::Refused => &mut self.refused,
             ConnectionFailure::Unanswered => &mut self.unanswered,
-            ConnectionFailure::Unreachable => &mut self.unreachable,
-            ConnectionFailure::Handshake | ConnectionFailure::OwnKeyRejected => &mut self.handshake,
+            ConnectionFailure::Unreachable { .. } => &mut self.unreachable,
+            ConnectionFailure::Handshake | ConnectionFailure::Keys(_) => &mut self.handshake,
             ConnectionFailure::Silent => &mut self.silent,
         };
         *counter += 1;
@@ -315,38 +317,59 @@ impl fmt::Display for PeerState {
 }
 
 /// Why a connection to a peer failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ConnectionFailure {
     Name,
     Refused,
     Unanswered,
-    Unreachable,
+    Unreachable { errno: Option<i32> },
     Handshake,
+    Keys(KeyMismatch),
+    Silent,
+}
+
+/// What a server with keys has found at the address of a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS compares keys"))]
+pub(crate) enum KeyMismatch {
+    /// The other side speaks the protocol of libzmq.
+    PeerHasNone,
+    /// The other side presented a key that is not listed for the peer.
+    PeerKeyUnlisted,
     /// The peer proved its identity, and then rejected the key of this server.
     OwnKeyRejected,
-    Silent,
 }
 
 impl ConnectionFailure {
     /// Returns whether the peer's machine answered, but did not accept the connection: either
     /// nothing listens at the address, or the handshake with the listener failed.
     pub(crate) fn is_refusal(self) -> bool {
-        matches!(self, Self::Refused | Self::Handshake | Self::OwnKeyRejected)
+        matches!(self, Self::Refused | Self::Handshake | Self::Keys(_))
     }
 }
 
 impl fmt::Display for ConnectionFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Name => "its host name has no address",
-            Self::Refused => "no process listens at its address",
-            Self::Unanswered => "there is no answer",
-            Self::Unreachable => "its address cannot be reached",
-            Self::Handshake => "another program listens there, or the keys do not match",
-            Self::OwnKeyRejected => "it does not list the key of this server",
-            Self::Silent => {
-                "it accepts connections and confirms nothing; the network may lose large packets"
+        f.write_str(match *self {
+            Self::Name => "the host name cannot be resolved",
+            Self::Refused => "connections are refused, so nothing listens there",
+            Self::Unanswered => "attempts to connect time out",
+            Self::Unreachable { errno: Some(errno) } => {
+                return write!(f, "connecting fails with: {}", io::Error::from_raw_os_error(errno));
             }
+            Self::Unreachable { errno: None } => "this process cannot open a connection",
+            Self::Handshake => {
+                "the handshake fails, so another program listens there, or only one of the two \
+                 servers has keys"
+            }
+            Self::Keys(KeyMismatch::PeerHasNone) => "it has no keys, whereas this server has keys",
+            Self::Keys(KeyMismatch::PeerKeyUnlisted) => {
+                "its key differs from the one in this server's configuration"
+            }
+            Self::Keys(KeyMismatch::OwnKeyRejected) => {
+                "its configuration does not list the key of this server"
+            }
+            Self::Silent => "it accepts connections, but confirms nothing",
         })
     }
 }

@@ -35,11 +35,11 @@ use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
-use crate::event::Rejection;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::link::wire::DecodeError;
+use crate::rejection::Rejection;
 use crate::stats::ConnectionFailure;
 
 /// The handles that a transport returns once it listens on a server's url. The server's threads

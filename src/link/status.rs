@@ -28,6 +28,8 @@ pub(crate) struct PeerStatus {
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.
     pub(crate) max_message: u32,
+    /// The peer's heartbeat interval.
+    pub(crate) heartbeat: Duration,
     pub(crate) phase: Phase,
     /// Whether the peer has left and expects no further acknowledgement.
     pub(crate) settled: bool,
@@ -46,6 +48,7 @@ impl PeerStatus {
             ack_to_send: Acknowledgement::NONE,
             ack_timing: AckTiming::Immediate,
             max_message: u32::MAX,
+            heartbeat: Duration::MAX,
             phase: Phase::Running,
             settled: false,
         }

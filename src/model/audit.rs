@@ -1,8 +1,9 @@
 //! Checks safety: the guarantees that the applications can observe.
 
-use crate::event::{Event, Rejection};
+use crate::event::Event;
 use crate::model::scope::Side;
 use crate::model::threads::{Effects, Report};
+use crate::rejection::Rejection;
 use crate::report::Loss;
 use crate::threads::ending::Ending;
 

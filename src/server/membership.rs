@@ -178,6 +178,7 @@ impl Membership {
         let gone = changes.removed.iter().copied();
         let all: Vec<_> = after.iter().copied().chain(gone).collect();
         counters.list(&all);
+        counters.set_urls(new);
 
         let outlet = |pid| self.dialer.outlet(pid, new.url(pid).unwrap_or_default(), keys.as_ref());
         let mut senders = Vec::new();

@@ -79,6 +79,21 @@ fn connection_resets_never_cause_down_before_the_peer_timeout() {
     });
 }
 
+#[test]
+fn process_with_a_longer_heartbeat_than_its_peer_expects_stays_up() {
+    run_seeds(seeds() / 10, |seed| {
+        let mut world = World::new(seed, |plan, rng| Plan {
+            slow_heartbeat: Some(TWO),
+            ..plan.undisturbed(rng)
+        });
+        world.run_for(HEARTBEAT * 2);
+        world.heal();
+        world.run_for(HEARTBEAT * 60);
+        assert_eq!(world.downs(), 0);
+        assert!(world.process(ONE).peer_states.is_reported_up(TWO));
+    });
+}
+
 /// The peer may be silent for a whole heartbeat interval, which is longer than the grace period.
 #[test]
 fn refusing_peer_that_is_heard_is_down_for_one_heartbeat_at_most() {

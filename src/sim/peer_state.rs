@@ -260,14 +260,14 @@ impl PeerStates {
     pub(super) fn check_event(&mut self, event: &Event, mut refusing: impl FnMut(Pid) -> bool) {
         let (pid, incarnation, next) = match *event {
             Event::Up { peer, incarnation } => (peer, incarnation, State::Up),
-            Event::Down { peer, incarnation } => (peer, incarnation, State::Down),
+            Event::Down { peer, incarnation, .. } => (peer, incarnation, State::Down),
             Event::Restarted { peer, incarnation } => (peer, incarnation, State::Restarted),
             Event::Left { peer, incarnation, finished } => {
                 self.peer(peer).has_finished = finished;
                 (peer, incarnation, State::Left)
             }
-            Event::OneWay { peer, incarnation } => (peer, incarnation, State::OneWay),
-            Event::Absent { peer: pid } => {
+            Event::OneWay { peer, incarnation, .. } => (peer, incarnation, State::OneWay),
+            Event::Absent { peer: pid, .. } => {
                 let peer = self.peer(pid);
                 assert!(peer.state == State::Unknown && peer.silence > PEER_TIMEOUT / 2);
                 peer.is_absent = true;

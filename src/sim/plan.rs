@@ -84,6 +84,8 @@ pub(super) struct Plan {
     pub(super) questions: bool,
     /// The capacity of the channel between the threads of a server.
     pub(super) feedback: usize,
+    /// A server whose heartbeat interval is longer than the timeout of its peers.
+    pub(super) slow_heartbeat: Option<Pid>,
 }
 
 impl Plan {
@@ -116,6 +118,7 @@ impl Plan {
             feedback: pick(rng, &[1, 2, 8]),
             frames: pick(rng, &FRAMES),
             largest: LARGEST,
+            slow_heartbeat: None,
             extra_outboxes: rng.bool(),
             delivery_options: rng.bool(),
             rate: pick(rng, &[None, None, None, Some(100_000), Some(10_000)]),

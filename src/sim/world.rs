@@ -294,7 +294,11 @@ impl World {
     pub(super) fn start(&mut self, pid: Pid) {
         let id = self.draw_id(pid);
         trace(self.now, format_args!("{id} starts as {pid}"));
-        let limits = self.plan.draw_limits(&mut self.rng);
+        let mut limits = self.plan.draw_limits(&mut self.rng);
+        if self.plan.slow_heartbeat == Some(pid) {
+            limits.heartbeat *= 15;
+            limits.peer_timeout *= 12;
+        }
         let network = &mut self.network;
         let mut process = Process::start(pid, id, limits, &self.plan, network, self.now);
         process.has_predecessor = !self.started.insert(pid);

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::event::{Event, Rejection};
+use crate::event::Event;
+use crate::rejection::Rejection;
 use crate::threads::counters::Counters;
 use crate::threads::events::EventSink;
 use crate::trace::{self, log};

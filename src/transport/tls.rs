@@ -30,6 +30,10 @@ use crate::key::PublicKey;
 /// sends no other application data.
 const CONFIRMATION: u8 = b'+';
 
+/// The first byte of ZMTP, the wire protocol of libzmq. A server that starts with this byte was
+/// probably configured without keys.
+const ZMTP_SIGNATURE: u8 = 0xff;
+
 /// Passes as many of `bytes` to rustls as it accepts in one read, and lets rustls process them.
 /// Advances `bytes` past the consumed part.
 fn feed<Side>(tls: &mut ConnectionCommon<Side>, bytes: &mut &[u8]) -> io::Result<()> {

@@ -58,7 +58,9 @@ fn finish_returns_exactly_the_messages_that_have_not_entered_a_closed_inbox() {
     finish(server_two);
 
     let error = fail_to_finish(server_one);
-    assert_eq!(error.to_string(), "peer 2 has not acknowledged 96 messages");
+    let url = cluster.url(TWO);
+    let diagnosis = format!("peer 2 at {url} has finished, and has closed its inbox");
+    assert_eq!(error.to_string(), format!("peer 2 has not acknowledged 96 messages; {diagnosis}"));
     assert!(error.report.peers[0].undelivered.iter().map(|envelope| envelope.msg_id).eq(4..100));
 }
 

@@ -9,7 +9,7 @@ use raft_cluster::{Envelope, Pid};
 use serde_json::Value;
 use tracing::Level;
 
-use crate::support::{Cluster, ONE, TWO, finish, receive, shut_down, start};
+use crate::support::{Cluster, ONE, TWO, await_stats, finish, receive, shut_down, start};
 
 /// Writes each log line, which is JSON, to a channel of the test.
 #[derive(Clone)]
@@ -77,7 +77,7 @@ fn a_server_logs_state_changes() {
     server_two.abort();
     let line = await_line(&lines, ONE, "the peer is down");
     assert_eq!(line["level"], "WARN");
-    assert!(line["cause"].is_string(), "{line}");
+    assert!(line["diagnosis"].is_string(), "{line}");
     drop(one);
     shut_down(server_one);
     assert!(await_line(&lines, ONE, "the server has ended")["cause"].is_string());
@@ -89,9 +89,12 @@ fn a_dropped_server_warns_of_undelivered_messages() {
     let cluster = Cluster::simulated(2);
     let (one, server_one) = start(cluster.builder(ONE).linger(Duration::ZERO));
     one.outbox.send(Envelope::to(TWO, "is anyone there?")).unwrap();
+    await_stats(&server_one, TWO, |peer| peer.connection_failures.refused > 0);
     drop(server_one);
     let warning = "server 1 was dropped, and messages may be lost: peer 2 has not acknowledged 1 \
-                   message. Call `Server::finish` to wait longer, and to get an error instead";
+                   message; peer 2 at server-2:1 never answered: connections are refused, so \
+                   nothing listens there. Call `Server::finish` to wait longer, and to get an \
+                   error instead";
     assert_eq!(await_line(&lines, ONE, warning)["level"], "WARN");
 }
 

@@ -15,6 +15,7 @@ mod job;
 mod keys;
 mod listen;
 mod log;
+mod mistakes;
 mod network;
 mod questions;
 mod reconfigure;

@@ -93,7 +93,7 @@ fn a_late_answer_is_dropped() {
     let [(one, server_one), (two, _server_two)] = cluster.start_all();
     let asker = server_one.asker();
     let soon = Duration::from_millis(10);
-    assert_eq!(asker.ask(TWO, "first", soon), Err(NoAnswer::TimedOut));
+    assert!(matches!(asker.ask(TWO, "first", soon), Err(NoAnswer::TimedOut { .. })));
     let second = thread::spawn(move || asker.ask(TWO, "second", BOUND));
     let questions = match receive(&two) {
         // The first question may have timed out before it was sent.
@@ -126,7 +126,7 @@ fn an_unanswered_question_returns_the_reason() {
     let question = ask(&asker);
     assert!(receive(&two).is_question());
     shut_down(server_two);
-    assert_eq!(question.join().unwrap(), Err(NoAnswer::PeerGone));
+    assert!(matches!(question.join().unwrap(), Err(NoAnswer::PeerGone { .. })));
 
     // A question waits until its peer starts.
     let question = ask(&asker);

@@ -99,7 +99,7 @@ fn a_question_to_a_removed_server_fails() {
     let question = thread::spawn(move || asker.ask(TWO, "who leads?", BOUND));
     assert!(receive(&two).is_question());
     server_one.reconfigure(&cluster.only(&[ONE])).unwrap();
-    assert_eq!(question.join().unwrap(), Err(NoAnswer::PeerGone));
+    assert!(matches!(question.join().unwrap(), Err(NoAnswer::PeerGone { .. })));
 }
 
 #[test]

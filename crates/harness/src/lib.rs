@@ -3,6 +3,7 @@
 //! - A [`Site`] is a temporary directory with the configuration and the data of one cluster.
 //! - A [`Process`] is a child process whose output a test reads line by line.
 //! - A [`BlockedOutput`] and a `ThreadLimit` put a process under pressure.
+//! - [`mistakes`] prepares clusters that are misconfigured.
 //! - [`promtool`] tests the alert rules and dashboards of the documentation.
 //! - [`seeds`] selects and runs the seeds of the simulations.
 //! - [`wait_until`] and [`poll`] wait for a condition. Every wait in this crate ends at [`BOUND`].
@@ -23,6 +24,7 @@
 
 mod address;
 mod blocked;
+pub mod mistakes;
 mod open_files;
 mod process;
 mod programs;

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::{Context, Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Envelope, FinalReport, FinishError, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError,
-    Server, StartError, prometheus,
+    Envelope, FinalReport, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server,
+    StartError, prometheus,
 };
 
 use self::files::{Files, Settings};
@@ -33,7 +33,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let finish = Trigger::new();
     let shutdown = Trigger::new();
     let reload = Trigger::new();
-    signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
+    let lingered = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
     let mut printer = Printer::new(args, pid);
     let (Mailbox { outbox, mut inbox, .. }, server) = start(args, pid, &settings)?;
@@ -58,11 +58,20 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     )?;
     let reloads = files.watch(settings, reload)?;
     let mut events = server.events().clone();
+    let monitor = server.monitor();
     let (sender, results) = bounded(0);
+    let is_finishing = Arc::new(AtomicBool::new(false));
     let control = threads::spawn("control", {
         let finish = finish.clone();
         let shutdown = shutdown.clone();
-        move || control(server, &finish, &shutdown, &reloads, &sender)
+        let is_finishing = Arc::clone(&is_finishing);
+        move || match control(&server, &finish, &shutdown, &reloads, &sender) {
+            Ending::Finish => {
+                is_finishing.store(true, Ordering::SeqCst);
+                server.finish()
+            }
+            Ending::Shutdown => Ok(server.shutdown()),
+        }
     })?;
 
     loop {
@@ -85,15 +94,20 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Ok(result) => printer.reconfigured(&result),
                 Err(_) => break,
             },
+            // Nothing can interrupt `finish`, so the process ends without it.
+            recv(lingered) -> _ => if is_finishing.load(Ordering::SeqCst) {
+                printer.traffic(&queued(None, &inbox), &queued(None, &events));
+                return Ok(abandon(printer, &monitor));
+            },
         }
     }
     printer.traffic(&queued(None, &inbox), &queued(None, &events));
     let ended = control.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
     let mut exit = match ended {
-        Ok(report) => printer.stopped(&report).max(exit_status(pid, report)),
+        Ok(report) => printer.ended(&report.stats).max(exit_status(pid, report)),
         Err(error) => {
             warn(format_args!("server {pid} may have lost messages: {error:?}"));
-            printer.stopped(&error.report).max(Exit::Incomplete)
+            printer.ended(&error.report.stats).max(Exit::Incomplete)
         }
     };
     if args.stdin && has_dropped_line.load(Ordering::Relaxed) {
@@ -168,14 +182,19 @@ fn parse_line(line: Vec<u8>, peers: &[Pid]) -> Result<Envelope> {
     Ok(Envelope::to(pid, text.to_vec()))
 }
 
-/// Applies reloaded settings, and then ends the server.
+enum Ending {
+    Finish,
+    Shutdown,
+}
+
+/// Applies reloaded settings until it is time to end the server.
 fn control(
-    server: Server,
+    server: &Server,
     finish: &Trigger,
     shutdown: &Trigger,
     reloads: &Receiver<Result<Settings>>,
     results: &Sender<Result<PeerChanges>>,
-) -> Result<FinalReport, FinishError> {
+) -> Ending {
     let reconfigure = |Settings { config, secret_key }| match secret_key {
         Some(key) => server.reconfigure_with_key(&config, key),
         None => server.reconfigure(&config),
@@ -183,14 +202,14 @@ fn control(
     loop {
         let settings = select_biased! {
             recv(shutdown.fired()) -> _ => break,
-            recv(finish.fired()) -> _ => return server.finish(),
+            recv(finish.fired()) -> _ => return Ending::Finish,
             recv(reloads) -> settings => settings,
         };
         let Ok(settings) = settings else { break };
         let result = match settings {
             Ok(settings) => match reconfigure(settings) {
                 Ok(changes) => Ok(changes),
-                Err(ReconfigureError::Ended) => return server.finish(),
+                Err(ReconfigureError::Ended) => return Ending::Finish,
                 Err(error) => Err(error.into()),
             },
             Err(error) => Err(error),
@@ -199,7 +218,7 @@ fn control(
             break;
         }
     }
-    Ok(server.shutdown())
+    Ending::Shutdown
 }
 
 /// Returns `first`, and the items that are in the channel now.
@@ -210,6 +229,19 @@ fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
     }
     items.extend(channel.try_iter().take(channel.len()));
     items
+}
+
+/// Reports what a server that is still finishing has not delivered.
+fn abandon(printer: Printer, monitor: &Monitor) -> Exit {
+    let stats = monitor.stats();
+    for peer in stats.peers.iter().filter(|peer| peer.queued + peer.in_flight > 0) {
+        match monitor.diagnose(peer.pid) {
+            Some(diagnosis) => warn(diagnosis),
+            None => warn(format_args!("peer {} is up, but reads too slowly", peer.pid)),
+        }
+    }
+    // Without the report, nothing is known about the other kinds of loss.
+    printer.ended(&stats).max(Exit::Incomplete)
 }
 
 fn exit_status(pid: Pid, report: FinalReport) -> Exit {

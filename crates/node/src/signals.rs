@@ -41,12 +41,14 @@ impl Trigger {
     }
 }
 
-/// Starts the thread that handles signals.
+/// Starts the thread that handles signals. Returns a channel that gets a message once an interrupt
+/// is `linger` old.
 ///
-/// The main thread may block on a full pipe, or the server may be finishing beside a slow peer. The
-/// program therefore ends without them at the second interrupt, or when the shutdown takes much
-/// longer than `linger`.
-pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<()> {
+/// The main thread may block on a full pipe. The program therefore ends without it at the second
+/// interrupt, or when the shutdown takes much longer than `linger`.
+pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Receiver<()>> {
+    let lingered = Trigger::new();
+    let has_lingered = lingered.fired().clone();
     let is_leaving = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         let status = Exit::Interrupted as i32;
@@ -64,12 +66,12 @@ pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<()>
         warn("leaving; interrupt again to end at once");
         shutdown.fire();
 
-        thread::sleep(linger.saturating_add(STDOUT_TIMEOUT));
-        warn(
-            "the shutdown takes too long, probably because nothing reads stdout, or a peer is slow",
-        );
+        thread::sleep(linger);
+        lingered.fire();
+        thread::sleep(STDOUT_TIMEOUT);
+        warn("the shutdown takes too long, probably because nothing reads stdout");
         STDERR.drain();
         process::exit(Exit::Incomplete as i32)
     })?;
-    Ok(())
+    Ok(has_lingered)
 }

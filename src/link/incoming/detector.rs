@@ -1,7 +1,6 @@
 //! The failure detector: decides whether a peer is up.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::time::Duration;
 
 use crate::id::IncarnationNumber;
@@ -54,7 +53,8 @@ pub(crate) enum PeerEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ProcessChange {
     Up,
-    Down(DownCause),
+    /// The process was silent for the peer timeout, or refuses connections.
+    Down,
     /// Another process took its place.
     Replaced,
     Left {
@@ -63,24 +63,6 @@ pub(crate) enum ProcessChange {
     /// Frames from the process still arrive, but it has received nothing from this server for the
     /// peer timeout.
     OneWay,
-}
-
-/// Why a peer counts as down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum DownCause {
-    /// It was silent for the peer timeout.
-    Silent,
-    /// It closed the connection and refuses new ones.
-    Refusing,
-}
-
-impl fmt::Display for DownCause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Silent => "it was silent for the peer timeout",
-            Self::Refusing => "it closed the connection and refuses new ones",
-        })
-    }
 }
 
 impl FailureDetector {
@@ -115,6 +97,11 @@ impl FailureDetector {
     /// Returns whether the peer was silent for the first peer timeout after it was added.
     pub(super) fn was_absent(&self) -> bool {
         self.absent
+    }
+
+    /// Returns whether the peer is up, but was reported not to hear this server.
+    pub(super) fn is_one_way(&self) -> bool {
+        self.one_way && self.presence == Presence::Up
     }
 
     /// Records the arrival of a frame from the current process.
@@ -182,7 +169,7 @@ impl FailureDetector {
     pub(super) fn handle_timeout(&mut self, now: Duration) -> Transition {
         let mut transition = Transition::None;
         if self.down_at().is_some_and(|due| now >= due) {
-            transition = self.mark_down(DownCause::Silent);
+            transition = self.mark_down();
         }
         if self.absent_at().is_some_and(|due| now >= due) {
             self.absent = true;
@@ -204,18 +191,18 @@ impl FailureDetector {
         let silence = now.saturating_sub(self.heard_at);
         let was_silent = silence.saturating_add(grace / 2) >= refused_for;
         if self.presence.listens() && refused_for >= grace && was_silent {
-            self.mark_down(DownCause::Refusing)
+            self.mark_down()
         } else {
             Transition::None
         }
     }
 
-    fn mark_down(&mut self, cause: DownCause) -> Transition {
+    fn mark_down(&mut self) -> Transition {
         if self.presence == Presence::Left {
             self.presence = Presence::Gone;
         } else {
             self.presence = Presence::Down;
-            self.report(ProcessChange::Down(cause));
+            self.report(ProcessChange::Down);
         }
         Transition::Other
     }

@@ -16,7 +16,8 @@ const PIGGYBACK_TIME: Duration = Duration::from_millis(25);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Heartbeats {
     /// The heartbeat interval: the longest time without sending a frame. It also caps the wait
-    /// between two reminders.
+    /// between two reminders. If the peer's interval is shorter, that one applies, because the
+    /// peer's timeout goes with it.
     interval: Duration,
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,
@@ -36,6 +37,10 @@ impl Heartbeats {
             reminder: ReminderTimer::default(),
             ack_requests: [false; STREAMS],
         }
+    }
+
+    pub(super) fn set_interval(&mut self, interval: Duration) {
+        self.interval = interval;
     }
 
     /// Returns the time at which the next heartbeat is due. Sending any other frame postpones it.

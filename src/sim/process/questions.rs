@@ -10,9 +10,9 @@ use crossbeam_channel::TrySendError;
 use super::asking::{QUESTIONS, Question};
 use super::state::Process;
 use crate::event::ReturnReason;
+use crate::fixtures;
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::server::Asker;
 use crate::sim::audit::Audit;
 use crate::sim::context::Context;
 use crate::sim::id::process_id;
@@ -51,9 +51,7 @@ impl Process {
         let leaves = self.app.outbox.is_none();
         let renews = self.app.asking.askers == 0 || !world.healed && world.rng.u32(..30) == 0;
         if renews && !leaves {
-            let questions = self.shared.questions.clone();
-            let outboxes = self.outboxes.clone();
-            self.app.asking.asker = Some(Asker::new(questions, outboxes));
+            self.app.asking.asker = Some(fixtures::asker(&self.shared, &self.outboxes));
             self.app.asking.askers += 1;
             self.wake_both();
         }
@@ -84,7 +82,7 @@ impl Process {
         let (question, outbox, asked) = match opened {
             Ok(opened) => opened,
             Err(no_answer) => {
-                self.check_refusal(peer, no_answer);
+                self.check_refusal(peer, &no_answer);
                 return false;
             }
         };
@@ -113,9 +111,9 @@ impl Process {
     }
 
     /// Checks that there was a reason for not asking the peer.
-    fn check_refusal(&self, peer: Pid, no_answer: NoAnswer) {
+    fn check_refusal(&self, peer: Pid, no_answer: &NoAnswer) {
         let has_cause = match no_answer {
-            NoAnswer::TimedOut => !self.peer_states.is_reported_up(peer),
+            NoAnswer::TimedOut { .. } => !self.peer_states.is_reported_up(peer),
             NoAnswer::NoSuchPeer => self.link(peer).was_removed,
             NoAnswer::Ended => !self.is_inbox_open(),
             _ => false,
@@ -176,7 +174,7 @@ impl Process {
             question.completed = true;
             let Err(no_answer) = result else { continue };
             let has_cause = match no_answer {
-                NoAnswer::PeerGone => question.returned || gone,
+                NoAnswer::PeerGone { .. } => question.returned || gone,
                 NoAnswer::Returned(_) => question.returned,
                 NoAnswer::Ended => ended,
                 _ => false,

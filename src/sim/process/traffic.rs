@@ -6,9 +6,10 @@ use crossbeam_channel::{Sender, TrySendError};
 
 use super::application::ExtraOutbox;
 use super::state::Process;
-use crate::event::{Event, Rejection, ReturnReason};
+use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
 use crate::message::{Envelope, Recipient};
+use crate::rejection::Rejection;
 use crate::sim::audit::{Audit, Circumstances};
 use crate::sim::context::Context;
 use crate::sim::id::process_id;

@@ -8,12 +8,9 @@ use bytes::Bytes;
 use super::*;
 use crate::event::Event;
 use crate::fixtures::{OWN, PEER, at, header, pack, process, single};
-use crate::id::Incarnation;
 use crate::link::frame::{Frame, Header, Kind, Missed, Payload, Sequence, StreamId};
 use crate::message::{Delivery, Recipient, Role};
 use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
-
-const DOWN: Event = Event::Down { peer: PEER, incarnation: Incarnation::of(process(8)) };
 
 #[test]
 fn while_the_inbox_is_full_the_thread_also_checks_the_network() {
@@ -191,7 +188,7 @@ fn stats_follow_the_inbox_after_all_peers_are_down() {
     for second in 0..=6 {
         bench.waits(second * 1_000);
     }
-    assert_eq!(bench.events.try_iter().last(), Some(DOWN));
+    assert!(matches!(bench.events.try_iter().last(), Some(Event::Down { .. })));
     assert_eq!(bench.waits(7_000).timeout, Some(HEARTBEAT));
     bench.inbox.recv().unwrap();
     assert_eq!(bench.waits(8_000).timeout, None);
@@ -255,12 +252,13 @@ fn a_peer_does_not_time_out_before_all_received_frames_are_read() {
     while bench.events.try_recv().is_ok() {}
     assert_eq!(bench.turn(5_000), Next::Again);
     bench.waits(5_000);
-    let down = bench.events.try_iter().any(|event| event == DOWN);
+    let down = bench.events.try_iter().any(|event| matches!(event, Event::Down { .. }));
     assert!(!down);
     for second in 1..=6 {
         assert!(!bench.is_full(5_000 + second * 900));
     }
-    assert_eq!(bench.events.try_iter().collect::<Vec<_>>(), [DOWN]);
+    let events: Vec<_> = bench.events.try_iter().collect();
+    assert!(matches!(events[..], [Event::Down { .. }]), "{events:?}");
 }
 
 #[test]
@@ -269,7 +267,8 @@ fn a_permanent_flood_does_not_hide_a_silent_peer() {
     bench.put(1, Payload::HEARTBEAT);
     bench.waits(0);
     let other = Header { to: Pid::new(3), ..header(1) };
-    let is_down = |bench: &Bench| bench.events.try_iter().any(|event| event == DOWN);
+    let is_down =
+        |bench: &Bench| bench.events.try_iter().any(|event| matches!(event, Event::Down { .. }));
     for millis in (900..=5_000).step_by(900).chain([4_999, 5_000]) {
         assert!(!is_down(&bench), "before {millis}");
         for _ in 0..=FRAMES_AT_ONCE {

@@ -1,9 +1,9 @@
 //! Accepts only the frames that are meant for this server.
 
-use crate::event::Rejection;
 use crate::id::Pid;
 use crate::link::frame::{ClusterId, Frame};
 use crate::link::wire::DecodeError;
+use crate::rejection::Rejection;
 use crate::transport::Received;
 
 /// Returns the frame, unless it is malformed, forged, or for another cluster or server.
@@ -28,4 +28,15 @@ pub(super) fn validate(
         return Err(Rejection::OtherRecipient(header.to));
     }
     Ok(frame)
+}
+
+/// Returns the peer whose link is probably misconfigured if [`validate`] rejects this frame.
+#[inline]
+pub(super) fn suspect(received: &Received, own: Pid) -> Option<Pid> {
+    match &received.frame {
+        // The url of that peer leads back to this server.
+        Ok(frame) if frame.header.from == own => Some(frame.header.to),
+        Ok(frame) => received.authenticated.or(Some(frame.header.from)),
+        Err(_) => received.authenticated,
+    }
 }

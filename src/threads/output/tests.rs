@@ -5,12 +5,11 @@ use std::sync::Arc;
 use super::packer::MAX_BATCH;
 use super::*;
 use crate::event::Event;
-use crate::fixtures::{PEER, assemble, at, plan, process};
+use crate::fixtures::{PEER, asker, assemble, at, plan, process};
 use crate::id::{Incarnation, Pid};
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
-use crate::server::Asker;
 use crate::server::assembly::ServerParts;
 use crate::threads::shared::Plan;
 use crate::transport::memory::Departures;
@@ -179,7 +178,7 @@ fn an_asker_for_each_question_piles_up_no_outboxes_at_a_peer_that_hangs() {
     server.shared.questions.set_incarnation(PEER, Some(Incarnation::of(process(8))));
     let outboxes = Arc::new(server.outboxes);
     for _ in 0..50 {
-        let asker = Asker::new(Arc::clone(&server.shared.questions), Arc::clone(&outboxes));
+        let asker = asker(&server.shared, &outboxes);
         asker.ask(PEER, vec![0; 1 << 20], Duration::ZERO).unwrap_err();
         drop(asker);
         while server.output.turn(HEARTBEAT) == Next::Again {}

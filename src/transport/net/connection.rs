@@ -77,7 +77,7 @@ impl From<io::Error> for OpenError {
             Kind::UnexpectedEof | Kind::InvalidData | Kind::ConnectionReset | Kind::BrokenPipe => {
                 ConnectionFailure::Handshake
             }
-            _ => ConnectionFailure::Unreachable,
+            _ => ConnectionFailure::Unreachable { errno: source.raw_os_error() },
         };
         Self { cause, source }
     }

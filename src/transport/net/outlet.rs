@@ -47,7 +47,9 @@ impl Outlet for NetOutlet {
             let result = match result.try_recv() {
                 Err(TryRecvError::Empty) => return None,
                 // The launcher dropped the attempt, because it had no thread to run it on.
-                Err(TryRecvError::Disconnected) => Err(ConnectionFailure::Unreachable),
+                Err(TryRecvError::Disconnected) => {
+                    Err(ConnectionFailure::Unreachable { errno: None })
+                }
                 Ok(result) => result,
             };
             self.result = None;

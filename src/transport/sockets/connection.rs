@@ -46,11 +46,11 @@ impl Opener for TlsOpener {
             stream::set_tcp_options(&socket)?;
         }
         let mut client = Client::new(keys, self.peer, &self.url)?;
-        match handshake(&socket, &mut client, timeout) {
-            Err(source) if client.is_denial(&source) => {
-                return Err(OpenError { cause: ConnectionFailure::OwnKeyRejected, source });
-            }
-            result => result?,
+        if let Err(source) = handshake(&socket, &mut client, timeout) {
+            return Err(match client.mismatch(&source) {
+                Some(mismatch) => OpenError { cause: ConnectionFailure::Keys(mismatch), source },
+                None => source.into(),
+            });
         }
         Ok(Box::new(TlsConnection {
             socket: Watched::new(socket, Arc::clone(&self.watcher))?,

@@ -12,10 +12,10 @@ use super::decrypt;
 use super::framing::Deframer;
 use super::handshake::{Handshake, PeerIdentity};
 use super::peer_addresses::PeerAddresses;
-use crate::event::Rejection;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::wire;
+use crate::rejection::Rejection;
 use crate::transport::{Received, Rejected};
 
 /// How long a server that starts with an empty peer list postpones incoming handshakes. The

@@ -7,11 +7,12 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, ClientConnection, Error};
 
-use super::{CONFIRMATION, config, decrypt, framing, proven_key, take_output};
+use super::{CONFIRMATION, ZMTP_SIGNATURE, config, decrypt, framing, proven_key, take_output};
 use crate::id::Pid;
 use crate::key::{Keyring, PublicKey};
 use crate::link::frame::Frame;
 use crate::link::wire;
+use crate::stats::KeyMismatch;
 
 /// Authenticates one peer, and encrypts the frames for it.
 pub(crate) struct Client {
@@ -19,6 +20,8 @@ pub(crate) struct Client {
     own_key: PublicKey,
     peer: Pid,
     is_confirmed: bool,
+    /// The first byte that the other side has sent.
+    first_byte: Option<u8>,
 }
 
 impl Client {
@@ -31,12 +34,14 @@ impl Client {
         // Remove the limit on rustls's send buffer, so that a frame of any size fits. Memory stays
         // bounded, because `encrypt` empties the buffer after each frame.
         tls.set_buffer_limit(None);
-        Ok(Self { tls, own_key: keys.secret.public_key(), peer, is_confirmed: false })
+        let own_key = keys.secret.public_key();
+        Ok(Self { tls, own_key, peer, is_confirmed: false, first_byte: None })
     }
 
     /// Continues the handshake with bytes received from the peer. After an error, `take_output` may
     /// return a TLS alert to send to the peer.
     pub(crate) fn handle_bytes(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.first_byte = self.first_byte.or(bytes.first().copied());
         decrypt(&mut self.tls, bytes, |plaintext| {
             self.is_confirmed = plaintext == [CONFIRMATION];
             if self.is_confirmed { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
@@ -53,13 +58,18 @@ impl Client {
         self.is_confirmed
     }
 
-    /// Returns whether an error from [`handle_bytes`](Self::handle_bytes) means that the peer
-    /// rejected this server's key. An `access_denied` alert counts only if the peer has already
-    /// proved its identity, because until then anyone could have sent the alert.
-    pub(crate) fn is_denial(&self, error: &io::Error) -> bool {
-        let cause = error.get_ref().and_then(|error| error.downcast_ref());
-        let is_denied = cause == Some(&Error::AlertReceived(AlertDescription::AccessDenied));
-        is_denied && proven_key(&self.tls).is_some()
+    /// Returns what an error from [`handle_bytes`](Self::handle_bytes) says about the keys.
+    pub(crate) fn mismatch(&self, error: &io::Error) -> Option<KeyMismatch> {
+        if self.first_byte == Some(ZMTP_SIGNATURE) {
+            return Some(KeyMismatch::PeerHasNone);
+        }
+        match error.get_ref()?.downcast_ref()? {
+            // Until the peer has proved its identity, anyone could have sent this alert.
+            Error::AlertReceived(AlertDescription::AccessDenied) => {
+                proven_key(&self.tls).map(|_| KeyMismatch::OwnKeyRejected)
+            }
+            error => (*error == config::UNLISTED_KEY).then_some(KeyMismatch::PeerKeyUnlisted),
+        }
     }
 
     /// Returns whether the keys with which both ends authenticated are still valid according to

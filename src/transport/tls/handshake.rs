@@ -6,17 +6,13 @@ use std::sync::Arc;
 use rustls::{Error, ServerConnection};
 
 use super::config::{self, UNLISTED_KEY};
-use super::{CONFIRMATION, feed, proven_key, take_output};
-use crate::event::Rejection;
+use super::{CONFIRMATION, ZMTP_SIGNATURE, feed, proven_key, take_output};
 use crate::id::Pid;
 use crate::key::{Keyring, PublicKey};
+use crate::rejection::Rejection;
 
 /// How many bytes a client may send before it is authenticated. A peer needs less than 1 KiB.
 const MAX_BYTES: usize = 16 * 1024;
-
-/// The first byte of ZMTP, the wire protocol of libzmq. A client that starts with this byte is
-/// probably a server that was configured without keys.
-const ZMTP_SIGNATURE: u8 = 0xff;
 
 /// A connection whose client is not authenticated yet.
 pub(super) struct Handshake {

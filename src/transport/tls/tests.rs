@@ -14,10 +14,11 @@ use rustls::{ClientConfig, ClientConnection, ServerConnection};
 
 use super::acceptor::CONNECTIONS_PER_PEER;
 use super::*;
-use crate::event::Rejection;
 use crate::id::Pid;
 use crate::key::{Keyring, SecretKey};
 use crate::link::wire::HEADER_LEN;
+use crate::rejection::Rejection;
+use crate::stats::KeyMismatch;
 use crate::transport::ACCEPT_TIMEOUT;
 
 const SERVER: Pid = Pid::new(1);
@@ -160,7 +161,9 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
         client.handle_bytes(&reply).unwrap();
         assert!(!client.is_confirmed());
         let reply = bench.send(id, &client.take_output().unwrap());
-        let is_denied = client.handle_bytes(&reply).is_err_and(|error| client.is_denial(&error));
+        let is_denied = client
+            .handle_bytes(&reply)
+            .is_err_and(|error| client.mismatch(&error) == Some(KeyMismatch::OwnKeyRejected));
         assert_eq!(is_denied, !is_listed);
         assert_eq!(client.is_confirmed(), is_listed);
     }
@@ -197,7 +200,7 @@ fn an_unauthenticated_alert_blames_no_key() {
 
     let mut client = Client::new(&bench.client_keys(), SERVER, URL).unwrap();
     let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
-    assert!(!client.is_denial(&error));
+    assert_eq!(client.mismatch(&error), None);
 
     // An attacker on the path inserts the alert after the server proves its identity.
     let mut client = Client::new(&bench.client_keys(), SERVER, URL).unwrap();
@@ -205,7 +208,7 @@ fn an_unauthenticated_alert_blames_no_key() {
     let reply = bench.send(1, &client.take_output().unwrap());
     client.handle_bytes(&reply).unwrap();
     let error = client.handle_bytes(&ACCESS_DENIED).unwrap_err();
-    assert!(!client.is_denial(&error));
+    assert_eq!(client.mismatch(&error), None);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use super::descriptors::Descriptors;
 use super::monitor::SocketMonitor;
 use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
-use crate::event::Rejection;
+use crate::rejection::Rejection;
 use crate::spawn::spawn;
 use crate::transport::Rejected;
 use crate::transport::net::{PathLock, bind};

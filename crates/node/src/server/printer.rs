@@ -5,7 +5,7 @@ use std::str;
 use std::time::Instant;
 
 use anyhow::Result;
-use raft_cluster::{Envelope, Event, FinalReport, PeerChanges, Pid, Recipient};
+use raft_cluster::{Diagnosis, Envelope, Event, PeerChanges, Pid, Recipient, Stats};
 use serde_json::{Value, json};
 
 use crate::args::Args;
@@ -80,13 +80,13 @@ impl Printer {
     }
 
     /// Prints the last line, and reports an error of stdout.
-    pub fn stopped(mut self, report: &FinalReport) -> Exit {
-        let received = report.stats.messages_received;
-        let undelivered = report.stats.undelivered();
+    pub fn ended(mut self, stats: &Stats) -> Exit {
+        let received = stats.messages_received;
+        let undelivered = stats.undelivered();
         let pid = self.pid;
         self.print(
-            format!("server {pid} has stopped: {received} received, {undelivered} undelivered"),
-            "stopped",
+            format!("server {pid} has ended: {received} received, {undelivered} undelivered"),
+            "ended",
             &[("received", json!(received)), ("undelivered", json!(undelivered))],
         );
         self.stdout.finish()
@@ -126,15 +126,18 @@ impl Printer {
 
 fn event_fields(event: &Event) -> (&'static str, Vec<Field>) {
     let peer = |pid: &Pid| ("peer", json!(pid));
+    let explained = |diagnosis: &Diagnosis| {
+        vec![peer(&diagnosis.peer()), ("diagnosis", json!(diagnosis.to_string()))]
+    };
     match event {
         Event::Up { peer: pid, .. } => ("up", vec![peer(pid)]),
-        Event::Down { peer: pid, .. } => ("down", vec![peer(pid)]),
+        Event::Down { diagnosis, .. } => ("down", explained(diagnosis)),
         Event::Restarted { peer: pid, .. } => ("restarted", vec![peer(pid)]),
         Event::Left { peer: pid, finished, .. } => {
             ("left", vec![peer(pid), ("finished", json!(finished))])
         }
-        Event::Absent { peer: pid, .. } => ("absent", vec![peer(pid)]),
-        Event::OneWay { peer: pid, .. } => ("one_way", vec![peer(pid)]),
+        Event::Absent { diagnosis, .. } => ("absent", explained(diagnosis)),
+        Event::OneWay { diagnosis, .. } => ("one_way", explained(diagnosis)),
         Event::Stalled { peer: pid, .. } => ("stalled", vec![peer(pid)]),
         Event::Flowing { peer: pid, .. } => ("flowing", vec![peer(pid)]),
         Event::Missed { peer: pid, count, .. } => {

@@ -23,7 +23,7 @@ fn five_servers_receive_the_broadcasts_of_the_others() {
         senders.sort_unstable();
         let others = FIVE.iter().filter(|&&other| other != pid);
         assert_eq!(senders, others.map(|other| format!("peer {other}")).collect::<Vec<_>>());
-        let last = format!("server {pid} has stopped: 4 received, 0 undelivered");
+        let last = format!("server {pid} has ended: 4 received, 0 undelivered");
         assert_eq!(lines.last(), Some(&&*last));
     }
 }
@@ -48,7 +48,7 @@ fn each_line_of_json_names_its_server() {
             ));
             assert!(up.is_some() && up < message, "server {pid}, peer {peer}: {lines:#?}");
         }
-        let last = format!(r#"{{"event":"stopped","pid":{pid},"received":4,"undelivered":0}}"#);
+        let last = format!(r#"{{"event":"ended","pid":{pid},"received":4,"undelivered":0}}"#);
         assert_eq!(lines[0], format!(r#"{{"event":"listening","pid":{pid},"url":"{url}"}}"#));
         assert_eq!(lines.last(), Some(&last));
     }
@@ -132,7 +132,7 @@ fn with_stay_the_others_go_on_if_a_server_is_killed() {
     let mut node = site.node(&["--all", "--stay", "--linger=0.2"]);
     node.stdout.until_all(&["[1] peer 2 to all", "[3] peer 2 to all"]);
     kill_server(&node, 2);
-    node.stdout.until_all(&["[1] peer 2 is down", "[3] peer 2 is down"]);
+    node.stdout.until_all(&[1, 3].map(|pid| format!("[{pid}] peer 2 at {} is down", site.url(2))));
     node.signal(Signal::TERM);
     let Finished { code, stdout, .. } = node.finish();
     assert_eq!(code, Some(1), "{stdout:#?}");
@@ -158,5 +158,5 @@ fn kill_server(node: &Process, pid: u32) {
 
 /// Counts the servers that shut down cleanly.
 fn stopped(stdout: &[String]) -> usize {
-    stdout.iter().filter(|line| line.contains("has stopped: ")).count()
+    stdout.iter().filter(|line| line.contains("has ended: ")).count()
 }

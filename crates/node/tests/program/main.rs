@@ -7,6 +7,7 @@ mod all;
 mod arguments;
 mod demo;
 mod keygen;
+mod mistakes;
 mod output;
 mod reconfigure;
 mod signals;

@@ -64,7 +64,7 @@ fn a_server_whose_stdout_is_blocked_ends_at_the_first_sigterm() {
 fn too_few_threads_are_an_error() {
     let site = Site::of(&[1]);
     let limit = harness::ThreadLimit::compile();
-    limit.assert_clean_failures(site.node_command(&["--pid=1"]), "has stopped", 2);
+    limit.assert_clean_failures(site.node_command(&["--pid=1"]), "has ended", 2);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! SIGINT and SIGTERM to one server.
 
 use harness::{Finished, Signal, Site};
+use raft_cluster::{Pid, Server};
 
 use crate::support::RunNode;
 
@@ -14,7 +15,7 @@ fn an_interrupted_server_reports_what_was_not_delivered() {
         assert_eq!(code, Some(1), "{stdout:#?} {stderr:#?}");
         assert_eq!(stderr, ["node: leaving; interrupt again to end at once"]);
         let last = stdout.last().unwrap();
-        assert!(last.starts_with("server 1 has stopped: "), "{stdout:#?}");
+        assert!(last.starts_with("server 1 has ended: "), "{stdout:#?}");
         assert!(last.ends_with(" 0 received, 1 undelivered"), "{stdout:#?}");
     }
 }
@@ -58,4 +59,21 @@ fn with_stay_a_server_outlives_its_peers_and_ends_at_a_signal() {
     }
     stays.signal(Signal::TERM);
     assert_eq!(stays.finish().code, Some(0));
+}
+
+#[test]
+fn an_interrupt_ends_a_server_that_finishes_beside_a_stalled_peer() {
+    let site = Site::of(&[1, 2]);
+    let config = site.config();
+    let peer = Server::builder(&config, Pid::new(2)).inbox_capacity(0);
+    let (_unread, peer) = peer.start().unwrap();
+    let mut server = site.node(&["--pid=1", "--idle-timeout=0", "--linger=0.2"]);
+    server.stdout.until("messages wait for it");
+    server.signal(Signal::TERM);
+
+    let Finished { code, stdout, stderr } = server.finish();
+    assert_eq!(code, Some(1), "{stdout:#?} {stderr:#?}");
+    assert_eq!(stderr.last().unwrap(), "node: peer 2 is up, but reads too slowly");
+    assert_eq!(stdout.last().unwrap(), "server 1 has ended: 0 received, 1 undelivered");
+    peer.shutdown();
 }

@@ -63,7 +63,7 @@ fn a_server_leaves_when_its_terminal_is_closed() {
     let server = Terminal::server(&site, 1, &["--linger=0.2"]);
     let Finished { code, stdout, .. } = server.hangs_up().finish();
     assert_eq!(code, Some(1));
-    assert!(stdout.last().unwrap().starts_with("server 1 has stopped: "), "{stdout:#?}");
+    assert!(stdout.last().unwrap().starts_with("server 1 has ended: "), "{stdout:#?}");
 }
 
 /// The system would stop a background job that reads the terminal.

@@ -1,0 +1,88 @@
+//! Why a server rejects a frame or a connection.
+
+use std::fmt;
+
+use crate::id::Pid;
+
+/// Why a frame or a connection was rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Rejection {
+    /// The frame is corrupt, or does not belong to this protocol.
+    Malformed,
+    /// The frame uses another version of the protocol.
+    Version(u8),
+    /// The frame comes from a cluster with another name.
+    OtherCluster,
+    /// The frame is addressed to another server.
+    OtherRecipient(Pid),
+    /// The sender is not a peer of this server.
+    UnknownSender(Pid),
+    /// Two processes run as this peer at the same time. This server rejects the frames of the older
+    /// one. Late frames of an older process that this server never heard can cause this briefly,
+    /// too.
+    Conflict(Pid),
+    /// The peer sent a message that is larger than this server accepts.
+    TooLarge(Pid),
+    /// The peer acknowledged messages that this server never sent.
+    FalseAcknowledgement(Pid),
+    /// The other side of the connection is unauthenticated: it presented no key that is listed for
+    /// a peer of this server. Anyone who reaches the port can cause this.
+    UnlistedKey,
+    /// A peer sent a frame in the name of another server.
+    #[non_exhaustive]
+    Impostor {
+        /// The sender that the frame names.
+        claimed: Pid,
+        /// The server that the key of the connection belongs to.
+        actual: Pid,
+    },
+    /// This server uses keys, and the other side of the connection does not. Anyone who reaches the
+    /// port can cause this.
+    OtherSecurity,
+    /// A peer proved its identity, and then rejected the key of this server. Only a listed peer can
+    /// cause this.
+    WrongServerKey,
+    /// The other side of the connection failed the handshake of TLS or libzmq, or too many other
+    /// handshakes were in progress.
+    Handshake,
+    /// Stands for all further rejections when there are too many different reasons and addresses to
+    /// report each separately.
+    Others,
+}
+
+impl fmt::Display for Rejection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Malformed => f.write_str("a malformed frame"),
+            Self::Version(version) => write!(f, "a frame of another protocol version ({version})"),
+            Self::OtherCluster => f.write_str("a frame of another cluster"),
+            Self::OtherRecipient(pid) => write!(f, "a frame addressed to server {pid}"),
+            Self::UnknownSender(pid) => write!(f, "a frame from server {pid}, which is not a peer"),
+            Self::Conflict(pid) => {
+                write!(f, "a frame of the older of two processes that both run as server {pid}")
+            }
+            Self::TooLarge(pid) => {
+                write!(
+                    f,
+                    "a message from server {pid} that is larger than `Builder::max_message` of this server"
+                )
+            }
+            Self::FalseAcknowledgement(pid) => {
+                write!(f, "server {pid} acknowledged messages that were never sent to it")
+            }
+            Self::UnlistedKey => f.write_str("a connection with a key that is not listed"),
+            Self::Impostor { claimed, actual } => {
+                write!(f, "server {actual} sent a frame in the name of server {claimed}")
+            }
+            Self::OtherSecurity => {
+                f.write_str("a connection on which only one of the two servers uses keys")
+            }
+            Self::WrongServerKey => {
+                f.write_str("a connection to a peer that does not list the key of this server")
+            }
+            Self::Handshake => f.write_str("a connection that failed the handshake"),
+            Self::Others => f.write_str("other frames and connections"),
+        }
+    }
+}
