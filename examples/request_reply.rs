@@ -15,7 +15,7 @@ use raft_cluster::{Asker, Config, Envelope, Mailbox, Pid, Server};
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
 const THREADS: usize = 4;
-const QUESTIONS: usize = 100;
+const QUESTIONS: usize = 25;
 const DEADLINE: Duration = Duration::from_secs(10);
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
@@ -33,9 +33,10 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
 
         // Server 2 leaves while it owes an answer. That ends the question at once.
         let question = scope.spawn(|| ask_one.ask(TWO, "keep this", DEADLINE));
-        if ask_one.ask(TWO, "are you there?", DEADLINE).is_ok() {
-            server_two.shutdown();
+        if let Err(error) = ask_one.ask(TWO, "are you there?", DEADLINE) {
+            eprintln!("{error}");
         }
+        server_two.shutdown();
         if let Ok(Err(error)) = question.join() {
             println!("server 1 asked a server that left: {error}");
         }

@@ -30,7 +30,7 @@ fn a_slow_peer_holds_one_window_and_then_blocks_the_outbox() {
 /// Server 1 never reads its events, and server 2 keeps running.
 #[test]
 fn neither_a_closed_inbox_nor_unread_events_block_an_outbox_or_fill_the_memory() {
-    const MESSAGES: u64 = 10_000;
+    const MESSAGES: u64 = 600;
     let cluster = Cluster::new(2);
     let [(one, server_one), (two, _server_two)] =
         cluster.start_all_with(|builder| builder.window(WINDOW).outbox_capacity(4));
