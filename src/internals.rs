@@ -11,6 +11,12 @@ use crate::transport::tls::framing::Deframer;
 /// The length of a frame's header in bytes.
 pub const HEADER_LEN: usize = wire::HEADER_LEN;
 
+/// Overwrites the number of envelopes and the length of the payload in a header.
+pub fn announce(header: &mut [u8], envelopes: u32, length: u32) {
+    header[wire::ENVELOPES_OFFSET..][..4].copy_from_slice(&envelopes.to_le_bytes());
+    header[wire::LENGTH_OFFSET..][..4].copy_from_slice(&length.to_le_bytes());
+}
+
 /// A decoded frame.
 #[derive(Clone, Debug)]
 pub struct Frame(frame::Frame);

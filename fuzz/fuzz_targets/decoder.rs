@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use libfuzzer_sys::fuzz_target;
 use raft_cluster::Bytes;
-use raft_cluster::internals::{Frame, HEADER_LEN};
+use raft_cluster::internals::{Frame, HEADER_LEN, announce};
 
 /// The length of an envelope's head in a batch, in bytes: without its id, and with it.
 const SHORT_HEAD: usize = 4;
@@ -22,12 +22,6 @@ const ID_SHIFT: u32 = 1;
 
 /// The head of an empty slot in a batch.
 const PLACEHOLDER: u32 = 0b110;
-
-/// The header field with the number of envelopes.
-const COUNT: std::ops::Range<usize> = 52..56;
-
-/// The header field with the length of the payload.
-const LENGTH: std::ops::Range<usize> = 100..104;
 
 /// Counts the allocations.
 struct Counting;
@@ -85,8 +79,7 @@ fn check(header: &[u8], body: &[u8]) {
 fn with_true_count(header: &[u8], body: &[u8]) -> Vec<u8> {
     let count = slots(body).filter(|head| *head != PLACEHOLDER).count() as u32;
     let mut header = header.to_vec();
-    header[COUNT].copy_from_slice(&count.to_le_bytes());
-    header[LENGTH].copy_from_slice(&(body.len() as u32).to_le_bytes());
+    announce(&mut header, count, body.len() as u32);
     header
 }
 

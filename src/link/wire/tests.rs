@@ -138,6 +138,22 @@ fn corrupt_frame_does_no_harm() {
     });
 }
 
+/// After a change of the format, old inputs would be rejected at once, and would test nothing.
+#[test]
+fn the_valid_inputs_of_the_fuzz_corpus_decode() {
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus/decoder/valid");
+    let mut kinds = std::collections::BTreeSet::new();
+    for file in std::fs::read_dir(folder).unwrap() {
+        let path = file.unwrap().path();
+        let mut header = std::fs::read(&path).unwrap();
+        let body = header.split_off(HEADER_LEN);
+        let frame = decode(&header, body.into());
+        let frame = frame.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
+        kinds.insert(KindFields::of(frame.payload.kind).kind);
+    }
+    assert!(kinds.into_iter().eq([KIND_HEARTBEAT, KIND_BATCH, KIND_SINGLE, KIND_GOODBYE]));
+}
+
 #[test]
 fn truncated_header_is_rejected() {
     let header = encode_header(&header(5), &Payload::HEARTBEAT);
@@ -154,9 +170,9 @@ fn heartbeat_and_goodbye_with_invalid_fields_are_rejected() {
         (5, FLAG_QUESTION, other_kind),
         (5, FLAG_ANSWER, other_kind),
         (6, STREAMS as u8, DecodeError::Field("stream")),
-        (52, 1, other_kind),         // a number of envelopes
-        (72, 1, other_kind),         // a `msg_id`
-        (100, 1, DecodeError::Body), // a length
+        (ENVELOPES_OFFSET, 1, other_kind),
+        (72, 1, other_kind), // a `msg_id`
+        (LENGTH_OFFSET, 1, DecodeError::Body),
         (64, 1, DecodeError::Field("missed")),
     ] {
         for payload in [Payload::HEARTBEAT, Payload::GOODBYE] {
