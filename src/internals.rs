@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::link::frame;
 use crate::link::wire::{self, Envelopes};
 use crate::message::Envelope;
-use crate::transport::tls::framing::Deframer;
+use crate::transport::tls::protocol::framing::Deframer;
 
 /// The length of a frame's header in bytes.
 pub const HEADER_LEN: usize = wire::HEADER_LEN;

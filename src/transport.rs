@@ -5,7 +5,7 @@
 //! wakes the input thread through a [`Waker`].
 //!
 //! There are three transports. Between machines, a cluster without keys uses `zmq`, and a cluster
-//! with keys uses `sockets`, which speaks TLS. [`memory`] carries frames between servers of one
+//! with keys uses `tls`. [`memory`] carries frames between servers of one
 //! process, and simulates the faults of a network.
 //!
 //! A transport may lose, duplicate and reorder frames. The link layer above it repairs these
@@ -16,8 +16,6 @@ mod connector;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod memory;
 mod net;
-#[cfg(feature = "tls")]
-pub(crate) mod sockets;
 mod timeouts;
 #[cfg(feature = "tls")]
 pub(crate) mod tls;

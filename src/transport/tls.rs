@@ -1,90 +1,106 @@
-//! Mutual TLS 1.3 between servers, without sockets, clock or threads.
+//! The transport of a cluster with keys: [TLS](protocol) on plain TCP and Unix sockets.
 //!
-//! 1. A [`Client`] and an [`Acceptor`] complete a handshake with raw public keys (RFC 7250). Each
-//!    side accepts only keys that the configuration lists.
-//! 2. The acceptor sends [`CONFIRMATION`]. TLS itself does not tell a client that its key was
-//!    accepted.
-//! 3. The client sends [frames](framing). The acceptor sends nothing more.
+//! Each connection carries frames in one direction only. The output thread encrypts and writes. The
+//! input thread accepts, reads and decrypts. The output thread cannot wait for socket events, so
+//! the input thread also [watches](watcher) the outgoing sockets on its behalf.
+//!
+//! This module only moves bytes. The [`Acceptor`] decides which incoming connections are kept open,
+//! and which one is read next.
 
-mod acceptor;
-mod admission;
-mod client;
-mod config;
-pub(crate) mod framing;
-mod handshake;
-mod peer_addresses;
+mod connection;
+mod inlet;
+mod listener;
+mod lookup;
+pub(crate) mod protocol;
+mod stream;
+mod watcher;
+
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crossbeam_channel::bounded;
+use mio::Poll;
+
+use self::connection::TlsOpener;
+use self::inlet::TlsInlet;
+use self::listener::Listener;
+use self::lookup::Lookup;
+use self::watcher::Watcher;
+use crate::id::Pid;
+use crate::key::Keyring;
+use crate::link::Limits;
+use crate::open_files;
+use crate::trace::log;
+use crate::transport::net::{Attempt, Launcher, NetOutlet};
+use crate::transport::tls::protocol::{Acceptor, PeerAddresses};
+use crate::transport::{Binding, Dialer, Outlet, Waker};
+
+/// How many incoming handshakes may be in progress, in addition to one for each peer. The limit
+/// applies separately to two pools: connections from known addresses of peers, and connections from
+/// anywhere else. `listen` lowers this number if it exceeds an eighth of the process's limit on
+/// open files.
+const SPARE_SLOTS: usize = 256;
+
+/// Listens on `endpoint`. The inlet accepts a connection only if the client authenticates with a
+/// peer's key from `keys`.
+pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io::Result<Binding> {
+    let poll = Poll::new()?;
+    let (notify, notified) = bounded(1);
+    let watcher = Arc::new(Watcher::new(poll.registry().try_clone()?, notify.clone()));
+    let addresses = PeerAddresses::default();
+    let listener = Listener::bind(endpoint)?;
+
+    let spare_slots = SPARE_SLOTS.min(open_files::limit() / 8);
+    let acceptor = Acceptor::new(
+        Arc::clone(keys),
+        addresses.clone(),
+        limits.frames.max,
+        spare_slots,
+        Instant::now(),
+    );
+    let lookup = Lookup::new(addresses.clone());
+    let inlet = TlsInlet::new(poll, listener, acceptor, lookup, Arc::clone(&watcher))?;
+    let waker = inlet.waker();
+    let launcher = Launcher::new(notify)?;
+    let dialer = TlsDialer { watcher, addresses, launcher, max_held: limits.max_held() };
+    Ok(Binding {
+        dialer: Box::new(dialer),
+        inlet: Box::new(inlet),
+        waker: Box::new(waker),
+        notified,
+    })
+}
+
+struct TlsDialer {
+    watcher: Arc<Watcher>,
+    addresses: PeerAddresses,
+    launcher: Launcher,
+    max_held: usize,
+}
+
+impl Dialer for TlsDialer {
+    fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+        self.addresses.set_url(peer, url);
+        let opener = TlsOpener {
+            peer,
+            url: url.to_owned(),
+            watcher: Arc::clone(&self.watcher),
+            addresses: self.addresses.clone(),
+            max_held: self.max_held,
+        };
+        let attempt = Attempt::new(peer, url, Arc::new(opener), keys.cloned());
+        Box::new(NetOutlet::new(attempt, self.launcher.clone()))
+    }
+}
+
+impl Waker for Arc<mio::Waker> {
+    fn wake(&self) {
+        if let Err(error) = mio::Waker::wake(self) {
+            log!(error, "server", "cannot wake the input thread", cause = %error);
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests;
-
-pub(crate) use acceptor::{Acceptor, Action};
-pub(crate) use client::Client;
-pub(crate) use peer_addresses::PeerAddresses;
-
-use std::io::{self, BufRead};
-
-use rustls::{CommonState, ConnectionCommon};
-
-use crate::key::PublicKey;
-
-/// The byte with which the acceptor tells a client that the client's key was accepted. The acceptor
-/// sends no other application data.
-const CONFIRMATION: u8 = b'+';
-
-/// The first byte of ZMTP, the wire protocol of libzmq. A server that starts with this byte was
-/// probably configured without keys.
-const ZMTP_SIGNATURE: u8 = 0xff;
-
-/// Passes as many of `bytes` to rustls as it accepts in one read, and lets rustls process them.
-/// Advances `bytes` past the consumed part.
-fn feed<Side>(tls: &mut ConnectionCommon<Side>, bytes: &mut &[u8]) -> io::Result<()> {
-    if tls.read_tls(bytes)? == 0 {
-        // rustls accepts no more bytes once the other side has closed the TLS session with
-        // `close_notify`.
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    tls.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
-    Ok(())
-}
-
-/// Decrypts these bytes, and passes all available plaintext to `handle`, piece by piece.
-fn decrypt<Side>(
-    tls: &mut ConnectionCommon<Side>,
-    mut bytes: &[u8],
-    mut handle: impl FnMut(&[u8]) -> io::Result<()>,
-) -> io::Result<()> {
-    loop {
-        let mut reader = tls.reader();
-        // An error only means that there is no plaintext now.
-        while let Ok(plaintext @ [_, ..]) = reader.fill_buf() {
-            let len = plaintext.len();
-            handle(plaintext)?;
-            reader.consume(len);
-        }
-        if bytes.is_empty() {
-            return Ok(());
-        }
-        feed(tls, &mut bytes)?;
-    }
-}
-
-/// Returns the bytes that rustls wants to send.
-fn take_output<Side>(tls: &mut ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    while tls.wants_write() {
-        tls.write_tls(&mut bytes)?;
-    }
-    // The result may be queued, and the queue's memory limit counts only the vector's length. Free
-    // the spare capacity, which would go uncounted.
-    bytes.shrink_to_fit();
-    Ok(bytes)
-}
-
-/// Returns the public key of the other side. Returns `None` until the handshake is complete,
-/// because only a complete handshake proves that the other side holds the matching secret key.
-fn proven_key(tls: &CommonState) -> Option<PublicKey> {
-    if tls.is_handshaking() {
-        return None;
-    }
-    let presented = tls.peer_certificates()?;
-    PublicKey::from_spki(presented.first()?)
-}

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::*;
-use crate::transport::tls::acceptor::{LOOKUP_INTERVAL, START_GRACE};
+use crate::transport::tls::protocol::acceptor::{LOOKUP_INTERVAL, START_GRACE};
 
 /// The connection of the peer. Those of a flood get higher ids.
 const PEER: usize = 0;

@@ -15,7 +15,7 @@ use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener};
-use crate::transport::tls::{Client, PeerAddresses};
+use crate::transport::tls::protocol::{Client, PeerAddresses};
 
 /// Opens the TLS connections to one peer.
 pub(super) struct TlsOpener {

@@ -22,7 +22,7 @@ use super::stream;
 use super::watcher::{Watcher, token};
 use crate::key::Keyring;
 use crate::trace::log;
-use crate::transport::tls::{Acceptor, Action};
+use crate::transport::tls::protocol::{Acceptor, Action};
 use crate::transport::{Inlet, Received, Rejected};
 
 /// The token of the waker. No socket uses it.

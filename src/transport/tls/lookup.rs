@@ -13,7 +13,7 @@ use std::thread::{self, JoinHandle};
 use crate::id::Pid;
 use crate::trace::log;
 use crate::transport::net::{Candidate, endpoints};
-use crate::transport::tls::PeerAddresses;
+use crate::transport::tls::protocol::PeerAddresses;
 
 /// Updates the addresses of peers on a thread of its own, so that the input thread never waits for
 /// DNS.
