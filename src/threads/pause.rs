@@ -77,7 +77,7 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::fixtures::at;
+    use crate::tests::fixtures::at;
 
     #[test]
     fn a_thread_without_a_deadline_does_not_pause() {

@@ -1,6 +1,6 @@
 //! Whole clusters over real sockets, or over the simulated network of the feature `testing`.
 //!
-//! These tests show that the parts work together. The simulation (`src/sim.rs`) tests timing, such
+//! These tests show that the parts work together. The simulation (`src/tests/sim.rs`) tests timing, such
 //! as retransmission and timeouts, in virtual time, so no test here sleeps or measures a duration.
 //! Each waits for an event, with one generous bound.
 

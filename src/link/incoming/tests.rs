@@ -7,10 +7,10 @@ mod streams;
 use bytes::Bytes;
 
 use super::*;
-use crate::fixtures::{at, ends, header, pack, pair, process, single};
 use crate::id::Pid;
 use crate::link::FRAME_OVERHEAD;
 use crate::link::frame::{Epoch, Position, Sequence};
+use crate::tests::fixtures::{at, ends, header, pack, pair, process, single};
 
 const PEER: u64 = 8;
 

@@ -43,7 +43,7 @@ impl ReminderTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::at;
+    use crate::tests::fixtures::at;
 
     #[test]
     fn reminders_never_stop_and_a_pause_postpones_them() {

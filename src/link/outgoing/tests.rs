@@ -7,11 +7,11 @@ mod streams;
 
 use super::congestion::{CongestionWindow, FrameStart};
 use super::*;
-use crate::fixtures::{self, at, ends, pair};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{Position, Progress, STREAMS, Sequence, Silence};
 use crate::link::{FRAME_OVERHEAD, FrameSizes, Presence};
 use crate::message::Delivery;
+use crate::tests::fixtures::{self, at, ends, pair};
 
 const OWN: u64 = 7;
 const PEER: u64 = 8;

@@ -6,9 +6,9 @@ mod golden;
 use fastrand::Rng;
 
 use super::*;
-use crate::fixtures::{OWN, PEER, ends, for_each_seed, header, pack, process};
 use crate::id::Incarnation;
 use crate::message::Envelope;
+use crate::tests::fixtures::{OWN, PEER, ends, for_each_seed, header, pack, process};
 
 fn any_envelope(rng: &mut Rng) -> Envelope {
     let delivery = Delivery::from_wire(rng.u8(..));

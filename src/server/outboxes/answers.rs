@@ -64,7 +64,7 @@ mod tests {
     use crossbeam_channel::unbounded;
 
     use super::*;
-    use crate::fixtures::PEER;
+    use crate::tests::fixtures::PEER;
 
     /// Sends answers of this size until the outbox is full, and returns their number.
     fn fill(outbox: &AnswerOutbox, bytes: usize) -> usize {

@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::*;
 use crate::event::Event;
-use crate::fixtures::{OWN, PEER, at, header, pack, process, single};
 use crate::link::frame::{Frame, Header, Kind, Missed, Payload, Sequence, StreamId};
 use crate::message::{Delivery, Recipient, Role};
+use crate::tests::fixtures::{OWN, PEER, at, header, pack, process, single};
 use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
 
 #[test]

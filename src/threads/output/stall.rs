@@ -67,7 +67,7 @@ impl Stall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixtures::at;
+    use crate::tests::fixtures::at;
 
     const STALL_AFTER: Duration = Duration::from_millis(1_000);
 

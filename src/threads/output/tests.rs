@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::packer::MAX_BATCH;
 use super::*;
 use crate::event::Event;
-use crate::fixtures::{PEER, asker, assemble, at, plan, process};
 use crate::id::{Incarnation, Pid};
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
+use crate::tests::fixtures::{PEER, asker, assemble, at, plan, process};
 use crate::threads::shared::Plan;
 use crate::transport::memory::Departures;
 

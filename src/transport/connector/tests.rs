@@ -5,7 +5,7 @@ use std::ops::Range;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::*;
-use crate::fixtures::at;
+use crate::tests::fixtures::at;
 use crate::transport::memory::{Departures, MemoryOutlet, Owner, Sent};
 
 const LIMITS: Limits = Limits::TEST;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::*;
-use crate::fixtures::{OWN, PEER, header, single};
 use crate::key::SecretKey;
 use crate::link::frame::Frame;
+use crate::tests::fixtures::{OWN, PEER, header, single};
 use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 
 /// The longest wait for an event.

@@ -2,7 +2,7 @@
 
 use super::fragments::{TEXT, arrived, fragment, frame};
 use super::*;
-use crate::fixtures::for_each_seed;
+use crate::tests::fixtures::for_each_seed;
 
 const OTHER: StreamId = StreamId::ANSWERS;
 

@@ -1,8 +1,8 @@
 //! Tests how the congestion window adapts to the link.
 
 use super::*;
-use crate::fixtures::at;
 use crate::link::frame::Sequence;
+use crate::tests::fixtures::at;
 
 /// With these sizes, every window holds at least one of the largest frames.
 const FRAMES: FrameSizes = FrameSizes { min: 500, max: 1_000 };

@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use crossbeam_channel::{bounded, unbounded};
 
 use super::*;
-use crate::fixtures::{assemble, pack, plan};
 use crate::link::Limits;
 use crate::server::assembly::ServerParts;
+use crate::tests::fixtures::{assemble, pack, plan};
 
 pub(super) const HEARTBEAT: Duration = at(1_000);
 

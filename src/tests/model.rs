@@ -1,0 +1,191 @@
+//! Checks every state that two servers can reach, within a small scope.
+//!
+//! One server sends, and its peer acknowledges. Each can restart once or be partitioned, and
+//! the sender can end in any way. A partition lasts until the other server counts as down or the connection
+//! is replaced. The network holds the last few frames of each direction. It can lose, delay or
+//! repeat any of them. States contain no times, so each timer can fire at any moment.
+//!
+//! Each step is one turn of one thread, run by the production code:
+//! [`Output::turn`](crate::threads::output::Output) or
+//! [`Input::turn`](crate::threads::input::Input). The channels are real, and the memory transport
+//! carries the frames. Because threads can neither be copied nor compared, a state holds their data
+//! and the contents of the channels as values ([`server`]). For each step, the threads are built
+//! from these values, run one turn, and are converted back.
+
+mod audit;
+mod cache;
+mod interned;
+mod recovery;
+mod scope;
+mod server;
+mod state;
+mod threads;
+
+use std::time::Duration;
+
+use stateright::{Checker, Model, Property};
+
+use crate::tests::fixtures::process;
+use crate::tests::model::cache::Cache;
+use crate::tests::model::scope::{Faults, HEARTBEAT, PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
+use crate::tests::model::server::{Server, Turn};
+use crate::tests::model::state::{Action, Search, State};
+use crate::threads::ending::Ending;
+
+/// When a delayed acknowledgement is due.
+const ACK_DELAY: Duration = Duration::from_millis(10);
+
+impl Search {
+    /// Returns the steps that a server can take without a fault.
+    fn steps(&self, side: Side, state: &State) -> Vec<Action> {
+        let server = &state.servers[side];
+        let mut actions = Vec::new();
+        if side == Side::Sender && server.is_open() && state.audit.pushed < self.scope.envelopes {
+            actions.push(Action::Push);
+        }
+        if !server.inbox.is_empty() {
+            actions.push(Action::Read);
+        }
+        if let Some(output) = &server.output {
+            actions.push(Action::Run(Turn::Output, Duration::ZERO));
+            actions.push(Action::Run(Turn::Output, HEARTBEAT));
+            if output.ending.is_some() {
+                actions.push(Action::Run(Turn::Output, self.scope.linger));
+            }
+        }
+        if server.input.is_some() {
+            actions.push(Action::Run(Turn::Input, ACK_DELAY));
+            actions.extend(deliveries(side, state, Duration::ZERO));
+        }
+        actions
+    }
+
+    /// Returns the faults that can happen to a server.
+    fn faults(&self, side: Side, state: &State) -> Vec<Action> {
+        match (self.scope.faults, side) {
+            _ if state.faulted[side] || !state.servers[side].is_open() => Vec::new(),
+            (Faults::Leaving, Side::Sender) => {
+                [Ending::Leave, Ending::Finish, Ending::Drop, Ending::Shutdown]
+                    .map(Action::End)
+                    .into()
+            }
+            (Faults::LateFrame, Side::Receiver) => deliveries(side, state, PEER_TIMEOUT),
+            (Faults::Restarts | Faults::Leaving | Faults::LateFrame, _) => vec![Action::Restart],
+            (Faults::Partitions, _) => {
+                vec![
+                    Action::Run(Turn::Output, RECONNECT_TIMEOUT),
+                    Action::Run(Turn::Input, PEER_TIMEOUT),
+                ]
+            }
+        }
+    }
+}
+
+/// Returns a delivery of each frame that is in flight to a server.
+fn deliveries(to: Side, state: &State, after: Duration) -> Vec<Action> {
+    let frames = state.in_flight[to.other()].iter().cloned();
+    frames.map(|frame| Action::Run(Turn::Deliver(frame), after)).collect()
+}
+
+impl Model for Search {
+    type State = State;
+    type Action = (Side, Action);
+
+    fn init_states(&self) -> Vec<State> {
+        let start = |side| self.cache.intern(Server::start(side, process(1), &self.scope));
+        vec![State::new(Side::BOTH.map(start))]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Self::Action>) {
+        for side in Side::BOTH {
+            let possible = self.steps(side, state).into_iter().chain(self.faults(side, state));
+            actions.extend(possible.map(|action| (side, action)));
+        }
+    }
+
+    fn next_state(&self, state: &State, (side, action): Self::Action) -> Option<State> {
+        let mut next = state.clone();
+        next.apply(side, action, self);
+        (next != *state).then_some(next)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::always("safety", |_, state: &State| state.audit.violation.is_none()),
+            Property::always("liveness", |search: &Self, state: &State| {
+                search.cache.recovers(&state.servers, &state.audit, &search.scope)
+            }),
+            Property::sometimes("all acknowledged after all faults", |search, state: &State| {
+                let [sender, receiver] = state.faulted;
+                let left = state.servers[Side::Sender].output.is_none();
+                state.audit.acknowledged == search.scope.envelopes && receiver && (sender || left)
+            }),
+        ]
+    }
+
+    fn within_boundary(&self, state: &State) -> bool {
+        let mut outputs = state.servers.iter().flat_map(|server| &server.output);
+        outputs.all(|output| output.link.epochs() <= self.scope.epochs)
+    }
+}
+
+/// Searches a whole scope, and prints its size.
+fn check(scope: Scope) {
+    let cache = Cache::default();
+    let restarted = Side::BOTH.map(|side| cache.intern(Server::start(side, process(2), &scope)));
+    let checker = Search { scope, cache, restarted }.checker().spawn_bfs().join();
+    let states = checker.state_count();
+    let unique = checker.unique_state_count();
+    println!("{states} states, {unique} of them unique: {scope:?}");
+    checker.assert_properties();
+}
+
+/// Returns the smallest scope with these faults.
+fn scope(faults: Faults) -> Scope {
+    Scope {
+        envelopes: 1,
+        frames: [1, 1],
+        epochs: 2,
+        max_frame: 1 << 20,
+        feedback: 1,
+        linger: Duration::from_secs(2),
+        reads_at_once: true,
+        faults,
+    }
+}
+
+/// Returns the same scope, but each envelope travels in two fragments.
+fn fragmented(faults: Faults) -> Scope {
+    Scope { frames: [2, 1], max_frame: 16, ..scope(faults) }
+}
+
+#[test]
+#[ignore = "takes half a minute; `.ci/nightly` runs it"]
+fn link_keeps_its_promises_under_each_fault() {
+    check(scope(Faults::Restarts));
+    check(scope(Faults::Partitions));
+    check(fragmented(Faults::Partitions));
+    check(Scope { frames: [2, 1], ..scope(Faults::LateFrame) });
+    check(scope(Faults::Leaving));
+}
+
+#[test]
+#[ignore = "takes more than a minute"]
+fn link_keeps_its_promises_in_a_wider_scope() {
+    check(Scope { envelopes: 2, ..scope(Faults::Partitions) });
+    check(Scope { frames: [2, 1], reads_at_once: false, ..scope(Faults::LateFrame) });
+    check(Scope { frames: [2, 1], ..scope(Faults::Restarts) });
+    check(Scope { epochs: 3, reads_at_once: false, ..scope(Faults::Restarts) });
+    check(Scope { frames: [2, 2], reads_at_once: false, ..scope(Faults::Partitions) });
+    check(Scope { envelopes: 2, epochs: 3, reads_at_once: false, ..scope(Faults::Partitions) });
+    check(Scope { envelopes: 2, frames: [2, 1], ..scope(Faults::LateFrame) });
+    check(Scope { frames: [1, 2], reads_at_once: false, ..scope(Faults::Leaving) });
+    check(Scope { frames: [1, 2], ..scope(Faults::Restarts) });
+    for faults in [Faults::Restarts, Faults::LateFrame, Faults::Leaving] {
+        check(fragmented(faults));
+    }
+    for faults in [Faults::Restarts, Faults::Partitions, Faults::LateFrame, Faults::Leaving] {
+        // Here the feedback channel holds two statuses. With one, a full channel delays the others.
+        check(Scope { feedback: 2, ..scope(faults) });
+    }
+}

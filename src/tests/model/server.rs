@@ -1,0 +1,154 @@
+//! A server as a value that can be copied and compared.
+
+use std::time::Duration;
+
+use crate::id::IncarnationNumber;
+use crate::link::PeerStatus;
+use crate::link::frame::{Acknowledgement, Frame, Silence, Stamp};
+use crate::message::Envelope;
+use crate::tests::model::interned::Interned;
+use crate::tests::model::scope::{NOW, Scope, Side};
+use crate::tests::model::threads::{Effects, Threads};
+use crate::threads::ending::Ending;
+use crate::threads::feedback::Feedback;
+use crate::threads::input::{self, Input};
+use crate::threads::output;
+
+/// A server between two turns of its threads: their data, and the contents of the channels.
+/// Envelopes are represented by their ids. All times are [`NOW`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Server {
+    side: Side,
+    pub(super) incarnation: IncarnationNumber,
+    /// `None` after the thread ends. The same applies to `input`.
+    pub(super) output: Option<output::Snapshot>,
+    pub(super) input: Option<input::Snapshot>,
+    pub(super) outbox: Vec<i64>,
+    /// Holds one envelope at most.
+    pub(super) inbox: Vec<i64>,
+    pub(super) feedback: Vec<PeerStatus>,
+    control: Vec<Ending>,
+    /// How the application has ended the server.
+    pub(super) ending: Option<Ending>,
+}
+
+/// A turn of one of the threads.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Turn {
+    Output,
+    Input,
+    /// A turn of the input thread that receives this frame. The network can deliver it again.
+    Deliver(Interned<Frame>),
+}
+
+impl Server {
+    pub(super) fn start(side: Side, incarnation: IncarnationNumber, scope: &Scope) -> Self {
+        let threads = Threads::new(side, incarnation, &[], scope, NOW);
+        Self {
+            side,
+            incarnation,
+            output: threads.output.map(|output| output.snapshot(NOW)),
+            input: threads.input.map(|input| input.snapshot(NOW)),
+            outbox: Vec::new(),
+            inbox: Vec::new(),
+            feedback: Vec::new(),
+            control: Vec::new(),
+            ending: None,
+        }
+    }
+
+    /// Whether the application can still send.
+    pub(super) fn is_open(&self) -> bool {
+        self.ending.is_none()
+    }
+
+    /// The process of the peer that payloads are sent to, if there is one.
+    pub(super) fn listener(&self) -> Option<IncarnationNumber> {
+        self.output.as_ref()?.link.listener()
+    }
+
+    /// Whether the output thread will never get the input thread's current status.
+    pub(super) fn has_lost_status(&self) -> bool {
+        let Some(output) = &self.output else { return false };
+        let Some(input) = &self.input else { return false };
+        let Some(reported) = input.link.reported() else { return false };
+        let mut link = output.link.clone();
+        for status in &self.feedback {
+            // The audit detects false acknowledgements.
+            let _ = link.handle_status(status);
+        }
+        !link.knows(&reported)
+    }
+
+    /// Builds the threads of this server. They continue at `now`.
+    pub(super) fn resume(&self, scope: &Scope, now: Duration) -> Threads {
+        let envelope = |to: Side, id: &i64| Envelope::to(to.pid(), "some message").with_id(*id);
+        let mut threads = Threads::new(self.side, self.incarnation, &self.feedback, scope, now);
+        match (&mut threads.output, &self.output) {
+            (Some(output), Some(snapshot)) => output.resume(snapshot, &self.control, NOW),
+            _ => threads.output = None,
+        }
+        let inbox = self.inbox.iter().map(|id| envelope(self.side, id));
+        match (&mut threads.input, &self.input) {
+            (Some(input), Some(snapshot)) => input.resume(snapshot, inbox, NOW),
+            _ => threads.end_input(),
+        }
+        for id in &self.outbox {
+            threads.outbox.as_ref().unwrap().try_send(envelope(self.side.other(), id)).unwrap();
+        }
+        let is_known = self.output.as_ref().is_none_or(|output| output.ending.is_some());
+        match self.ending {
+            Some(Ending::Leave) => threads.outbox = None,
+            Some(ending) if !is_known => threads.stop.try_send(ending).unwrap(),
+            _ => {}
+        }
+        threads
+    }
+
+    pub(super) fn turn(&mut self, turn: &Turn, scope: &Scope, now: Duration) -> Effects {
+        let threads = self.resume(scope, now);
+        match turn {
+            Turn::Output => self.turn_output(threads, now),
+            Turn::Input => self.turn_input(threads, now),
+            Turn::Deliver(frame) => {
+                threads.arrivals.put(Frame::clone(frame));
+                self.turn_input(threads, now)
+            }
+        }
+    }
+
+    fn turn_output(&mut self, mut threads: Threads, now: Duration) -> Effects {
+        let mut effects = threads.turn_output(now);
+        for frame in &mut effects.frames {
+            reset_times(frame);
+        }
+        self.output = threads.output.map(|output| output.snapshot(NOW));
+        self.outbox.clear();
+        self.feedback.clear();
+        self.control = threads.input.as_ref().map(Input::pending_control).unwrap_or_default();
+        effects
+    }
+
+    fn turn_input(&mut self, mut threads: Threads, now: Duration) -> Effects {
+        let effects = threads.turn_input(now);
+        self.input = threads.input.map(|input| input.snapshot(NOW));
+        self.inbox.extend(&effects.delivered);
+        let without_times = |Feedback { status, .. }| {
+            let ack_to_send = Acknowledgement { delay: Stamp::ZERO, ..status.ack_to_send };
+            PeerStatus { heard_at: NOW, ack_to_send, ..status }
+        };
+        self.feedback = threads.feedback.try_iter().map(without_times).collect();
+        self.control.clear();
+        effects
+    }
+}
+
+/// Removes the times from a frame, so that states can be compared.
+fn reset_times(frame: &mut Frame) {
+    frame.header.stamp = Stamp::ZERO;
+    let ack = &mut frame.header.acknowledgement;
+    ack.delay = Stamp::ZERO;
+    if ack.silence != Silence::NEVER_HEARD {
+        ack.silence = Silence::new(Duration::ZERO);
+    }
+}

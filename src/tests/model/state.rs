@@ -1,0 +1,121 @@
+//! A state of the model, and its transitions.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::link::frame::Frame;
+use crate::tests::model::audit::Audit;
+use crate::tests::model::cache::Cache;
+use crate::tests::model::interned::Interned;
+use crate::tests::model::scope::{PEER_TIMEOUT, RECONNECT_TIMEOUT, Scope, Side};
+use crate::tests::model::server::{Server, Turn};
+use crate::tests::model::threads::Effects;
+use crate::threads::ending::Ending;
+
+/// Two servers, and the network between them. Each array is indexed by [`Side`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct State {
+    pub(super) servers: [Interned<Server>; 2],
+    /// The frames of each server that the network may deliver, oldest first.
+    pub(super) in_flight: [VecDeque<Interned<Frame>>; 2],
+    /// For each server, whether its one fault already happened.
+    pub(super) faulted: [bool; 2],
+    pub(super) audit: Audit,
+}
+
+/// A step of one server.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Action {
+    /// The application puts an envelope in the outbox.
+    Push,
+    /// The application takes the envelope out of the inbox.
+    Read,
+    /// The application ends the server.
+    End(Ending),
+    /// A thread runs one turn, this long after the last one.
+    Run(Turn, Duration),
+    Restart,
+}
+
+/// A search through all states of a scope.
+pub(super) struct Search {
+    pub(super) scope: Scope,
+    pub(super) cache: Cache,
+    /// The second process of each server, in its initial state.
+    pub(super) restarted: [Interned<Server>; 2],
+}
+
+impl State {
+    pub(super) fn new(servers: [Interned<Server>; 2]) -> Self {
+        Self {
+            servers,
+            in_flight: Default::default(),
+            faulted: [false; 2],
+            audit: Audit::default(),
+        }
+    }
+
+    pub(super) fn apply(&mut self, side: Side, action: Action, search: &Search) {
+        let cache = &search.cache;
+        match action {
+            Action::Push => {
+                let id = self.audit.push();
+                self.update(side, cache, |server| server.outbox.push(id));
+            }
+            Action::Read => self.update(side, cache, |server| server.inbox.clear()),
+            Action::End(ending) => self.update(side, cache, |server| server.ending = Some(ending)),
+            Action::Run(turn, after) => self.run(side, turn, after, search),
+            Action::Restart => {
+                self.faulted[side] = true;
+                self.servers[side] = search.restarted[side].clone();
+                self.audit.restart(side);
+            }
+        }
+    }
+
+    fn update(&mut self, side: Side, cache: &Cache, change: impl FnOnce(&mut Server)) {
+        let mut server = Server::clone(&self.servers[side]);
+        change(&mut server);
+        self.servers[side] = cache.intern(server);
+    }
+
+    fn run(&mut self, side: Side, turn: Turn, after: Duration, search: &Search) {
+        self.faulted[side] |= [RECONNECT_TIMEOUT, PEER_TIMEOUT].contains(&after);
+        let transition = search.cache.turn(&self.servers[side], turn, after, &search.scope);
+        let before = std::mem::replace(&mut self.servers[side], transition.server.clone());
+        let effects = &transition.effects;
+        let listener = transition.server.listener();
+        if listener.is_some() && (listener != before.listener() || effects.reconnected) {
+            self.audit.require(resends_all(effects), "no immediate resend after a possible loss");
+        }
+        self.audit.require(!transition.has_lost_status, "the output thread misses a status");
+        let receiver = Some(self.servers[Side::Receiver].incarnation);
+        if side == Side::Sender && before.feedback.iter().all(|it| it.incarnation == receiver) {
+            self.audit.check_acknowledged_by_current_receiver(effects);
+        }
+        self.audit.observe(side, effects);
+        for frame in &transition.frames {
+            self.send(side, frame, search.scope.frames[side]);
+        }
+        if search.scope.reads_at_once && !effects.delivered.is_empty() {
+            self.apply(side, Action::Read, search);
+        }
+    }
+
+    /// Adds a frame to the network. A full network loses its oldest frame.
+    fn send(&mut self, from: Side, frame: &Interned<Frame>, capacity: usize) {
+        let in_flight = &mut self.in_flight[from];
+        if !in_flight.contains(frame) {
+            in_flight.push_back(frame.clone());
+        }
+        if in_flight.len() > capacity {
+            in_flight.pop_front();
+        }
+    }
+}
+
+/// Whether a turn sends all unacknowledged envelopes, or at least a fragment.
+fn resends_all(effects: &Effects) -> bool {
+    let sent = effects.frames.iter().map(|frame| frame.payload.envelopes()).sum();
+    Some(sent) >= effects.unacknowledged || effects.frames.iter().any(|it| it.payload.is_fragment())
+}

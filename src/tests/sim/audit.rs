@@ -1,0 +1,511 @@
+//! The test oracle: tracks every envelope from its outbox to its delivery or its return.
+//!
+//! It checks the guarantees of the README. A failed check begins with the name of its guarantee.
+//!
+//! | guarantee | what is checked | where |
+//! |---|---|---|
+//! | 1. Order | each process receives the envelopes of an outbox in order | [`Link::deliver`] |
+//! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for. With `OnOutage::Wait`, no ordinary envelope returns for lack of space | [`Link::deliver`], [`Audit::check_acknowledged`], [`Link::return_to_sender`] |
+//! | 3. Restarts | an envelope waits for the next process while the window has space. What a cleanly stopped process received neither returns nor goes to its successor | [`Link::return_to_sender`], [`Link::check_clean_stops`] |
+//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed. The losses in the reports name each such envelope, at the sender and at the receiver | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`], `process/ending.rs` |
+//! | 5. Bounded memory | no stream exceeds its window by more than one payload. By default, a silent or stopped peer blocks no outbox | `process/checks.rs` |
+//! | 6. Late start | as for restarts: an envelope waits while the window has space | [`Link::return_to_sender`] |
+//! | 7. Bounded shutdown | `shutdown` ends in time, finite programs end, and no server gives up too early | `process/ending.rs`, `programs.rs` |
+
+pub(super) mod endings;
+mod questions;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::event::ReturnReason;
+use crate::id::Pid;
+use crate::link::OnOutage;
+use crate::stats::{PeerStats, ReturnCounts};
+use crate::tests::sim::audit::endings::Endings;
+use crate::tests::sim::audit::questions::QuestionAudit;
+use crate::tests::sim::id::{ProcessId, process_id};
+use crate::tests::sim::message::{Mode, Record};
+
+/// Checks every step of every server. A violated guarantee fails the test.
+#[derive(Default)]
+pub(super) struct Audit {
+    links: BTreeMap<(ProcessId, Pid), Link>,
+    pub(super) questions: QuestionAudit,
+    pub(super) endings: Endings,
+}
+
+/// The envelopes from one process to one peer, whichever process of the peer receives them.
+#[derive(Default)]
+pub(super) struct Link {
+    entries: Vec<Entry>,
+    /// The indices of the entries that are neither acknowledged nor dropped, in order.
+    pending: BTreeSet<usize>,
+    acknowledged: u64,
+    returned: ReturnCounts,
+    /// The deliveries to each process of the peer.
+    receivers: BTreeMap<ProcessId, Receiver>,
+    /// The sum of the `Missed` events at all of them.
+    reported_missed: u64,
+    /// The number of entries at the last removal, in either direction.
+    removed_at: usize,
+    has_had_removal: bool,
+    /// Whether the sender may believe that the peer has removed it.
+    is_removed_by_peer: bool,
+    /// The processes of the peer that closed their inboxes, and whose last acknowledgement reached
+    /// the sender. The value says whether the pending envelopes were checked against it.
+    clean_stops: BTreeMap<ProcessId, bool>,
+    /// The first entry that the statistics count. They restart when the peer is added again.
+    first: usize,
+}
+
+#[derive(Default)]
+struct Entry {
+    record: Record,
+    /// The number of the outbox that it was sent through.
+    outbox: u32,
+    mode: Mode,
+    outcome: Outcome,
+    /// The processes that, according to the sender, have not received it and never will.
+    forbidden: Vec<ProcessId>,
+    /// The processes whose applications read it.
+    delivered_to: Vec<ProcessId>,
+    /// Whether a process learned that it missed this envelope.
+    reported: bool,
+    /// Whether it returned because one server removed the other. It may then have arrived too.
+    met_removal: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Outcome {
+    #[default]
+    Pending,
+    Acknowledged {
+        by: ProcessId,
+    },
+    /// Returned to the sender. The recipient must learn that it missed the envelope.
+    Missed,
+    /// Returned to the sender. The recipient need not be told.
+    Returned,
+}
+
+/// What the sender knew when it returned an envelope.
+#[derive(Clone, Copy)]
+pub(super) struct Circumstances {
+    /// The current process of the peer.
+    pub(super) receiver: Option<ProcessId>,
+    /// Whether the window certainly had space for the envelope.
+    pub(super) had_space: bool,
+    pub(super) on_outage: OnOutage,
+}
+
+/// The deliveries and the gaps that one receiving process observed.
+#[derive(Clone, Default)]
+struct Receiver {
+    /// The last entry that it received through each outbox.
+    last: BTreeMap<u32, usize>,
+    /// The counts of its `Missed` events that are not matched with gaps yet.
+    missed: VecDeque<u64>,
+    /// How many missed envelopes may be reported to it, although that is not required.
+    optional: u64,
+    /// How many missed envelopes were reported to it earlier than expected.
+    ahead: u64,
+}
+
+impl Audit {
+    pub(super) fn link(&mut self, from: ProcessId, to: Pid) -> &mut Link {
+        self.links.entry((from, to)).or_default()
+    }
+
+    /// How many envelopes are neither acknowledged nor dropped.
+    pub(super) fn pending(&self, from: ProcessId, to: Pid) -> usize {
+        self.links.get(&(from, to)).map_or(0, |link| link.pending.len())
+    }
+
+    /// Checks that a process received everything that it acknowledged. This holds after it reads
+    /// its whole inbox, or dies.
+    pub(super) fn check_acknowledged(&self, by: ProcessId) {
+        let entries = self.links.values().flat_map(|link| &link.entries);
+        for entry in entries.filter(|entry| entry.outcome == Outcome::Acknowledged { by }) {
+            assert!(
+                entry.delivered_to.contains(&by),
+                "exactly once: {by} acknowledged {:?} unread",
+                entry.record
+            );
+        }
+    }
+
+    /// Checks that each envelope has entered an inbox.
+    pub(super) fn check_all_delivered(&self) {
+        for Entry { record, delivered_to, .. } in self.links.values().flat_map(|it| &it.entries) {
+            assert!(!delivered_to.is_empty(), "no silent loss: {record:?} has not arrived");
+        }
+    }
+
+    /// Checks that no envelope entered two inboxes, or both entered one and returned, and that no
+    /// gap was reported twice. This holds if all processes stopped cleanly, over a network that
+    /// worked.
+    pub(super) fn check_no_doubles(&self) {
+        for link in self.links.values() {
+            let missed = link.entries.iter().filter(|entry| entry.outcome == Outcome::Missed);
+            assert!(
+                link.reported_missed <= missed.count() as u64,
+                "restarts: a gap was reported twice"
+            );
+        }
+        for entry in self.links.values().flat_map(|link| &link.entries) {
+            let Entry { record, outcome, delivered_to, met_removal, .. } = entry;
+            let has_returned =
+                matches!(outcome, Outcome::Missed | Outcome::Returned) && !met_removal;
+            let copies = delivered_to.len() + usize::from(has_returned);
+            assert!(
+                copies <= 1,
+                "restarts: {record:?} is {outcome:?}, and reached {delivered_to:?}"
+            );
+        }
+    }
+}
+
+impl Link {
+    /// Records that an envelope was put in an outbox.
+    pub(super) fn put(&mut self, record: Record, outbox: u32, mode: Mode) {
+        self.pending.insert(self.entries.len());
+        self.entries.push(Entry { record, outbox, mode, ..Entry::default() });
+    }
+
+    /// Records that the sender counts an envelope as acknowledged by this process.
+    pub(super) fn acknowledge(&mut self, record: Record, by: ProcessId) {
+        self.resolve(record, Outcome::Acknowledged { by });
+        self.acknowledged += 1;
+    }
+
+    /// Records that the sender reports an envelope, and checks its reason.
+    pub(super) fn return_to_sender(
+        &mut self,
+        record: Record,
+        reason: ReturnReason,
+        circumstances: Circumstances,
+    ) {
+        if reason == ReturnReason::Removed {
+            self.return_after_removal(record);
+            return;
+        }
+        let mode = self.entry(record).mode;
+        let returned = &mut self.returned;
+        let (count, outcome) = match reason {
+            ReturnReason::TooLarge { .. } => (&mut returned.too_large, Outcome::Missed),
+            ReturnReason::PeerDown => (&mut returned.peer_down, Outcome::Missed),
+            ReturnReason::WindowFull => (&mut returned.window_full, Outcome::Missed),
+            ReturnReason::Restarted => (&mut returned.restarted, Outcome::Returned),
+            _ if mode == Mode::Plain => (&mut returned.inbox_closed, Outcome::Missed),
+            _ => (&mut returned.inbox_closed, Outcome::Returned),
+        };
+        *count += 1;
+        self.resolve(record, outcome);
+        let waits = circumstances.on_outage == OnOutage::Wait;
+        let could_wait = mode == Mode::Plain && (circumstances.had_space || waits);
+        match reason {
+            ReturnReason::WindowFull => {
+                assert_eq!(mode, Mode::OrReturn, "{record:?} should have waited for space");
+            }
+            ReturnReason::Restarted => {
+                assert_ne!(mode, Mode::Plain, "restarts: {record:?} was for any process");
+                if let Some(receiver) = circumstances.receiver {
+                    self.entry(record).forbid(receiver);
+                }
+            }
+            ReturnReason::PeerDown => {
+                assert!(!could_wait, "late start: {record:?} did not wait");
+                assert!(!waits || mode == Mode::OrReturn, "exactly once: {record:?} did not wait");
+            }
+            ReturnReason::InboxClosed if self.is_removed_by_peer => {
+                self.entry(record).met_removal = true;
+                self.removed_at = self.entries.len();
+            }
+            ReturnReason::InboxClosed => {
+                assert!(!could_wait, "restarts: {record:?} did not wait for the next process");
+                let stopped: Vec<_> = self.clean_stops.keys().copied().collect();
+                for process in stopped {
+                    self.entry(record).forbid(process);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Records that an envelope exceeds the sender's own limit. The receiver learns of the gap only
+    /// if the envelope was an ordinary one.
+    pub(super) fn reject_too_large(&mut self, record: Record) {
+        let is_ordinary = self.entry(record).mode == Mode::Plain;
+        self.resolve(record, if is_ordinary { Outcome::Missed } else { Outcome::Returned });
+        if self.is_removed_by_peer {
+            self.removed_at = self.entries.len();
+        }
+        self.returned.too_large += 1;
+    }
+
+    /// Records that an envelope returns because its peer was removed. An envelope that was sent
+    /// after the removal has no entry.
+    fn return_after_removal(&mut self, record: Record) {
+        if self.find(record).is_some_and(|index| self.entries[index].outcome != Outcome::Returned) {
+            self.resolve(record, Outcome::Returned);
+            self.entry(record).met_removal = true;
+        }
+    }
+
+    /// Gives a pending envelope its outcome.
+    fn resolve(&mut self, record: Record, outcome: Outcome) {
+        let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
+        let was_pending = self.pending.remove(&index);
+        assert!(was_pending, "{record:?} is not pending: {outcome:?}");
+        self.entries[index].outcome = outcome;
+    }
+
+    /// Records that the last acknowledgement of a process that closed its inbox is on its way to
+    /// the sender's output thread.
+    pub(super) fn note_clean_stop(&mut self, process: ProcessId) {
+        self.clean_stops.entry(process).or_default();
+    }
+
+    /// Checks that the sender keeps no envelope for the next process that a cleanly stopped one has
+    /// received. Call this when the output thread has taken all feedback.
+    pub(super) fn check_clean_stops(&mut self) {
+        for (process, is_checked) in &mut self.clean_stops {
+            if !*is_checked {
+                *is_checked = true;
+                for index in &self.pending {
+                    self.entries[*index].forbid(*process);
+                }
+            }
+        }
+    }
+
+    /// Records that the peer removed the sender. Its envelopes return, and the peer may never learn
+    /// of earlier gaps.
+    pub(super) fn note_removal_by_peer(&mut self) {
+        self.is_removed_by_peer = true;
+        self.has_had_removal = true;
+        self.removed_at = self.entries.len();
+    }
+
+    /// Records that the sender knows that the peer lists it.
+    pub(super) fn note_listed_by_peer(&mut self) {
+        self.is_removed_by_peer = false;
+    }
+
+    /// Records that the sender removed the peer. Unacknowledged envelopes return, and the peer may
+    /// never learn of earlier gaps.
+    pub(super) fn remove_peer(&mut self) {
+        self.has_had_removal = true;
+        for index in std::mem::take(&mut self.pending) {
+            self.entries[index].outcome = Outcome::Returned;
+            self.entries[index].met_removal = true;
+        }
+        self.removed_at = self.entries.len();
+    }
+
+    /// Records that the peer is added again. Its statistics restart.
+    pub(super) fn add_peer(&mut self) {
+        assert!(self.pending.is_empty(), "an envelope was sent to a removed peer");
+        self.acknowledged = 0;
+        self.returned = ReturnCounts::default();
+        self.first = self.entries.len();
+    }
+
+    /// Records that the application of this process received an envelope.
+    pub(super) fn deliver(&mut self, record: Record, at: ProcessId) {
+        let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
+        let Entry { outbox, mode, .. } = self.entries[index];
+        self.check_gap(index, at, outbox);
+        let last = self.receiver(at).last.insert(outbox, index);
+        assert!(last != Some(index), "exactly once: {at} got {record:?} twice");
+        assert!(last < Some(index), "order: {at} got {record:?} after {last:?}");
+        let Entry { delivered_to, forbidden, .. } = &mut self.entries[index];
+        let is_allowed = match mode {
+            Mode::Plain => true,
+            Mode::OrReturn => delivered_to.is_empty(),
+            Mode::ForIncarnation(incarnation) => process_id(incarnation) == at,
+        };
+        assert!(is_allowed, "restarts: {at} got {record:?}, which was not for it");
+        assert!(
+            !forbidden.contains(&at),
+            "restarts: {at} got {record:?}, but its sender denies that"
+        );
+        delivered_to.push(at);
+    }
+
+    /// Records that a process learned how many envelopes it missed.
+    pub(super) fn report_missed(&mut self, count: u64, at: ProcessId) {
+        self.reported_missed += count;
+        self.receiver(at).missed.push_back(count);
+    }
+
+    /// Compares the audit with the sender's statistics. Call this after each turn.
+    pub(super) fn check_stats(&self, stats: &PeerStats) {
+        assert_eq!(stats.acknowledged, self.acknowledged, "{stats:?}");
+        assert_eq!(stats.returned, self.returned, "{stats:?}");
+        let unacknowledged = stats.queued + stats.in_flight;
+        assert_eq!(stats.accepted, stats.acknowledged + stats.returned.total() + unacknowledged);
+        assert_eq!(stats.oldest_unacknowledged.is_some(), unacknowledged > 0, "{stats:?}");
+        let put = (self.entries.len() - self.first) as u64;
+        assert!(stats.accepted <= put, "{put} envelopes were sent: {stats:?}");
+        assert_eq!(put - stats.accepted + unacknowledged, self.pending.len() as u64, "{stats:?}");
+    }
+
+    /// Checks that the sender returns exactly the pending envelopes when it ends, in order.
+    pub(super) fn check_undelivered(&self, mut undelivered: Vec<Record>) {
+        let pending: Vec<_> = self.pending.iter().map(|it| self.entries[*it].record).collect();
+        // There is no order between envelopes of different outboxes.
+        if self.has_several_outboxes() {
+            undelivered.sort_unstable();
+        }
+        assert_eq!(undelivered, pending, "no silent loss: the final report is wrong");
+    }
+
+    /// Returns how many ordinary messages are pending.
+    pub(super) fn ordinary_pending(&self) -> u64 {
+        self.pending.iter().filter(|at| self.entries[**at].mode == Mode::Plain).count() as u64
+    }
+
+    /// Returns whether any pending envelope is neither a question nor has `or_return`.
+    pub(super) fn has_pending_worth_any_wait(&self, questions: u32) -> bool {
+        let mut pending = self.pending.iter().map(|at| &self.entries[*at]);
+        pending.any(|entry| entry.outbox != questions && entry.mode != Mode::OrReturn)
+    }
+
+    /// Returns how many ordinary messages the sender has given up.
+    pub(super) fn ordinary_missed(&self) -> u64 {
+        let ordinary = self.entries.iter().filter(|entry| entry.mode == Mode::Plain);
+        ordinary.filter(|entry| entry.outcome == Outcome::Missed).count() as u64
+    }
+
+    /// Returns whether either server has ever removed the other.
+    pub(super) fn has_had_removal(&self) -> bool {
+        self.has_had_removal
+    }
+
+    /// Checks a quiet link. No envelope is pending, and the receiving process knows exactly how
+    /// many it missed.
+    pub(super) fn check_quiet(&mut self, at: ProcessId) {
+        assert!(self.pending.is_empty(), "{:?} are still pending for {at}", self.pending);
+        let end = self.entries.len();
+        let outboxes: BTreeSet<u32> = self.entries.iter().map(|entry| entry.outbox).collect();
+        let mut needed = 0;
+        for outbox in outboxes {
+            needed += self.count_missed(end, at, outbox);
+        }
+        self.receiver(at).match_reports(needed, None, at);
+    }
+
+    fn has_several_outboxes(&self) -> bool {
+        self.entries.iter().any(|entry| entry.outbox != 0)
+    }
+
+    fn find(&self, record: Record) -> Option<usize> {
+        self.entries.binary_search_by_key(&record, |entry| entry.record).ok()
+    }
+
+    fn entry(&mut self, record: Record) -> &mut Entry {
+        let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
+        &mut self.entries[index]
+    }
+
+    /// Returns the delivery options that an envelope was sent with, if it was sent over this link.
+    pub(super) fn mode(&self, record: Record) -> Option<Mode> {
+        Some(self.entries[self.find(record)?].mode)
+    }
+
+    fn receiver(&mut self, process: ProcessId) -> &mut Receiver {
+        self.receivers.entry(process).or_default()
+    }
+
+    /// Checks the envelopes of one outbox between the last envelope that a process received and
+    /// `end`. Each of them was reported to it as missed, was received by another process, or was
+    /// dropped for another reason.
+    fn check_gap(&mut self, end: usize, at: ProcessId, outbox: u32) {
+        let needed = self.count_missed(end, at, outbox);
+        // Missed envelopes of another outbox may be reported first. Those of the same outbox are
+        // reported at the beginning of their batch.
+        let ReturnCounts { too_large, peer_down, window_full, inbox_closed, .. } = self.returned;
+        let missed = too_large + peer_down + window_full + inbox_closed;
+        let early = if self.has_several_outboxes() { u64::MAX } else { missed };
+        self.receiver(at).match_reports(needed, Some(early), at);
+    }
+
+    /// Counts the envelopes that must be reported to a process as missed, from the last envelope
+    /// that it received up to `end`.
+    fn count_missed(&mut self, end: usize, at: ProcessId, outbox: u32) -> u64 {
+        let mut others = self.receivers.iter().filter(|(process, _)| **process != at);
+        let reported_to_others =
+            others.any(|(_, other)| !other.missed.is_empty() || other.ahead > 0);
+        let last = self.receiver(at).last.get(&outbox).copied();
+        let mut needed = 0;
+        let mut optional = 0;
+        for index in last.map_or(0, |last| last + 1)..end {
+            let entry = &mut self.entries[index];
+            if entry.outbox != outbox {
+                continue;
+            }
+            match entry.outcome {
+                Outcome::Missed => {
+                    let known = entry.reported || !entry.delivered_to.is_empty();
+                    if known || reported_to_others || index < self.removed_at {
+                        optional += 1;
+                    } else {
+                        needed += 1;
+                    }
+                    entry.reported = true;
+                }
+                Outcome::Acknowledged { by } => {
+                    assert_ne!(by, at, "exactly once: {at} acknowledged {:?} unread", entry.record);
+                }
+                Outcome::Returned => {}
+                Outcome::Pending => {
+                    panic!("exactly once: {at} skipped {:?}, which is pending", entry.record)
+                }
+            }
+        }
+        self.receiver(at).optional += optional;
+        needed
+    }
+}
+
+impl Entry {
+    /// Records the sender's claim that a process has not received the envelope, and never will.
+    fn forbid(&mut self, process: ProcessId) {
+        let has_received = self.delivered_to.contains(&process);
+        assert!(
+            !has_received,
+            "restarts: {process} got {:?}, but its sender denies that",
+            self.record
+        );
+        self.forbidden.push(process);
+    }
+}
+
+impl Receiver {
+    /// Checks the reports of missed envelopes. They must cover the `needed` ones. Further reports
+    /// are optional or early, since a report precedes the batch that the envelopes belonged to. At
+    /// most `early` envelopes are reported early, and none if it is `None`.
+    fn match_reports(&mut self, needed: u64, early: Option<u64>, at: ProcessId) {
+        let known = self.ahead.min(needed);
+        self.ahead -= known;
+        let needed = needed - known;
+        let mut reported = 0;
+        while reported < needed || early.is_none() && !self.missed.is_empty() {
+            let next = self.missed.pop_front();
+            reported += next.unwrap_or_else(|| {
+                panic!("no silent loss: {at} learned of {reported} missed envelopes, not {needed}")
+            });
+        }
+        self.ahead += reported - needed;
+        // The reports that cannot be early must be optional.
+        let max_early = early.unwrap_or(0);
+        let optional = self.ahead.saturating_sub(max_early).min(self.optional);
+        self.optional -= optional;
+        self.ahead -= optional;
+        assert!(
+            self.ahead <= max_early,
+            "no silent loss: {at} learned of {reported} missed envelopes instead of {needed}"
+        );
+    }
+}

@@ -1,0 +1,40 @@
+//! Records how each process has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::id::Pid;
+use crate::report::Loss;
+use crate::tests::sim::id::ProcessId;
+use crate::threads::ending::Ending;
+
+/// What the checks need to know about the ends of all processes.
+#[derive(Default)]
+pub(crate) struct Endings {
+    /// The processes that may say that they have finished.
+    pub(crate) finished: BTreeSet<ProcessId>,
+    /// The processes that may say that they have stopped, or have removed a peer.
+    pub(crate) stopped: BTreeSet<ProcessId>,
+    /// How many ordinary messages have returned to each process.
+    pub(crate) returned: BTreeMap<ProcessId, u64>,
+    pub(crate) ended: BTreeMap<ProcessId, Ended>,
+    /// The processes that were killed.
+    pub(crate) crashes: BTreeSet<ProcessId>,
+}
+
+/// A process whose server has ended in order.
+#[derive(Debug)]
+pub(crate) struct Ended {
+    pub(crate) pid: Pid,
+    pub(crate) ending: Ending,
+    pub(crate) losses: Vec<Loss>,
+    /// The last process of each peer that it knew.
+    pub(crate) receivers: BTreeMap<Pid, ProcessId>,
+}
+
+impl Endings {
+    /// Checks what the goodbye of a process says.
+    pub(crate) fn check_goodbye(&self, process: ProcessId, finished: bool) {
+        let senders = if finished { &self.finished } else { &self.stopped };
+        assert!(senders.contains(&process), "{process} says goodbye with finished = {finished}");
+    }
+}

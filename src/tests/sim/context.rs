@@ -1,0 +1,19 @@
+//! A process's view of the world.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::tests::sim::audit::Audit;
+use crate::tests::sim::network::SimNetwork;
+use crate::tests::sim::plan::Plan;
+
+/// The parts of the world that a process uses.
+pub(super) struct Context<'a> {
+    pub(super) now: Duration,
+    pub(super) healed: bool,
+    pub(super) plan: &'a Plan,
+    pub(super) rng: &'a mut Rng,
+    pub(super) network: &'a mut SimNetwork,
+    pub(super) audit: &'a mut Audit,
+}

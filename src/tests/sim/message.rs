@@ -1,0 +1,163 @@
+//! The messages that the simulated applications exchange.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use fastrand::Rng;
+
+use crate::id::{Incarnation, Pid};
+use crate::message::{Envelope, Recipient, Role};
+use crate::tests::sim::plan::Plan;
+
+/// A pid that belongs to no server.
+pub(super) const UNKNOWN_PID: Pid = Pid::new(99);
+
+/// Identifies an envelope by the process that wrote it, and by its number among all envelopes of
+/// this process.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Record {
+    pub(super) writer: u64,
+    pub(super) serial: u64,
+}
+
+impl Record {
+    const LEN: usize = 16;
+
+    pub(super) fn of(envelope: &Envelope) -> Self {
+        let mut msg = &envelope.msg[..];
+        let record = Self { writer: msg.get_u64(), serial: msg.get_u64() };
+        let id = envelope.msg_id;
+        let other = envelope.is_question() || is_answer(envelope) || is_forwarded(envelope);
+        assert!(other || id == 0 || id as u64 == record.serial, "{record:?} has the id {id}");
+        record
+    }
+
+    fn write(self, bytes: usize) -> BytesMut {
+        let mut body = BytesMut::with_capacity(bytes);
+        body.put_u64(self.writer);
+        body.put_u64(self.serial);
+        body
+    }
+}
+
+/// Identifies a question by the asking process, and by its number among the questions of this
+/// process. The `msg_id` is a different number, which the next process of the server uses again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QuestionId {
+    pub(super) asker: u64,
+    pub(super) number: u64,
+}
+
+impl QuestionId {
+    /// The shortest length of a question or an answer, in bytes. Both carry this id after their
+    /// record.
+    pub(super) const LEN: usize = 2 * Record::LEN;
+
+    /// Reads the id of the question that the envelope is or answers.
+    pub(super) fn of(envelope: &Envelope) -> Self {
+        let mut msg = &envelope.msg[Record::LEN..];
+        Self { asker: msg.get_u64(), number: msg.get_u64() }
+    }
+
+    /// Returns a message for the question or for an answer to it, with this length in bytes.
+    pub(super) fn write(self, record: Record, bytes: usize) -> Bytes {
+        let mut body = record.write(bytes);
+        body.put_u64(self.asker);
+        body.put_u64(self.number);
+        body.resize(bytes, 0);
+        body.freeze()
+    }
+}
+
+/// Replaces the asker in a forwarded question, which no longer counts as a question.
+const NO_ASKER: u64 = u64::MAX;
+
+/// Forwards a question to a peer, as an ordinary message with this length in bytes.
+pub(super) fn forwarded(question: &Envelope, to: Pid, record: Record, bytes: usize) -> Envelope {
+    let id = QuestionId { asker: NO_ASKER, number: 0 };
+    Envelope { to: to.into(), msg: id.write(record, bytes), ..question.clone() }
+}
+
+pub(super) fn is_forwarded(envelope: &Envelope) -> bool {
+    envelope.msg.len() >= QuestionId::LEN && QuestionId::of(envelope).asker == NO_ASKER
+}
+
+/// Whether an envelope is an answer, sent or received.
+pub(super) fn is_answer(envelope: &Envelope) -> bool {
+    envelope.role == Role::ANSWER || envelope.role.answers()
+}
+
+/// The delivery options of an envelope.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Mode {
+    /// It waits for space, and any process of the peer may receive it.
+    #[default]
+    Plain,
+    /// It returns instead of waiting.
+    OrReturn,
+    /// Only this process may receive it.
+    ForIncarnation(Incarnation),
+}
+
+impl Mode {
+    pub(super) fn of(envelope: &Envelope) -> Self {
+        match envelope.delivery {
+            delivery if delivery.never_waits() => Self::OrReturn,
+            delivery if delivery.is_bound() => Self::ForIncarnation(envelope.bound_to),
+            _ => Self::Plain,
+        }
+    }
+}
+
+/// Draws an envelope of a server. A few exceed `max_message`, the limit of the sender. A few are
+/// for an unknown pid.
+pub(super) fn draw(
+    rng: &mut Rng,
+    record: Record,
+    own: Pid,
+    plan: &Plan,
+    max_message: u32,
+) -> Envelope {
+    let servers = plan.servers;
+    let other = (own.as_u32() - 1 + rng.u32(1..servers)) % servers + 1;
+    let to = match rng.u32(..60) {
+        0 => Recipient::Peer(UNKNOWN_PID),
+        1..20 => Recipient::Broadcast,
+        _ => Recipient::Peer(Pid::new(other)),
+    };
+    let largest = max_message as usize * 21 / 20;
+    let small = Record::LEN..=largest.min(60);
+    let any = Record::LEN..=largest;
+    let chunk = match plan.chunk {
+        Some(chunk) if rng.bool() => Some(chunk.min(largest)),
+        _ => None,
+    };
+    let lengths = if rng.u32(..4) == 0 { any } else { small };
+    let bytes = match chunk {
+        Some(chunk) => chunk,
+        None => rng.usize(lengths),
+    };
+    let mut body = record.write(bytes);
+    body.resize(bytes, (record.serial % 251) as u8);
+    let envelope = Envelope { to, ..Envelope::broadcast(body.freeze()) };
+    // Batches leave out repeated and consecutive ids. Both these and other ids are used.
+    if chunk.is_none() && rng.bool() { envelope.with_id(record.serial as i64) } else { envelope }
+}
+
+/// Whether a message is not mixed with another one: all bytes after the record are equal.
+pub(super) fn is_intact(envelope: &Envelope) -> bool {
+    let is_other = envelope.is_question() || is_forwarded(envelope);
+    let rest = &envelope.msg[Record::LEN..];
+    is_other || rest.iter().all(|byte| *byte == rest[0])
+}
+
+/// Gives an envelope that found no space a new record.
+pub(super) fn renumbered(mut envelope: Envelope, record: Record) -> Envelope {
+    let mut body = record.write(envelope.msg.len());
+    body.put(&envelope.msg[Record::LEN..]);
+    envelope.msg = body.freeze();
+    let counts = envelope.msg_id != 0;
+    envelope.with_id(if counts { record.serial as i64 } else { 0 })
+}
+
+pub(super) fn includes(recipient: Recipient, peer: Pid) -> bool {
+    [Recipient::Broadcast, Recipient::Peer(peer)].contains(&recipient)
+}

@@ -1,0 +1,148 @@
+//! The network of a simulation, and the data that the checks need.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::id::Pid;
+use crate::link::frame::{Frame, Header, Kind, Payload};
+use crate::tests::sim::plan::{Plan, RECONNECT_GRACE};
+use crate::tests::sim::runner::trace;
+use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
+use crate::transport::memory::{Arrivals, Owner};
+
+/// The longest time between two attempts to connect to a server that does not listen.
+const RETRY: Duration = Duration::from_secs(1);
+
+pub(super) struct SimNetwork {
+    pub(super) network: Network,
+    servers: u32,
+    pub(super) traffic: Traffic,
+    /// When the last frame arrived.
+    arrivals: BTreeMap<Route, Duration>,
+    /// The last period without a server at each address.
+    outages: BTreeMap<Pid, Outage>,
+}
+
+/// A period in which no server listens at an address.
+#[derive(Clone, Copy)]
+struct Outage {
+    since: Duration,
+    /// `None` while it lasts.
+    until: Option<Duration>,
+}
+
+/// Counts the frames and the attempts to connect of all servers.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Traffic {
+    pub(super) heartbeats: u64,
+    pub(super) others: u64,
+    /// The total length of the acknowledged messages.
+    pub(super) acknowledged_bytes: u64,
+    pub(super) attempts: u64,
+}
+
+impl SimNetwork {
+    pub(super) fn new(seed: u64, plan: &Plan) -> Self {
+        let mut network = Self {
+            network: Network::new(seed),
+            servers: plan.servers,
+            traffic: Traffic::default(),
+            arrivals: BTreeMap::new(),
+            outages: BTreeMap::new(),
+        };
+        for route in network.routes() {
+            let faults = &mut network.network.line(route).faults;
+            faults.loss = f64::from(plan.loss) / 100.0;
+            faults.repeats = f64::from(plan.repeats) / 100.0;
+            faults.detours = f64::from(plan.detours) / 100.0;
+            faults.delay = Duration::ZERO..plan.delay;
+            faults.rate = plan.rate;
+        }
+        network
+    }
+
+    /// Returns both directions between all servers.
+    fn routes(&self) -> Vec<Route> {
+        let pids = || (1..=self.servers).map(Pid::new);
+        pids().flat_map(|from| pids().map(move |to| Route { from, to })).collect()
+    }
+
+    pub(super) fn add(&mut self, route: Route, owner: Owner) -> ConnectionId {
+        self.network.add(Ends { route, address: route.to.to_string().into(), owner })
+    }
+
+    pub(super) fn connect(&mut self, id: ConnectionId, now: Duration) {
+        self.traffic.attempts += 1;
+        self.network.connect(id, now);
+    }
+
+    /// Gives the address of a server to its newest process.
+    pub(super) fn listen(&mut self, pid: Pid, listener: Arrivals, now: Duration) {
+        self.network.stop_listening(&pid.to_string());
+        self.network.listen(pid.to_string().into(), listener).unwrap();
+        if let Some(outage) = self.outages.get_mut(&pid) {
+            outage.until.get_or_insert(now);
+        }
+    }
+
+    pub(super) fn stop_listening(&mut self, pid: Pid, now: Duration) {
+        self.network.stop_listening(&pid.to_string());
+        // If a process listened for less than `RETRY`, its peers may not have noticed it.
+        let since = match self.outages.get(&pid) {
+            Some(&Outage { since, until: Some(until) }) if now - until <= RETRY => since,
+            _ => now,
+        };
+        self.outages.insert(pid, Outage { since, until: None });
+    }
+
+    pub(super) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Duration) {
+        match frame.payload.kind {
+            Kind::Heartbeat => self.traffic.heartbeats += 1,
+            _ => self.traffic.others += 1,
+        }
+        let Payload { kind, whole_len, body, .. } = &frame.payload;
+        trace(now, format_args!("sent {kind:?} {}/{whole_len} {:?}", body.len(), frame.header));
+        self.network.send(id, frame, now);
+    }
+
+    /// Delivers the next frame that arrives by now.
+    pub(super) fn deliver(&mut self, now: Duration) -> Option<Header> {
+        let header = self.network.deliver(now)?;
+        let Header { from, to, position, epoch, .. } = header;
+        trace(now, format_args!("delivered {from} to {to}: {position:?} {epoch:?}"));
+        self.arrivals.insert(Route { from, to }, now);
+        Some(header)
+    }
+
+    pub(super) fn last_arrival(&self, route: Route) -> Option<Duration> {
+        self.arrivals.get(&route).copied()
+    }
+
+    /// Sets whether connections are refused although the server listens.
+    pub(super) fn set_firewall(&mut self, route: Route, refuses: bool) {
+        self.network.line(route).faults.refuses = refuses;
+    }
+
+    /// Whether this address was without a listener for the grace period, now or in the last such
+    /// period. A firewall has the same effect.
+    pub(super) fn is_refusing(&mut self, pid: Pid, now: Duration) -> bool {
+        for from in (1..=self.servers).map(Pid::new) {
+            if self.network.line(Route { from, to: pid }).faults.refuses {
+                return true;
+            }
+        }
+        let outage = self.outages.get(&pid);
+        outage.is_some_and(|outage| outage.until.unwrap_or(now) - outage.since >= RECONNECT_GRACE)
+    }
+
+    pub(super) fn cut(&mut self, route: Route, until: Duration) {
+        self.network.line(route).faults.cut_until = until;
+    }
+
+    pub(super) fn heal(&mut self, now: Duration) {
+        self.network.heal(now);
+        for route in self.routes() {
+            self.network.line(route).faults.delay = Duration::ZERO..Duration::from_millis(5);
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! Checks the failure detector: each event about a peer must have a cause.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::event::Event;
+use crate::id::{IncarnationNumber, Pid};
+use crate::link::frame::Header;
+use crate::link::{Incoming, Presence};
+use crate::report::EndCause;
+use crate::tests::sim::id::{ProcessId, process_id};
+use crate::tests::sim::message::Record;
+use crate::tests::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT, RECONNECT_GRACE};
+
+/// The state of each peer, and how long the process has been awake.
+pub(super) struct PeerStates {
+    peers: BTreeMap<Pid, Peer>,
+    idle_timeout: Option<Duration>,
+    /// How long the process was awake since an envelope last entered the inbox.
+    idle: Duration,
+    /// When the input thread last ran.
+    ran_at: Duration,
+    /// How many times a peer went down.
+    pub(super) downs: usize,
+    /// How many of these times the peer had been silent for less than the peer timeout.
+    pub(super) early_downs: usize,
+    /// How many times a peer was reported as flowing.
+    pub(super) flows: usize,
+}
+
+#[derive(Default)]
+struct Peer {
+    state: State,
+    /// The process whose frames are accepted.
+    process: Option<ProcessId>,
+    /// Whether that process has addressed a frame to this one.
+    is_aware: bool,
+    /// All processes whose frames were ever accepted.
+    accepted: BTreeSet<ProcessId>,
+    /// All processes that were ever replaced by another one.
+    replaced: BTreeSet<ProcessId>,
+    /// The process that the last event named.
+    reported: Option<ProcessId>,
+    /// The application's next envelope when the peer last came up, and the time.
+    came_up: Option<(Record, Duration)>,
+    up: bool,
+    /// Whether the peer was removed for a while, in which case one of its processes may be known
+    /// from before.
+    was_removed: bool,
+    /// Whether the application knows that the peer blocks an outbox.
+    stalled: bool,
+    /// How long the input thread was awake without hearing the peer.
+    silence: Duration,
+    /// How many times a process of the peer was gone.
+    departures: u64,
+    /// Whether the application knows that the peer was not heard in time.
+    is_absent: bool,
+    /// Whether the accepted process has said that it has finished.
+    has_finished: bool,
+    /// Whether the last frame said that the process has ended, or has removed this server.
+    has_ended: bool,
+    /// Since when the peer has been absent, down or stopped.
+    away_since: Option<Duration>,
+}
+
+/// The state of a peer.
+///
+/// ```text
+///   Unknown ──► Up ◄──► OneWay
+///               ▲ │       │
+///               │ └─► Down ◄┘      Left ◄── from any that was up
+///               └───── │
+///           Restarted ◄── from any, when the peer restarts, and then Up
+/// ```
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Unknown,
+    /// The peer restarted, and is not up yet.
+    Restarted,
+    Up,
+    OneWay,
+    Down,
+    Left,
+}
+
+impl Peer {
+    /// Whether the peer has restarted or started late, and has not heard this process yet.
+    fn is_half_back(&self) -> bool {
+        let was_away = self.is_absent || !self.replaced.is_empty();
+        was_away && !self.is_aware
+    }
+}
+
+impl PeerStates {
+    pub(super) fn new(peers: &[Pid], idle_timeout: Option<Duration>, now: Duration) -> Self {
+        let peers = peers.iter().map(|pid| (*pid, Peer::default())).collect();
+        let idle = Duration::ZERO;
+        Self { peers, idle_timeout, idle, ran_at: now, downs: 0, early_downs: 0, flows: 0 }
+    }
+
+    fn peer(&mut self, pid: Pid) -> &mut Peer {
+        self.peers.get_mut(&pid).expect("a peer")
+    }
+
+    /// Records a turn of the input thread, which had planned to wait for `planned`. If it is more
+    /// than a heartbeat interval late, the process was paused, and the delay does not count as
+    /// silence of the peers.
+    pub(super) fn wake(&mut self, planned: Duration, now: Duration) {
+        let elapsed = now - self.ran_at;
+        self.ran_at = now;
+        self.idle += if elapsed > HEARTBEAT * 2 { HEARTBEAT } else { elapsed };
+        let awake = if elapsed > planned + HEARTBEAT { planned } else { elapsed };
+        for peer in self.peers.values_mut() {
+            peer.silence += awake.min(HEARTBEAT);
+        }
+    }
+
+    /// Records which process of a peer the link accepts.
+    pub(super) fn note_process(&mut self, link: &Incoming) {
+        let peer = self.peer(link.ends().peer);
+        let process = link.peer_process().map(IncarnationNumber::to_wire);
+        if let Some(previous) = peer.process.filter(|previous| Some(*previous) != process) {
+            peer.replaced.insert(previous);
+            peer.is_aware = false;
+            peer.has_finished = false;
+        }
+        peer.process = process;
+        if let Some(process) = peer.process {
+            peer.accepted.insert(process);
+        }
+        peer.up = link.presence() == Presence::Up;
+    }
+
+    /// Records that a frame of the peer's current process was read.
+    pub(super) fn note_frame(&mut self, header: &Header, own: ProcessId) {
+        let peer = self.peer(header.from);
+        peer.silence = Duration::ZERO;
+        peer.is_aware |= header.acknowledgement.of.is_some_and(|process| process.to_wire() == own);
+        peer.has_ended = header.acknowledgement.inbox.is_disconnected();
+    }
+
+    /// Records which peers are away. Call this after the events of each turn.
+    pub(super) fn note_absences(&mut self, now: Duration) {
+        for peer in self.peers.values_mut() {
+            let is_away = match peer.state {
+                _ if peer.has_finished => false,
+                State::Unknown => peer.is_absent,
+                State::Restarted | State::Up | State::OneWay => {
+                    peer.has_ended || peer.is_half_back()
+                }
+                State::Down | State::Left => true,
+            };
+            peer.away_since = is_away.then(|| peer.away_since.unwrap_or(now));
+        }
+    }
+
+    /// Whether the application knows that the peer has finished.
+    pub(super) fn has_finished(&self, pid: Pid) -> bool {
+        self.peers[&pid].has_finished
+    }
+
+    /// Whether the peer has been absent, down or stopped for the linger time.
+    pub(super) fn is_lost(&self, pid: Pid, now: Duration) -> bool {
+        self.peers[&pid].away_since.is_some_and(|since| now >= since + LINGER)
+    }
+
+    /// All processes of the peer whose frames were ever accepted.
+    pub(super) fn senders(&self, pid: Pid) -> impl Iterator<Item = ProcessId> + '_ {
+        self.peers[&pid].accepted.iter().copied()
+    }
+
+    /// Records that a peer was removed or added again. Only its processes are remembered, and what
+    /// the current one has said.
+    pub(super) fn forget(&mut self, pid: Pid) {
+        let peer = self.peer(pid);
+        let old = std::mem::take(peer);
+        *peer = Peer {
+            process: old.process,
+            is_aware: old.is_aware,
+            has_finished: old.has_finished,
+            accepted: old.accepted,
+            replaced: old.replaced,
+            departures: old.departures + 1,
+            was_removed: true,
+            ..Peer::default()
+        };
+    }
+
+    /// Whether the peer is up, as far as the application knows.
+    pub(super) fn is_reported_up(&self, pid: Pid) -> bool {
+        self.peers[&pid].state == State::Up
+    }
+
+    /// Whether the application knows that the peer blocks an outbox.
+    pub(super) fn is_stalled(&self, pid: Pid) -> bool {
+        self.peers[&pid].stalled
+    }
+
+    /// Whether the application knows that the peer has left.
+    pub(super) fn has_left(&self, pid: Pid) -> bool {
+        self.peers[&pid].state == State::Left
+    }
+
+    /// How many times the application learned that a process of the peer was gone.
+    pub(super) fn departures(&self, pid: Pid) -> u64 {
+        self.peers[&pid].departures
+    }
+
+    /// Records that a peer was removed. The application no longer learns whether it blocks an
+    /// outbox.
+    pub(super) fn forget_stall(&mut self, pid: Pid) {
+        self.peer(pid).stalled = false;
+    }
+
+    /// The process of this peer that is accepted.
+    pub(super) fn process_of(&self, pid: Pid) -> ProcessId {
+        self.peers[&pid].process.expect("the peer was heard")
+    }
+
+    /// The process of this peer that is accepted, if the peer is up.
+    pub(super) fn up(&self, pid: Pid) -> Option<ProcessId> {
+        self.peers.get(&pid).filter(|peer| peer.up)?.process
+    }
+
+    /// Checks that an envelope comes from a process that was accepted.
+    pub(super) fn check_writer(&self, pid: Pid, writer: ProcessId) {
+        assert!(self.peers[&pid].accepted.contains(&writer), "{writer} was never accepted");
+    }
+
+    /// Checks that an envelope for this process did not return as too late while it was the current
+    /// one.
+    pub(super) fn check_is_not_current(&self, pid: Pid, process: ProcessId) {
+        let peer = &self.peers[&pid];
+        let is_current = peer.process == Some(process) && !peer.replaced.contains(&process);
+        assert!(!is_current, "an envelope for {process} returned, although it was never replaced");
+    }
+
+    /// If the event says that a peer came up, notes the first envelope that is sent afterwards.
+    pub(super) fn note_coming_up(&mut self, event: &Event, next: Record, now: Duration) {
+        let Event::Up { peer, .. } = *event else { return };
+        let peer = self.peer(peer);
+        // After `OneWay`, the last confirmation may already be almost a peer timeout old.
+        peer.came_up = (peer.state != State::OneWay).then_some((next, now));
+    }
+
+    /// Checks that an envelope did not return with `PeerDown` if it was sent in reaction to `Up`.
+    pub(super) fn check_is_not_just_up(&self, pid: Pid, record: Record, now: Duration) {
+        let peer = &self.peers[&pid];
+        let Some((first, at)) = peer.came_up else { return };
+        let is_just_up = peer.state == State::Up && now < at + PEER_TIMEOUT / 2;
+        assert!(
+            !is_just_up || record < first,
+            "{record:?} returned, although {pid} had just come up"
+        );
+    }
+
+    /// Records an event about a peer, and checks that it is plausible. `refusing` returns whether
+    /// the address of a peer was without a listener for the grace period.
+    pub(super) fn check_event(&mut self, event: &Event, mut refusing: impl FnMut(Pid) -> bool) {
+        let (pid, incarnation, next) = match *event {
+            Event::Up { peer, incarnation } => (peer, incarnation, State::Up),
+            Event::Down { peer, incarnation, .. } => (peer, incarnation, State::Down),
+            Event::Restarted { peer, incarnation } => (peer, incarnation, State::Restarted),
+            Event::Left { peer, incarnation, finished } => {
+                self.peer(peer).has_finished = finished;
+                (peer, incarnation, State::Left)
+            }
+            Event::OneWay { peer, incarnation, .. } => (peer, incarnation, State::OneWay),
+            Event::Absent { peer: pid, .. } => {
+                let peer = self.peer(pid);
+                assert!(peer.state == State::Unknown && peer.silence > PEER_TIMEOUT / 2);
+                peer.is_absent = true;
+                return;
+            }
+            Event::Stalled { peer: pid } => {
+                let peer = self.peer(pid);
+                assert!(!peer.stalled, "{event} twice");
+                peer.stalled = true;
+                return;
+            }
+            Event::Flowing { peer: pid } => {
+                let peer = self.peer(pid);
+                assert!(peer.stalled, "{event} and was not stalled");
+                peer.stalled = false;
+                self.flows += 1;
+                return;
+            }
+            ref other => panic!("{other}"),
+        };
+        let peer = self.peer(pid);
+        let has_cause = match (peer.state, next) {
+            (State::Up, State::Up) => false,
+            // A process that has finished sends nothing more.
+            (State::Left, State::Up) => !peer.has_finished,
+            (_, State::Up) => true,
+            // `OneWay` requires that the peer is still heard. Otherwise the link is cut in both
+            // directions.
+            (State::Up, State::OneWay) => peer.silence <= PEER_TIMEOUT - HEARTBEAT * 3 / 2,
+            (State::Up | State::OneWay, State::Down) => {
+                let refused = peer.silence >= RECONNECT_GRACE / 2 && refusing(pid);
+                refused || peer.silence > PEER_TIMEOUT / 2
+            }
+            (State::Up | State::OneWay | State::Down, State::Left) => true,
+            (State::Unknown, State::Restarted) => peer.was_removed,
+            (_, State::Restarted) => true,
+            _ => false,
+        };
+        assert!(has_cause, "{event} while {:?}, silent for {:?}", peer.state, peer.silence);
+        // Only the `Up` that follows `Restarted` names another process than the event before it.
+        let process = process_id(incarnation);
+        let is_other = peer.reported.is_some_and(|reported| reported != process);
+        assert_eq!(is_other, peer.state == State::Restarted, "{event:?} after {:?}", peer.reported);
+        peer.reported = Some(process);
+        peer.state = next;
+        if matches!(next, State::Down | State::Restarted | State::Left) {
+            peer.departures += 1;
+        }
+        if next == State::Down {
+            let is_early = peer.silence < PEER_TIMEOUT;
+            self.downs += 1;
+            self.early_downs += usize::from(is_early);
+        }
+    }
+
+    /// Checks that silent peers are noticed. Call this after each turn of the input thread.
+    pub(super) fn check_silence(&self, id: ProcessId) {
+        for (pid, peer) in &self.peers {
+            let noticed = peer.state != State::Up || peer.silence < PEER_TIMEOUT + HEARTBEAT * 2;
+            assert!(noticed, "{id}: the silence of {pid} was not noticed");
+        }
+    }
+
+    /// Records that an envelope entered the inbox, or that an outbox is still open.
+    pub(super) fn note_activity(&mut self) {
+        self.idle = Duration::ZERO;
+    }
+
+    /// Checks why the inbox ended by itself: it was idle, or all peers have finished or are lost.
+    pub(super) fn check_end_of_inbox(
+        &self,
+        id: ProcessId,
+        cause: EndCause,
+        members: impl Iterator<Item = Pid>,
+        now: Duration,
+    ) {
+        const SLACK: Duration = Duration::from_millis(100);
+        if cause == EndCause::Idle {
+            let is_idle = self.idle_timeout.is_some_and(|timeout| self.idle + SLACK > timeout);
+            assert!(is_idle, "{id}: the inbox ends, idle for {:?}", self.idle);
+            return;
+        }
+        for pid in members {
+            let is_done = self.has_finished(pid) || self.is_lost(pid, now);
+            assert!(is_done, "{id}: the inbox ends, although {pid} may still send");
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! The parameters that a seed determines: the number of servers, their limits, and the faults.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::id::Pid;
+use crate::link::{FrameSizes, Limits, OnOutage};
+use crate::tests::sim::faults::{FAULTS, Fault};
+
+pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
+pub(super) const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
+pub(super) const RECONNECT_GRACE: Duration = Limits::TEST.reconnect_grace;
+
+/// How long a peer is away before it is lost, and how long a shutdown waits.
+pub(super) const LINGER: Duration = Duration::from_secs(5);
+
+/// "Never", in virtual time.
+pub(super) const NEVER: Duration = Duration::from_secs(1 << 30);
+
+/// The largest message that any server accepts, in bytes.
+const LARGEST: u32 = 3_000;
+/// The same for seeds with bulk transfers.
+const BULK: u32 = 30_000;
+
+/// The size above which payloads are sent one at a time, in bytes.
+const LARGE: usize = 1_000;
+
+/// The frame sizes of a cluster. The first ones split many messages, the last ones none.
+const FRAMES: [FrameSizes; 3] =
+    [FrameSizes { min: 100, max: 400 }, FrameSizes { min: 400, max: 4_000 }, FrameSizes::DEFAULT];
+
+/// The parameters of one seed.
+#[derive(Clone, Debug)]
+pub(super) struct Plan {
+    pub(super) servers: u32,
+    /// Whether some servers start later than others.
+    pub(super) late_starts: bool,
+    /// How long faults happen.
+    pub(super) fault_period: Duration,
+    /// The longest time from one fault to the next.
+    pub(super) fault_interval: Duration,
+    /// The longest that a fault lasts, and that a server takes to start.
+    pub(super) longest_fault: Duration,
+    /// The faults that can happen. Each seed enables only some of them, so that each also occurs
+    /// without the others.
+    pub(super) faults: Vec<Fault>,
+    /// Whether the wall clock can be set back, which gives a new process a smaller incarnation.
+    pub(super) clock_jumps: bool,
+    /// The percentage of frames that are lost.
+    pub(super) loss: u32,
+    /// The percentage of frames that arrive twice.
+    pub(super) repeats: u32,
+    /// The percentage of frames that later ones overtake.
+    pub(super) detours: u32,
+    /// The longest transit time of a frame.
+    pub(super) delay: Duration,
+    /// The longest that an application ignores its channels.
+    pub(super) think_time: Duration,
+    /// The window of all servers, in bytes. Without it, each server draws its own, and a sender
+    /// that exceeds the window of its peer must resend.
+    pub(super) window: Option<usize>,
+    /// The option of all servers. Without it, each process draws its own.
+    pub(super) on_outage: Option<OnOutage>,
+    /// The capacity of an outbox, in envelopes.
+    pub(super) outbox: usize,
+    /// The capacity of an inbox, in envelopes.
+    pub(super) inbox: usize,
+    pub(super) idle_timeout: Option<Duration>,
+    /// Whether one of the applications stops reading its inbox while the servers leave.
+    pub(super) leaves_unread: bool,
+    pub(super) frames: FrameSizes,
+    /// The largest message that any server accepts, in bytes.
+    pub(super) largest: u32,
+    /// The capacity of each link in bytes per second, if it is limited.
+    pub(super) rate: Option<u64>,
+    /// If set, half of the messages are this many bytes long, like the chunks of a file.
+    pub(super) chunk: Option<usize>,
+    /// Whether the applications open additional outboxes, each for one peer.
+    pub(super) extra_outboxes: bool,
+    /// Whether some envelopes are for one process only, or return instead of waiting.
+    pub(super) delivery_options: bool,
+    /// Whether the applications ask each other questions.
+    pub(super) questions: bool,
+    /// The capacity of the channel between the threads of a server.
+    pub(super) feedback: usize,
+    /// A server whose heartbeat interval is longer than the timeout of its peers.
+    pub(super) slow_heartbeat: Option<Pid>,
+}
+
+impl Plan {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let millis = |rng: &mut Rng, choices| Duration::from_millis(pick(rng, choices));
+        Self {
+            servers: pick(rng, &[2, 2, 2, 3, 3, 4]),
+            late_starts: true,
+            fault_period: millis(rng, &[2_000, 8_000, 15_000]),
+            fault_interval: millis(rng, &[300, 1_000, 4_000]),
+            // Most seeds have faults that outlast the peer timeout.
+            longest_fault: millis(rng, &[500, 8_000, 8_000, 8_000]),
+            faults: draw_faults(rng),
+            clock_jumps: rng.u32(..6) == 0,
+            loss: pick(rng, &[0, 0, 2, 10, 30]),
+            repeats: pick(rng, &[0, 0, 5, 20]),
+            detours: pick(rng, &[0, 0, 5, 30]),
+            delay: millis(rng, &[1, 10, 200]),
+            think_time: millis(rng, &[50, 200, 1_000]),
+            window: if rng.u32(..4) != 0 { Some(draw_window(rng)) } else { None },
+            on_outage: pick(rng, &[Some(OnOutage::Return), Some(OnOutage::Wait), None]),
+            outbox: pick(rng, &[1, 8, 1_000]),
+            inbox: pick(rng, &[1, 4, 1_000]),
+            idle_timeout: if rng.u32(..6) == 0 {
+                Some(millis(rng, &[1_500, 2_000, 6_000]))
+            } else {
+                None
+            },
+            leaves_unread: rng.u32(..4) == 0,
+            feedback: pick(rng, &[1, 2, 8]),
+            frames: pick(rng, &FRAMES),
+            largest: LARGEST,
+            slow_heartbeat: None,
+            extra_outboxes: rng.bool(),
+            delivery_options: rng.bool(),
+            rate: pick(rng, &[None, None, None, Some(100_000), Some(10_000)]),
+            questions: rng.u32(..3) == 0,
+            chunk: pick(rng, &[None, None, Some(300), Some(900)]),
+        }
+    }
+
+    /// Replaces all faults with slow links.
+    pub(super) fn slowed_down(self, rng: &mut Rng) -> Self {
+        Self {
+            faults: Vec::new(),
+            clock_jumps: false,
+            late_starts: false,
+            loss: 0,
+            repeats: 0,
+            detours: 0,
+            window: Some(draw_window(rng)),
+            idle_timeout: None,
+            delivery_options: false,
+            rate: Some(pick(rng, &[3_000, 10_000, 100_000])),
+            ..self
+        }
+    }
+
+    /// Two servers send large messages beside short ones, and their connections break again and
+    /// again. As a result, the congestion window grows to many frames, and restarts in the middle
+    /// of a message.
+    pub(super) fn with_bulk(self, rng: &mut Rng) -> Self {
+        Self {
+            servers: 2,
+            late_starts: true,
+            faults: vec![Fault::Reset, Fault::Blackhole],
+            fault_interval: Duration::from_millis(300),
+            window: Some(60_000),
+            frames: FRAMES[0],
+            largest: BULK,
+            outbox: 8,
+            inbox: 1_000,
+            think_time: Duration::from_millis(50),
+            extra_outboxes: true,
+            chunk: None,
+            rate: Some(pick(rng, &[100_000, 1_000_000])),
+            ..self.slowed_down(rng)
+        }
+    }
+
+    /// The servers stop cleanly and restart, often with a full inbox, while the network works.
+    pub(super) fn with_clean_restarts(self, rng: &mut Rng) -> Self {
+        Self {
+            faults: vec![
+                Fault::ShutDown,
+                Fault::Leave,
+                Fault::Finish,
+                Fault::DropServer,
+                Fault::DropInbox,
+                Fault::StopReading,
+                Fault::Flood,
+            ],
+            fault_period: Duration::from_secs(8),
+            fault_interval: Duration::from_millis(500),
+            longest_fault: Duration::from_millis(pick(rng, &[1, 500, 8_000])),
+            clock_jumps: false,
+            loss: 0,
+            repeats: 0,
+            detours: 0,
+            rate: None,
+            inbox: pick(rng, &[1, 4]),
+            outbox: 8,
+            ..self
+        }
+    }
+
+    /// Two servers remove each other for moments. A removal then often meets a half-delivered
+    /// payload.
+    pub(super) fn with_short_removals(self, _rng: &mut Rng) -> Self {
+        Self {
+            servers: 2,
+            late_starts: false,
+            faults: vec![Fault::RemovePeer, Fault::StopReading, Fault::Flood],
+            fault_period: Duration::from_secs(4),
+            fault_interval: Duration::from_millis(500),
+            longest_fault: Duration::from_millis(500),
+            inbox: 1,
+            outbox: 8,
+            extra_outboxes: true,
+            idle_timeout: None,
+            chunk: self.chunk.map(|_| LARGE * 3 / 2),
+            ..self
+        }
+    }
+
+    pub(super) fn is_bulk(&self) -> bool {
+        self.largest == BULK
+    }
+
+    /// Removes the faults of the servers. The network keeps its faults.
+    pub(super) fn without_server_faults(self) -> Self {
+        Self { faults: Vec::new(), clock_jumps: false, idle_timeout: None, ..self }
+    }
+
+    /// Two servers that send all the time, without faults.
+    pub(super) fn undisturbed(self, rng: &mut Rng) -> Self {
+        let think_time = Duration::from_millis(50);
+        Self { servers: 2, think_time, rate: None, ..self.slowed_down(rng) }
+    }
+
+    /// Two servers ask each other questions, and their inboxes fill up quickly.
+    pub(super) fn with_small_inboxes(self, rng: &mut Rng) -> Self {
+        Self { questions: true, inbox: pick(rng, &[1, 4]), outbox: 8, ..self.undisturbed(rng) }
+    }
+
+    pub(super) fn pids(&self) -> impl Iterator<Item = Pid> + use<> {
+        (1..=self.servers).map(Pid::new)
+    }
+
+    /// Draws the limits of one server, which may differ from those of its peers.
+    pub(super) fn draw_limits(&self, rng: &mut Rng) -> Limits {
+        let window = self.window.unwrap_or_else(|| draw_window(rng));
+        let has_large_messages = self.is_bulk() || self.chunk > Some(LARGE);
+        let max_message =
+            if has_large_messages { self.largest } else { pick(rng, &[120, 400, LARGEST]) };
+        let min_window = window / pick(rng, &[1, 2, 4]);
+        let frames = self.frames;
+        let either = pick(rng, &[OnOutage::Return, OnOutage::Wait]);
+        let on_outage = self.on_outage.unwrap_or(either);
+        Limits {
+            window,
+            min_window,
+            on_outage,
+            frames,
+            max_message,
+            large_message: LARGE,
+            ..Limits::TEST
+        }
+    }
+}
+
+/// Draws about a third of the faults.
+fn draw_faults(rng: &mut Rng) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for fault in FAULTS {
+        if rng.u32(..3) == 0 {
+            faults.push(fault);
+        }
+    }
+    faults
+}
+
+fn draw_window(rng: &mut Rng) -> usize {
+    pick(rng, &[600, 2_000, 8_000])
+}
+
+pub(super) fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.usize(..choices.len())]
+}
+
+/// Draws a time of at most `most`.
+pub(super) fn up_to(rng: &mut Rng, most: Duration) -> Duration {
+    Duration::from_micros(rng.u64(..=u64::try_from(most.as_micros()).unwrap()))
+}

@@ -1,0 +1,297 @@
+//! One process of a server: the logic of its two threads, and the application that holds its
+//! channels.
+
+mod answers;
+mod application;
+mod asking;
+mod checks;
+mod ending;
+mod feedback;
+mod membership;
+mod program;
+mod questions;
+mod state;
+mod traffic;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use self::application::Application;
+use self::feedback::FeedbackTap;
+pub(super) use self::program::{Program, Recipe};
+pub(super) use self::state::{Change, Process};
+use self::state::{Connection, Thread};
+use crate::id::{IncarnationNumber, Pid};
+use crate::link::Limits;
+use crate::link::frame::{ClusterId, Header};
+use crate::server::assembly::{ServerParts, Transport};
+use crate::tests::sim::context::Context;
+use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::network::SimNetwork;
+use crate::tests::sim::peer_state::PeerStates;
+use crate::tests::sim::plan::{HEARTBEAT, LINGER, NEVER, Plan, up_to};
+use crate::threads::ending::Ending;
+use crate::threads::shared::Plan as ServerPlan;
+use crate::threads::{input, output};
+use crate::transport::memory::MemoryInlet;
+use crate::transport::memory::network::Route;
+
+/// The longest time until a waiting thread wakes, and the longest turn.
+const WAKES_WITHIN: Duration = Duration::from_micros(200);
+
+impl Process {
+    pub(super) fn start(
+        pid: Pid,
+        id: ProcessId,
+        limits: Limits,
+        plan: &Plan,
+        network: &mut SimNetwork,
+        now: Duration,
+    ) -> Self {
+        let peers: Vec<_> = plan.pids().filter(|peer| *peer != pid).collect();
+        let (inlet, waker, arrivals) = MemoryInlet::new();
+        let (notify, notified) = crossbeam_channel::bounded(1);
+        let mut links = Vec::new();
+        let mut outlets = Vec::new();
+        for &peer in &peers {
+            let mut link =
+                Connection::new(Route { from: pid, to: peer }, notify.clone(), network, now);
+            outlets.push(link.open_outlet());
+            links.push(link);
+        }
+        let (feedback, feedback_ends) = FeedbackTap::new(plan.feedback);
+        let server_plan = ServerPlan {
+            own: pid,
+            peers: peers.clone(),
+            cluster: ClusterId::new(None),
+            incarnation: IncarnationNumber::from_wire(id).unwrap(),
+            limits,
+            outbox_capacity: plan.outbox,
+            inbox_capacity: plan.inbox,
+            idle_timeout: plan.idle_timeout,
+            linger: LINGER,
+        };
+        let inlet = Box::new(inlet);
+        let waker = Box::new(waker);
+        let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
+        let parts = ServerParts::new(server_plan, transport, now);
+        network.listen(pid, arrivals.clone(), now);
+        Self {
+            pid,
+            id,
+            limits,
+            has_predecessor: false,
+            output: Thread::new(parts.output, now),
+            input: Thread::new(parts.input, now),
+            feedback,
+            receivers: BTreeMap::new(),
+            had_late_feedback: false,
+            app: Application::new(parts.mailbox, parts.stop, now),
+            outboxes: Arc::new(parts.outboxes),
+            events: parts.events,
+            links,
+            arrivals,
+            unread: VecDeque::new(),
+            peer_states: PeerStates::new(&peers, plan.idle_timeout, now),
+            paused_until: Duration::ZERO,
+            started: now,
+            ending_began_at: NEVER,
+            end_by: None,
+            unavailable_since: BTreeMap::new(),
+            ran_at: now,
+            shared: parts.shared,
+            changes: parts.changes,
+            pending_change: None,
+        }
+    }
+
+    /// Returns when one of the threads wakes.
+    pub(super) fn poll_timeout(&self) -> Duration {
+        self.input.due.min(self.output.due).max(self.paused_until)
+    }
+
+    /// Records that a frame reached the process.
+    pub(super) fn note_arrival(&mut self, header: &Header) {
+        if self.input.logic.is_some() {
+            self.unread.push_back(*header);
+        }
+    }
+
+    /// Lets the application read its inbox, write a few envelopes, and then ignore its channels for
+    /// a while.
+    pub(super) fn use_channels(&mut self, world: &mut Context<'_>) {
+        if self.app.program.is_some() {
+            self.run_program(world);
+            return;
+        }
+        let floods = world.now < self.app.floods_until;
+        let max_wait = if floods { Duration::from_micros(500) } else { world.plan.think_time };
+        self.app.busy_until = world.now + up_to(world.rng, max_wait) + Duration::from_micros(100);
+        let writes = if world.healed {
+            self.read(if self.app.ignores_inbox { 0 } else { usize::MAX }, world.audit);
+            let extra_writes = std::mem::take(&mut self.app.extra_writes);
+            extra_writes + usize::from(self.app.unsent.is_some())
+        } else {
+            self.read(world.rng.usize(..world.plan.inbox.max(8) * 2), world.audit);
+            match &self.app.outbox {
+                _ if floods => 50,
+                Some(outbox) if outbox.len() < 8 => world.rng.usize(..3),
+                _ => 0,
+            }
+        };
+        for _ in 0..writes {
+            self.write(world);
+        }
+        if world.plan.questions {
+            self.use_asker(world);
+        }
+    }
+
+    /// Runs the threads that are due, and decides when the others wake.
+    pub(super) fn run(&mut self, world: &mut Context<'_>) {
+        if self.input.due <= world.now {
+            self.run_input(world);
+        }
+        if self.output.due <= world.now && self.output.logic.is_some() {
+            self.run_output(world);
+        }
+        self.wake_threads(world);
+        if let Some(end_by) = self.end_by {
+            assert!(self.has_ended() || world.now <= end_by, "{} has not ended in time", self.id);
+        }
+    }
+
+    /// Wakes a waiting thread soon after the event that it waits for.
+    fn wake_threads(&mut self, world: &mut Context<'_>) {
+        let soon = world.now + up_to(world.rng, WAKES_WITHIN);
+        if let (Some(input), Some(wait)) = (&self.input.logic, self.input.wait) {
+            let ready =
+                if wait.for_inbox { input.has_capacity() } else { self.arrivals.is_ready() };
+            if ready {
+                self.input.due = self.input.due.min(soon);
+            }
+        }
+        let has_feedback = self.feedback.is_ready(self.input.logic.is_none());
+        if let (Some(output), Some(wait)) = (&self.output.logic, self.output.wait) {
+            if has_feedback || output.is_ready(wait) {
+                self.output.due = self.output.due.min(soon);
+            }
+        }
+    }
+
+    fn run_input(&mut self, world: &mut Context<'_>) {
+        let now = world.now;
+        let Some(input) = &mut self.input.logic else { return };
+        let planned = match self.input.wait.take() {
+            Some(wait) => wait.timeout.unwrap_or(NEVER),
+            None => Duration::ZERO,
+        };
+        self.arrivals.take_wake_up();
+        self.peer_states.wake(planned, now);
+        let before = self.arrivals.len();
+        let entered = self.app.entered();
+        let was_open = input.is_inbox_open();
+        let next = input.turn(now).unwrap();
+        for link in input.links() {
+            self.peer_states.note_process(link);
+        }
+        for header in self.unread.drain(..before - self.arrivals.len()) {
+            // A late frame from before a restart or a removal does not show that the peer is alive.
+            if input.links().any(|link| link.is_current(&header)) {
+                self.peer_states.note_frame(&header, self.id);
+            }
+        }
+        let has_closed = was_open && !input.is_inbox_open();
+        match next {
+            input::Next::Again => self.input.due = now + up_to(world.rng, WAKES_WITHIN),
+            input::Next::Wait(wait) => {
+                self.input.due = wait.timeout.map_or(NEVER, |timeout| now + timeout);
+                self.input.wait = Some(wait);
+            }
+            input::Next::End => {
+                self.input.logic = None;
+                self.input.due = NEVER;
+            }
+        }
+        self.note_input_change();
+        self.read_events(world);
+        self.check_answers(world);
+        self.peer_states.check_silence(self.id);
+        self.peer_states.note_absences(now);
+        let ending = self.output.logic.as_ref().and_then(output::Output::ending);
+        if ending.is_some_and(Ending::closes_inbox) {
+            assert_eq!(
+                self.app.entered(),
+                entered,
+                "restarts: {} accepts envelopes as it stops",
+                self.id
+            );
+        }
+        if has_closed {
+            self.check_end_of_inbox(world);
+        }
+        if self.app.entered() > entered || self.app.has_outbox() {
+            self.peer_states.note_activity();
+        }
+    }
+
+    fn run_output(&mut self, world: &mut Context<'_>) {
+        let now = world.now;
+        self.output.wait = None;
+        self.ran_at = now;
+        self.note_goodbye(world.audit, now);
+        let Some(output) = &mut self.output.logic else { return };
+        self.feedback.forward_some(self.id, world);
+        self.had_late_feedback = false;
+        let mut next = output::Next::End;
+        if output.take_news(now).is_continue() {
+            let has_late_feedback = self.feedback.forward_rest(self.id, world);
+            next = output.send(now);
+            self.had_late_feedback = has_late_feedback && self.feedback.is_taken();
+        }
+        self.note_receivers();
+        self.note_unavailable(now);
+        match next {
+            output::Next::Again => self.output.due = now + up_to(world.rng, WAKES_WITHIN),
+            output::Next::Wait(wait) => {
+                self.output.due = wait.until.max(now);
+                self.output.wait = Some(wait);
+                self.check_blocking(world);
+            }
+            output::Next::End => {
+                self.end(world);
+                return;
+            }
+        }
+        let Some(output) = &mut self.output.logic else { return };
+        let acknowledged = output.take_acknowledged();
+        self.check_output(acknowledged, world);
+        self.check_shutdown_has_reason_to_wait();
+    }
+
+    fn note_receivers(&mut self) {
+        self.receivers.clear();
+        for link in self.output.logic.iter().flat_map(output::Output::links) {
+            if let Some(process) = link.peer_process() {
+                self.receivers.insert(link.ends().peer, process.to_wire());
+            }
+        }
+    }
+
+    /// Pauses the process. Its deadline for ending moves by the pause.
+    pub(super) fn pause(&mut self, until: Duration, now: Duration) {
+        let pause = until.saturating_sub(now.max(self.paused_until));
+        self.paused_until = self.paused_until.max(until);
+        self.end_by = self.end_by.map(|end_by| end_by + pause + HEARTBEAT);
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let Self { pid, id, .. } = self;
+        let output = (self.output.wait, self.output.due);
+        let input = (self.input.wait, self.input.due);
+        let open = (self.app.outbox.is_some(), self.app.inbox.is_some(), self.app.stop.is_some());
+        let unsent = self.unsent();
+        format!("{pid} ({id}) {open:?}, output {output:?}, input {input:?}, {unsent} unsent")
+    }
+}

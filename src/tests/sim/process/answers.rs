@@ -1,0 +1,93 @@
+//! Answers questions from peers: some of them late, twice or never.
+
+use std::time::Duration;
+
+use crossbeam_channel::TrySendError;
+
+use super::asking::{ANSWERS, REPLIES};
+use super::state::Process;
+use crate::message::Envelope;
+use crate::server::AnswerError;
+use crate::tests::sim::context::Context;
+use crate::tests::sim::message::{self, Mode, QuestionId};
+use crate::tests::sim::plan::up_to;
+
+/// The longest delay of an answer.
+const MAX_DELAY: Duration = Duration::from_secs(6);
+
+impl Process {
+    /// Decides how often and when to answer the questions that were read. After the faults, each is
+    /// answered immediately.
+    pub(super) fn schedule_answers(&mut self, world: &mut Context<'_>) {
+        for question in std::mem::take(&mut self.app.asking.read) {
+            if !world.healed && world.rng.u32(..8) == 0 {
+                self.forward(&question, world);
+            }
+            let times = match world.rng.u32(..8) {
+                0 if !world.healed => 0,
+                1 => 2,
+                _ => 1,
+            };
+            for _ in 0..times {
+                let delay =
+                    if world.rng.bool() { up_to(world.rng, MAX_DELAY) } else { Duration::ZERO };
+                self.app.asking.scheduled.push((world.now + delay, question.clone()));
+            }
+        }
+    }
+
+    /// Forwards a question to a peer through the outbox of the mailbox, if there is space.
+    fn forward(&mut self, question: &Envelope, world: &mut Context<'_>) {
+        let Some(outbox) = self.app.free_outbox() else { return };
+        let to = self.draw_peer(world);
+        let message = message::forwarded(question, to, self.next_record(), self.draw_length(world));
+        if outbox.try_send(message).is_ok() {
+            self.note_sent(to.into(), 0, Mode::Plain, world);
+        }
+    }
+
+    /// Sends the answers that are due. Those that find no space are tried again later.
+    pub(super) fn send_answers(&mut self, world: &mut Context<'_>) {
+        for (due, question) in std::mem::take(&mut self.app.asking.scheduled) {
+            let is_due = world.healed || due <= world.now;
+            if !is_due || !self.answer(&question, world) {
+                self.app.asking.scheduled.push((due, question));
+            }
+        }
+    }
+
+    /// Answers through the asker or the mailbox's outbox. Returns `false` if there is no space.
+    fn answer(&mut self, question: &Envelope, world: &mut Context<'_>) -> bool {
+        let id = QuestionId::of(question);
+        let to = question.from;
+        let bytes = if world.healed { QuestionId::LEN } else { self.draw_length(world) };
+        let msg = id.write(self.next_record(), bytes);
+        let mailbox = match self.app.free_outbox() {
+            Some(outbox) if world.rng.u32(..4) == 0 && !self.app.asking.avoids_mailbox => {
+                Some(outbox)
+            }
+            _ => None,
+        };
+        let (is_sent, outbox_id) = match (mailbox, &self.app.asking.asker) {
+            (Some(outbox), _) => match outbox.try_send(question.reply(msg)) {
+                Err(TrySendError::Full(_)) => return false,
+                sent => (sent.is_ok(), REPLIES),
+            },
+            (None, Some(asker)) => match asker.answer(question, msg) {
+                Err(AnswerError::Full(_)) => return false,
+                Err(AnswerError::TooLarge { limit }) => {
+                    assert!(bytes > limit as usize, "{id:?} has only {bytes} bytes");
+                    return true;
+                }
+                sent => (sent.is_ok(), ANSWERS),
+            },
+            (None, None) => return true,
+        };
+        // Otherwise the asker no longer waits, or this server has ended.
+        if is_sent {
+            world.audit.questions.answer(id);
+            self.note_sent(to.into(), outbox_id, Mode::ForIncarnation(question.incarnation), world);
+        }
+        true
+    }
+}

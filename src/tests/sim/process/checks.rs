@@ -1,0 +1,129 @@
+//! Checks each turn of the output thread.
+
+use std::time::Duration;
+
+use super::state::Process;
+use crate::id::Pid;
+use crate::link::{Availability, FRAME_OVERHEAD, OnOutage};
+use crate::tests::sim::audit::Audit;
+use crate::tests::sim::context::Context;
+use crate::tests::sim::message::{self, Mode, QuestionId, Record};
+use crate::tests::sim::plan::{HEARTBEAT, PEER_TIMEOUT};
+use crate::threads::output::{Acknowledged, Blocked};
+use crate::transport::memory::Sent;
+use crate::transport::memory::network::Route;
+
+impl Process {
+    /// Checks the effects of a turn of the output thread.
+    pub(super) fn check_output(
+        &mut self,
+        acknowledged: Vec<Acknowledged>,
+        world: &mut Context<'_>,
+    ) {
+        for Acknowledged { peer, by, envelope } in acknowledged {
+            world.network.traffic.acknowledged_bytes += envelope.msg.len() as u64;
+            let by = by.to_wire();
+            world.audit.link(self.id, peer).acknowledge(Record::of(&envelope), by);
+            if message::is_answer(&envelope) {
+                world.audit.questions.acknowledge(QuestionId::of(&envelope), by);
+            }
+        }
+        self.transmit(world);
+        self.read_events(world);
+        self.check_answers(world);
+        self.note_output_change(world);
+        self.check_stats(world);
+        if self.feedback.is_taken() {
+            self.check_feedback_was_applied(world.audit);
+        }
+    }
+
+    fn check_feedback_was_applied(&self, audit: &mut Audit) {
+        for peer in self.peers() {
+            audit.link(self.id, peer).check_clean_stops();
+        }
+        let Some(output) = &self.output.logic else { return };
+        for link in output.links().filter(|link| !link.is_removed_by_peer()) {
+            audit.link(self.id, link.ends().peer).note_listed_by_peer();
+        }
+    }
+
+    /// Passes the frames that were sent to the network.
+    fn transmit(&mut self, world: &mut Context<'_>) {
+        for link in &mut self.links {
+            for (count, sent) in link.departures.try_iter().enumerate() {
+                assert!(count < 1_000, "{} to {}: sends endlessly", self.id, link.peer);
+                match sent {
+                    Sent::Connect => {
+                        link.stuck = false;
+                        world.network.connect(link.connection, world.now);
+                    }
+                    Sent::Frame(_) if link.stuck => {}
+                    Sent::Frame(frame) => world.network.send(link.connection, &frame, world.now),
+                }
+            }
+        }
+    }
+
+    /// Checks that each envelope that blocks an outbox is allowed to wait.
+    pub(super) fn check_blocking(&self, world: &Context<'_>) {
+        const MAX_WAIT: Duration = PEER_TIMEOUT.saturating_add(HEARTBEAT);
+        let Some(output) = &self.output.logic else { return };
+        for Blocked { envelope, link } in output.blocked(world.now) {
+            let peer = link.ends().peer;
+            let mode = Mode::of(envelope);
+            assert_eq!(output.ending(), None, "bounded shutdown: {peer} blocks {}", self.id);
+            assert_ne!(mode, Mode::OrReturn, "{envelope:?} waits for {peer}");
+            assert!(!link.is_removed_by_peer(), "{peer} has removed {}, and blocks it", self.id);
+            if let (Mode::ForIncarnation(wanted), Some(process)) = (mode, link.peer_process()) {
+                let has_ended = wanted.number() != Some(process) || link.is_peer_inbox_closed();
+                assert!(!has_ended, "restarts: {envelope:?} waits for a process that has ended");
+            }
+            if self.limits.on_outage == OnOutage::Wait {
+                continue;
+            }
+            let heard =
+                world.network.last_arrival(Route { from: peer, to: self.pid }).unwrap_or_default();
+            let awake = self.paused_until.max(self.link(peer).added_at);
+            let silent = world.now > heard.max(awake) + MAX_WAIT;
+            assert!(!silent, "bounded memory: {peer} is silent and blocks {}", self.id);
+            assert!(
+                !link.is_peer_inbox_closed(),
+                "bounded memory: {peer} has stopped and blocks {}",
+                self.id
+            );
+        }
+    }
+
+    /// Returns the peers that block an outbox although they are away or have stopped.
+    pub(crate) fn waits_for(&self, now: Duration) -> Vec<Pid> {
+        if self.limits.on_outage == OnOutage::Return {
+            return Vec::new();
+        }
+        let blocked = self.output.logic.iter().flat_map(|output| output.blocked(now));
+        let links = blocked.map(|blocked| blocked.link);
+        let away = links.filter(|link| link.availability(now) != Availability::Receiving);
+        away.map(|link| link.ends().peer).collect()
+    }
+
+    fn check_stats(&self, world: &mut Context<'_>) {
+        let all = self.shared.counters.snapshot(world.now);
+        assert_eq!(all.events_missed, 0, "no silent loss: {} loses events", self.id);
+        for stats in &all.peers {
+            world.audit.link(self.id, stats.pid).check_stats(stats);
+            // The payload that crosses the limit is accepted, and so is one that exceeds an empty
+            // window.
+            let window = self.limits.window;
+            let largest_payload = self.limits.max_message as usize;
+            let crossing = window + largest_payload.max(window / 4).min(window);
+            let limit = (crossing.max(largest_payload) + 3 * FRAME_OVERHEAD) as u64;
+            // An ending server accepts everything that is left, even if there is no space.
+            let is_ending = self.app.outbox.is_none() || self.app.stop.is_none();
+            assert!(
+                is_ending || stats.window_bytes <= limit,
+                "bounded memory: {}: {stats:?}",
+                self.id
+            );
+        }
+    }
+}

@@ -1,0 +1,241 @@
+//! Ends the server of a process, and checks when it ends and what it reports.
+
+use std::time::Duration;
+
+use super::asking::QUESTIONS;
+use super::state::Process;
+use crate::id::Pid;
+use crate::link::{Availability, Outgoing};
+use crate::message::Recipient;
+use crate::report::{EndCause, Loss, PeerReport};
+use crate::tests::sim::audit::Audit;
+use crate::tests::sim::audit::endings::Ended;
+use crate::tests::sim::context::Context;
+use crate::tests::sim::message::{Record, UNKNOWN_PID};
+use crate::tests::sim::plan::{LINGER, NEVER};
+use crate::threads::ending::Ending;
+use crate::threads::output::{Outcome, Output};
+
+/// How much longer than the linger time a shutdown may take, because its threads need to wake.
+const END_SLACK: Duration = Duration::from_millis(10);
+
+impl Process {
+    /// Drops all outboxes.
+    pub(crate) fn leave(&mut self, audit: &mut Audit) {
+        self.app.outbox = None;
+        self.app.extra_outboxes.clear();
+        self.app.asking.leave(audit);
+        self.app.unsent = None;
+        self.wake_both();
+    }
+
+    /// Calls `finish` or `shutdown`, or drops the server, unless one of them has consumed it.
+    pub(crate) fn end_server(&mut self, ending: Ending, now: Duration) {
+        let Some(stop) = self.app.stop.take() else { return };
+        stop.try_send(ending).expect("the server runs");
+        self.app.ended = Some((ending, now));
+        if ending == Ending::Shutdown {
+            self.end_by = Some(now.max(self.paused_until) + LINGER + END_SLACK);
+        }
+    }
+
+    /// Keeps sending for as long as that is possible.
+    pub(crate) fn flood_until_closed(&mut self, now: Duration) {
+        self.app.floods_until = NEVER;
+        self.app.busy_until = now;
+    }
+
+    /// Records what a goodbye of this process may say. Call this before each turn of the output
+    /// thread.
+    pub(super) fn note_goodbye(&mut self, audit: &mut Audit, now: Duration) {
+        if self.pending_change.is_some() {
+            audit.endings.stopped.insert(self.id);
+        }
+        if self.output.logic.as_ref().and_then(Output::ending).is_some() {
+            return;
+        }
+        self.ending_began_at = now;
+        // The first ending decides, even if the outboxes still hold messages.
+        match self.app.ended {
+            _ if !self.app.has_outbox() => audit.endings.finished.insert(self.id),
+            Some((Ending::Finish, _)) => audit.endings.finished.insert(self.id),
+            Some(_) => audit.endings.stopped.insert(self.id),
+            None => false,
+        };
+    }
+
+    /// Records which peers cannot receive. Call this after each turn of the output thread.
+    pub(super) fn note_unavailable(&mut self, now: Duration) {
+        for link in self.output.logic.iter().flat_map(Output::links) {
+            let peer = link.ends().peer;
+            let receives =
+                matches!(link.availability(now), Availability::Receiving | Availability::Awaited);
+            if receives && !link.is_peer_half_back() {
+                self.unavailable_since.remove(&peer);
+            } else {
+                self.unavailable_since.entry(peer).or_insert(now);
+            }
+        }
+    }
+
+    /// Checks that a drop or a shutdown does not wait for acknowledgements from closed inboxes.
+    pub(super) fn check_shutdown_has_reason_to_wait(&self) {
+        let Some(output) = &self.output.logic else { return };
+        if !matches!(output.ending(), Some(Ending::Drop | Ending::Shutdown)) {
+            return;
+        }
+        let is_reason = |link: &Outgoing| {
+            !link.is_peer_inbox_closed()
+                || !link.is_own_inbox_closed()
+                || link.lacks_confirmation_of_last_ack()
+        };
+        let has_reason = output.links().any(is_reason);
+        assert!(has_reason, "bounded shutdown: {} waits for closed inboxes", self.id);
+    }
+
+    /// Checks that the inbox has ended for a reason that the documentation names. If it has ended
+    /// by itself, it must have had every message of the processes that finished, or name the peer.
+    pub(super) fn check_end_of_inbox(&self, world: &mut Context<'_>) {
+        let outcome = self.input.logic.as_ref().expect("the input thread runs").outcome();
+        match outcome.cause {
+            EndCause::Finish => assert!(matches!(self.app.ended, Some((Ending::Finish, _)))),
+            EndCause::Shutdown => {
+                assert!(matches!(self.app.ended, Some((Ending::Drop | Ending::Shutdown, _))));
+            }
+            EndCause::InboxDropped => assert!(self.app.inbox.is_none()),
+            cause => {
+                assert!(!self.app.has_outbox(), "{}: the inbox ends before the outboxes", self.id);
+                self.peer_states.check_end_of_inbox(self.id, cause, self.members(), world.now);
+            }
+        }
+        for peer in self.peers() {
+            let missed = count_missed(&outcome.losses, peer);
+            let senders = self.peer_states.senders(peer);
+            let given_up: u64 =
+                senders.map(|sender| world.audit.link(sender, self.pid).ordinary_missed()).sum();
+            assert!(missed <= given_up, "{} misses {missed} of {peer}, not {given_up}", self.id);
+
+            let is_lost = outcome.losses.contains(&Loss::PeerLost { peer });
+            let has_finished = self.peer_states.has_finished(peer);
+            assert!(!(is_lost && has_finished), "{} forgets the goodbye of {peer}", self.id);
+            if outcome.cause == EndCause::PeersLeft && !is_lost && !self.link(peer).was_removed {
+                self.check_has_all_messages(peer, missed, world.audit);
+            }
+        }
+    }
+
+    /// Checks that each message of a peer that has finished has arrived, or counts as `missed`.
+    fn check_has_all_messages(&self, peer: Pid, missed: u64, audit: &mut Audit) {
+        let sender = self.peer_states.process_of(peer);
+        if audit.link(sender, self.pid).has_had_removal() {
+            return;
+        }
+        let pending = audit.pending(sender, self.pid);
+        assert_eq!(pending, 0, "no silent loss: {} lacks messages of {sender}", self.id);
+        // A predecessor may have learned of the gaps instead.
+        let given_up = audit.link(sender, self.pid).ordinary_missed();
+        let is_reported = missed >= given_up || self.has_predecessor;
+        assert!(is_reported, "no silent loss: {} misses {given_up} of {sender}", self.id);
+    }
+
+    /// Ends the output thread, which sends the last frames and returns undelivered envelopes.
+    pub(super) fn end(&mut self, world: &mut Context<'_>) {
+        let Some(mut output) = self.output.logic.take() else { return };
+        if !self.changes.is_empty() {
+            self.abandon_change(world);
+        }
+        let ending = output.ending().expect("the server was ending");
+        let acknowledged = output.take_acknowledged();
+        let links: Vec<Outgoing> = output.links().cloned().collect();
+        let Outcome { peers, mut losses } = output.end(world.now);
+        self.output.due = NEVER;
+        self.check_output(acknowledged, world);
+        for link in &links {
+            self.check_may_give_up(link, ending, world);
+        }
+        for report in &peers {
+            self.check_report(report, &losses, world.audit);
+        }
+        self.check_returned(&losses, world.audit);
+
+        let input = self.input.logic.as_ref().expect("the input thread outlives the other one");
+        assert!(!input.is_inbox_open() || peers.is_empty(), "{} ends before its inbox", self.id);
+        losses.extend(&input.outcome().losses);
+        let receivers = self.receivers.clone();
+        let ended = Ended { pid: self.pid, ending, losses, receivers };
+        world.audit.endings.ended.insert(self.id, ended);
+        self.kill(world.audit);
+    }
+
+    /// Checks that the server has waited long enough if the peer lacks something.
+    fn check_may_give_up(&self, link: &Outgoing, ending: Ending, world: &mut Context<'_>) {
+        let peer = link.ends().peer;
+        let now = world.now;
+        let is_lost = self.unavailable_since.get(&peer).is_some_and(|since| now >= *since + LINGER);
+        let began_at = match self.app.ended {
+            Some((_, at)) if ending.closes_inbox() => at,
+            _ => self.ending_began_at,
+        };
+        let has_lingered = now >= began_at + LINGER;
+        let is_stuck = has_lingered && now >= link.progressed_at() + LINGER;
+        let lacks_messages = link.has_unacknowledged();
+        let is_worth_any_wait =
+            world.audit.link(self.id, peer).has_pending_worth_any_wait(QUESTIONS);
+        let may_give_up = match ending {
+            _ if is_lost => true,
+            // The tests in `endings.rs` check the attempt to connect.
+            _ if !lacks_messages && link.peer_process().is_none() => true,
+            Ending::Leave | Ending::Finish if lacks_messages => is_stuck && !is_worth_any_wait,
+            Ending::Leave | Ending::Finish => link.is_settled() && !link.is_peer_stopping(),
+            _ if link.is_settled() || !lacks_messages && !link.hears_peer() => true,
+            Ending::Drop => is_stuck,
+            Ending::Shutdown => has_lingered,
+        };
+        assert!(may_give_up, "{} gives up on {peer} too early in {ending:?}", self.id);
+    }
+
+    /// Checks the unacknowledged envelopes of one peer, and the losses that concern it.
+    fn check_report(&self, report: &PeerReport, losses: &[Loss], audit: &mut Audit) {
+        let peer = report.pid;
+        assert!(report.undelivered.iter().all(|envelope| envelope.to == Recipient::Peer(peer)));
+        let link = audit.link(self.id, peer);
+        link.check_undelivered(report.undelivered.iter().map(Record::of).collect());
+
+        let count = link.ordinary_pending();
+        let is_reported = losses.contains(&Loss::Unacknowledged { peer, count });
+        assert_eq!(is_reported, count > 0, "no silent loss: {count} for {peer}, but {losses:?}");
+    }
+
+    /// Checks that the losses count exactly the ordinary messages that have returned.
+    fn check_returned(&self, losses: &[Loss], audit: &Audit) {
+        let count = |loss: &Loss| match *loss {
+            Loss::Returned { peer, count, .. } => {
+                assert!(peer == UNKNOWN_PID || self.peers().any(|pid| pid == peer));
+                count
+            }
+            _ => 0,
+        };
+        let returned = audit.endings.returned.get(&self.id).copied().unwrap_or_default();
+        assert_eq!(losses.iter().map(count).sum::<u64>(), returned, "no silent loss: {losses:?}");
+    }
+
+    /// Reads the rest of the inbox, since an envelope that entered it counts as received.
+    pub(crate) fn kill(&mut self, audit: &mut Audit) {
+        if !self.has_ended() {
+            audit.endings.crashes.insert(self.id);
+        }
+        self.read(usize::MAX, audit);
+        if !self.app.dropped_unread {
+            audit.check_acknowledged(self.id);
+        }
+    }
+}
+
+/// Returns how many messages of this peer the losses count as missed.
+fn count_missed(losses: &[Loss], pid: Pid) -> u64 {
+    let count = |loss: &Loss| match *loss {
+        Loss::Missed { peer, count } if peer == pid => count,
+        _ => 0,
+    };
+    losses.iter().map(count).sum()
+}

@@ -1,0 +1,126 @@
+//! Removes peers from the configuration of a process, adds them again, and changes their addresses.
+
+use std::time::Duration;
+
+use crossbeam_channel::bounded;
+
+use super::state::{Change, Connection, PendingChange, Process};
+use crate::id::Pid;
+use crate::tests::sim::context::Context;
+use crate::threads::change::Change as ThreadChange;
+use crate::threads::{input, output};
+
+impl Process {
+    /// Removes a peer or changes its address, unless another change is in progress.
+    pub(crate) fn change(&mut self, peer: Pid, kind: Change, now: Duration) {
+        if self.link(peer).removed_until.is_none()
+            && self.pending_change.is_none()
+            && self.input.logic.is_some()
+        {
+            self.begin_change(peer, kind, now);
+        }
+    }
+
+    /// Adds a removed peer again when it is due. Before that, the server must have taken everything
+    /// from the outboxes.
+    pub(crate) fn add_removed_peer(&mut self, healed: bool, now: Duration) {
+        let due =
+            |link: &&Connection| link.removed_until.is_some_and(|until| healed || now >= until);
+        let Some(peer) = self.links.iter().find(due).map(|link| link.peer) else { return };
+        let drained = self.output.logic.as_ref().is_some_and(output::Output::is_drained);
+        let runs = self.input.logic.is_some();
+        if self.pending_change.is_none() && runs && drained {
+            self.begin_change(peer, Change::Add, now);
+        }
+    }
+
+    fn begin_change(&mut self, peer: Pid, kind: Change, now: Duration) {
+        // The counters must include the peer before it is heard, and as long as it can be heard.
+        self.list_counters(Some(peer));
+        let (done, is_done) = bounded(1);
+        let mut change = ThreadChange {
+            removed: Vec::new(),
+            senders: Vec::new(),
+            receivers: Vec::new(),
+            rerouted: Vec::new(),
+            keys: None,
+            done,
+        };
+        match kind {
+            Change::Remove(_) => change.removed.push(peer),
+            Change::Add => {
+                // The threads still hold the link of this peer, and use it instead of a new one.
+                change.receivers.push(input::PeerReceiver::new(&self.shared, peer, now));
+                let outlet = self.link_mut(peer).open_outlet();
+                change.senders.push(output::PeerSender::new(&self.shared, peer, outlet, now));
+            }
+            Change::Reroute => change.rerouted.push((peer, self.link_mut(peer).open_outlet())),
+        }
+        self.changes.send(change).unwrap();
+        self.pending_change = Some(PendingChange { kind, peer, output_done: false, done: is_done });
+        self.wake_both();
+    }
+
+    /// Lists the counters of all current peers, and of `also`.
+    fn list_counters(&self, also: Option<Pid>) {
+        let counts = |link: &&Connection| link.removed_until.is_none() || Some(link.peer) == also;
+        let peers: Vec<_> = self.links.iter().filter(counts).map(|link| link.peer).collect();
+        self.shared.counters.list(&peers);
+    }
+
+    /// Whether a peer is about to be added again. Until then, the recipients of a broadcast are
+    /// unknown.
+    pub(super) fn is_adding_peer(&self) -> bool {
+        let adds = |it: &PendingChange| it.kind == Change::Add && !it.output_done;
+        self.pending_change.as_ref().is_some_and(adds)
+    }
+
+    /// Records that the output thread applied the change. Call this after each of its turns.
+    pub(super) fn note_output_change(&mut self, world: &mut Context<'_>) {
+        let Some(pending_change) = &mut self.pending_change else { return };
+        if pending_change.output_done {
+            return;
+        }
+        pending_change.output_done = true;
+        let kind = pending_change.kind;
+        let peer = pending_change.peer;
+        let link = self.link_mut(peer);
+        match kind {
+            Change::Remove(until) => {
+                link.removed_until = Some(until);
+                link.was_removed = true;
+                self.peer_states.forget_stall(peer);
+                world.audit.link(self.id, peer).remove_peer();
+                self.list_counters(None);
+            }
+            Change::Add => {
+                link.removed_until = None;
+                link.added_at = world.now;
+                world.audit.link(self.id, peer).add_peer();
+            }
+            Change::Reroute => {}
+        }
+    }
+
+    /// Records that the output thread ends without applying the last change of the configuration.
+    pub(super) fn abandon_change(&mut self, world: &mut Context<'_>) {
+        let Some(change) = self.pending_change.take() else { return };
+        // The statistics of an added peer restart when the change is requested, not when it is
+        // applied.
+        if change.kind == Change::Add && !change.output_done {
+            world.audit.link(self.id, change.peer).add_peer();
+        }
+    }
+
+    /// Records that the input thread applied the change too. Call this after each of its turns.
+    pub(super) fn note_input_change(&mut self) {
+        let Some(change) = &self.pending_change else { return };
+        if change.done.try_recv().is_err() {
+            return;
+        }
+        if change.kind != Change::Reroute {
+            self.peer_states.forget(change.peer);
+        }
+        self.pending_change = None;
+    }
+}

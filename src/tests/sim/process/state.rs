@@ -1,0 +1,196 @@
+//! The state of a process, which the other modules here change and check.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, never};
+
+use super::application::Application;
+use super::feedback::FeedbackTap;
+use crate::event::Event;
+use crate::id::Pid;
+use crate::link::Limits;
+use crate::link::frame::Header;
+use crate::server::outboxes::Outboxes;
+use crate::stats::Stats;
+use crate::tests::sim::context::Context;
+use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::network::SimNetwork;
+use crate::tests::sim::peer_state::PeerStates;
+use crate::threads::change::Change as ThreadChange;
+use crate::threads::input::{self, Input};
+use crate::threads::output::{self, Output};
+use crate::threads::shared::Shared;
+use crate::transport::memory::network::{ConnectionId, Route};
+use crate::transport::memory::{Arrivals, Departures, MemoryOutlet, Owner};
+use crate::transport::{ConnectionEvent, Outlet};
+
+/// A running process.
+pub(crate) struct Process {
+    pub(crate) pid: Pid,
+    pub(crate) id: ProcessId,
+    pub(crate) limits: Limits,
+    /// Whether the server had an earlier process.
+    pub(crate) has_predecessor: bool,
+    pub(super) output: Thread<Output, output::Wait>,
+    pub(super) input: Thread<Input, input::Wait>,
+    pub(super) feedback: FeedbackTap,
+    /// The process of each peer that the output thread sends to.
+    pub(super) receivers: BTreeMap<Pid, ProcessId>,
+    /// Whether the output thread took feedback in the middle of its last turn.
+    pub(super) had_late_feedback: bool,
+    pub(crate) app: Application,
+    pub(super) outboxes: Arc<Outboxes>,
+    pub(super) events: Receiver<Event>,
+    pub(crate) links: Vec<Connection>,
+    pub(super) arrivals: Arrivals,
+    /// The headers of the frames that arrived but are not read yet.
+    pub(super) unread: VecDeque<Header>,
+    pub(crate) peer_states: PeerStates,
+    pub(crate) paused_until: Duration,
+    pub(crate) started: Duration,
+    /// When the output thread began its first ending.
+    pub(super) ending_began_at: Duration,
+    /// The time by which the process must end, if there is a limit.
+    pub(super) end_by: Option<Duration>,
+    /// Since when each peer has been unable to receive, according to the output thread's link.
+    pub(super) unavailable_since: BTreeMap<Pid, Duration>,
+    pub(super) ran_at: Duration,
+    pub(super) shared: Shared,
+    pub(super) changes: Sender<ThreadChange>,
+    pub(super) pending_change: Option<PendingChange>,
+}
+
+/// The logic of a thread, and when its next turn is due.
+pub(super) struct Thread<T, W> {
+    /// `None` after the thread ends.
+    pub(super) logic: Option<T>,
+    /// The thread's current wait, if any.
+    pub(super) wait: Option<W>,
+    pub(super) due: Duration,
+}
+
+impl<T, W> Thread<T, W> {
+    pub(super) fn new(logic: T, now: Duration) -> Self {
+        Self { logic: Some(logic), wait: None, due: now }
+    }
+}
+
+/// The connection to one peer.
+pub(crate) struct Connection {
+    pub(crate) peer: Pid,
+    pub(super) departures: Departures,
+    pub(crate) connection: ConnectionId,
+    pub(super) events: Receiver<ConnectionEvent>,
+    /// Whether the connection accepts everything and sends nothing.
+    pub(crate) stuck: bool,
+    /// When a removed peer may be added again at the earliest.
+    pub(super) removed_until: Option<Duration>,
+    /// Whether the peer was ever removed.
+    pub(super) was_removed: bool,
+    /// When the peer was last added.
+    pub(super) added_at: Duration,
+}
+
+impl Connection {
+    pub(super) fn new(
+        route: Route,
+        notify: Sender<()>,
+        network: &mut SimNetwork,
+        now: Duration,
+    ) -> Self {
+        let (owner, events) = Owner::new(notify);
+        Self {
+            peer: route.to,
+            departures: never(),
+            connection: network.add(route, owner),
+            events,
+            stuck: false,
+            removed_until: None,
+            was_removed: false,
+            added_at: now,
+        }
+    }
+
+    /// Returns a new outlet for the server, which replaces the last one.
+    pub(super) fn open_outlet(&mut self) -> Box<dyn Outlet> {
+        let (outlet, departures) = MemoryOutlet::simulated(self.events.clone());
+        self.departures = departures;
+        Box::new(outlet)
+    }
+}
+
+/// A change that the threads are carrying out.
+pub(super) struct PendingChange {
+    pub(super) kind: Change,
+    pub(super) peer: Pid,
+    /// Whether the output thread applied the change.
+    pub(super) output_done: bool,
+    pub(super) done: Receiver<()>,
+}
+
+/// The kind of a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Removes the peer, until this time at least.
+    Remove(Duration),
+    /// Adds the peer again.
+    Add,
+    /// Connects to another address of the peer.
+    Reroute,
+}
+
+impl Process {
+    pub(crate) fn has_ended(&self) -> bool {
+        self.output.logic.is_none()
+    }
+
+    /// Whether the application still holds all its channels.
+    pub(crate) fn is_open(&self) -> bool {
+        self.app.outbox.is_some() && self.app.stop.is_some() && self.app.inbox.is_some()
+    }
+
+    /// Whether the input thread still delivers envelopes and answers.
+    pub(crate) fn is_inbox_open(&self) -> bool {
+        self.input.logic.as_ref().is_some_and(Input::is_inbox_open)
+    }
+
+    pub(crate) fn stats(&self) -> Stats {
+        self.shared.counters.snapshot(self.ran_at)
+    }
+
+    pub(crate) fn peers(&self) -> impl Iterator<Item = Pid> + '_ {
+        self.links.iter().map(|link| link.peer)
+    }
+
+    pub(super) fn link(&self, peer: Pid) -> &Connection {
+        self.links.iter().find(|link| link.peer == peer).expect("a peer")
+    }
+
+    pub(crate) fn link_mut(&mut self, peer: Pid) -> &mut Connection {
+        self.links.iter_mut().find(|link| link.peer == peer).expect("a peer")
+    }
+
+    /// The peers that are not removed.
+    pub(super) fn members(&self) -> impl Iterator<Item = Pid> + '_ {
+        self.links.iter().filter(|link| link.removed_until.is_none()).map(|link| link.peer)
+    }
+
+    pub(crate) fn lists(&self, peer: Pid) -> bool {
+        self.members().any(|member| member == peer)
+    }
+
+    pub(super) fn draw_peer(&self, world: &mut Context<'_>) -> Pid {
+        self.links[world.rng.usize(..self.links.len())].peer
+    }
+
+    /// Wakes both threads, since one of them may wait for a channel that was dropped.
+    pub(super) fn wake_both(&mut self) {
+        // An input thread that has ended would stay due for ever, and so stop the clock.
+        if self.input.logic.is_some() {
+            self.input.due = self.input.due.min(self.started);
+        }
+        self.output.due = self.output.due.min(self.started);
+    }
+}

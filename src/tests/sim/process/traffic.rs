@@ -1,0 +1,275 @@
+//! Lets the application of a process write envelopes, read envelopes and events, and drop its inbox.
+
+use std::time::Duration;
+
+use crossbeam_channel::{Sender, TrySendError};
+
+use super::application::ExtraOutbox;
+use super::state::Process;
+use crate::event::{Event, ReturnReason};
+use crate::id::Pid;
+use crate::message::{Envelope, Recipient};
+use crate::rejection::Rejection;
+use crate::tests::sim::audit::{Audit, Circumstances};
+use crate::tests::sim::context::Context;
+use crate::tests::sim::id::process_id;
+use crate::tests::sim::message::{self, Mode, QuestionId, Record};
+use crate::threads::ending::Ending;
+
+impl Process {
+    /// Reads the events, and passes them to the checks.
+    pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
+        for event in self.events.try_iter() {
+            if let Event::Returned { envelope, .. } = &event {
+                let is_ordinary = Mode::of(envelope) == Mode::Plain;
+                *world.audit.endings.returned.entry(self.id).or_default() += u64::from(is_ordinary);
+            }
+            if let Event::Left { incarnation, finished, .. } = event {
+                world.audit.endings.check_goodbye(process_id(incarnation), finished);
+            }
+            match event {
+                Event::Missed { peer, incarnation, count } => {
+                    let sender = process_id(incarnation);
+                    assert_eq!(sender, self.peer_states.process_of(peer));
+                    world.audit.link(sender, self.pid).report_missed(count, self.id);
+                }
+                Event::Returned { reason: ReturnReason::NoSuchPeer, envelope, .. } => {
+                    assert_eq!(envelope.to, Recipient::Peer(message::UNKNOWN_PID));
+                }
+                Event::Returned { peer, envelope, reason } => {
+                    assert_eq!(envelope.to, Recipient::Peer(peer));
+                    self.note_returned(
+                        peer,
+                        Record::of(&envelope),
+                        envelope.msg.len(),
+                        reason,
+                        world,
+                    );
+                    if envelope.is_question() {
+                        self.app.asking.returned.push((QuestionId::of(&envelope), reason));
+                    }
+                }
+                Event::Rejected { reason: Rejection::Conflict(_), .. } => {}
+                Event::Rejected { reason: Rejection::UnknownSender(peer), .. } => {
+                    assert!(self.link(peer).was_removed, "{peer} was never removed");
+                }
+                // The message was for the previous process, which accepted larger ones.
+                Event::Rejected { reason: Rejection::TooLarge(_), .. } if self.has_predecessor => {}
+                Event::Rejected { reason, .. } => panic!("{} rejects: {reason}", self.id),
+                event => {
+                    self.peer_states.note_coming_up(&event, self.next_record(), world.now);
+                    let refusing = |pid| world.network.is_refusing(pid, world.now);
+                    self.peer_states.check_event(&event, refusing);
+                }
+            }
+        }
+    }
+
+    /// Records that a message of `bytes` returned.
+    pub(super) fn note_returned(
+        &self,
+        peer: Pid,
+        record: Record,
+        bytes: usize,
+        reason: ReturnReason,
+        world: &mut Context<'_>,
+    ) {
+        if let ReturnReason::TooLarge { limit } = reason {
+            assert!(bytes > limit as usize, "{record:?} has only {bytes} bytes");
+        }
+        let link = world.audit.link(self.id, peer);
+        if matches!(reason, ReturnReason::TooLarge { .. })
+            && bytes > self.limits.max_message as usize
+        {
+            link.reject_too_large(record);
+            return;
+        }
+        // The output thread must not act on older news than the application had when it sent the
+        // envelope.
+        match (reason, link.mode(record)) {
+            (ReturnReason::PeerDown, _) => {
+                self.peer_states.check_is_not_just_up(peer, record, world.now);
+            }
+            (ReturnReason::Restarted, Some(Mode::ForIncarnation(incarnation))) => {
+                self.peer_states.check_is_not_current(peer, process_id(incarnation));
+            }
+            _ => {}
+        }
+        let receiver = self.receivers.get(&peer).copied();
+        let had_space = self.had_space(peer, bytes, world.now);
+        let on_outage = self.limits.on_outage;
+        link.return_to_sender(record, reason, Circumstances { receiver, had_space, on_outage });
+    }
+
+    /// Whether all windows to a peer had space for a message of `bytes` throughout the last turn.
+    fn had_space(&self, peer: Pid, bytes: usize, now: Duration) -> bool {
+        let Some(counters) = self.shared.counters.of(peer) else { return false };
+        let window = self.limits.window;
+        let has_space = counters.snapshot(now).window_bytes < window as u64 && bytes <= window;
+        // Feedback in the middle of the turn may have freed the space only afterwards.
+        has_space && !self.had_late_feedback
+    }
+
+    /// Reads at most this many envelopes from the inbox.
+    pub(crate) fn read(&mut self, envelopes: usize, audit: &mut Audit) {
+        let Some(inbox) = &self.app.inbox else { return };
+        for envelope in inbox.try_iter().take(envelopes) {
+            self.app.taken += 1;
+            let record = Record::of(&envelope);
+            assert!(message::includes(envelope.to, self.pid), "{} got {envelope:?}", self.id);
+            assert!(message::is_intact(&envelope), "{} got a mixed message: {envelope:?}", self.id);
+            self.peer_states.check_writer(envelope.from, record.writer);
+            assert_eq!(process_id(envelope.incarnation), record.writer);
+            self.app.incarnations.insert(envelope.from, envelope.incarnation);
+            audit.link(record.writer, self.pid).deliver(record, self.id);
+            assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
+            if envelope.is_question() {
+                assert!(!message::is_forwarded(&envelope), "{envelope:?} is not a question");
+                audit.questions.reach(QuestionId::of(&envelope), self.id);
+                self.app.asking.read.push(envelope);
+            }
+        }
+    }
+
+    /// When the application uses its channels next.
+    pub(crate) fn application_due(&self) -> Duration {
+        let app = &self.app;
+        let waits = app.unsent.is_some() && app.outbox.as_ref().is_some_and(|out| !out.is_full());
+        let reads = app.reads_all && app.inbox.as_ref().is_some_and(|inbox| !inbox.is_empty());
+        let soon = waits && app.reads_all || reads || app.extra_writes > 0;
+        let due = if soon { Duration::ZERO } else { app.busy_until };
+        due.max(self.paused_until)
+    }
+
+    /// Puts an envelope in an outbox. If the outbox of the mailbox is full, the application keeps
+    /// the envelope.
+    pub(super) fn write(&mut self, world: &mut Context<'_>) {
+        if self.is_adding_peer() {
+            return;
+        }
+        if self.app.free_outbox().is_some() && world.plan.extra_outboxes && world.rng.bool() {
+            self.write_to_extra_outbox(world);
+            return;
+        }
+        let Some(outbox) = &self.app.outbox else { return };
+        let envelope = match self.app.unsent.take() {
+            Some(envelope) => message::renumbered(envelope, self.next_record()),
+            None => self.draw(world),
+        };
+        match outbox.try_send(envelope.clone()) {
+            Ok(()) => self.note_sent(envelope.to, 0, Mode::of(&envelope), world),
+            Err(TrySendError::Full(envelope)) => self.app.unsent = Some(envelope),
+            // The server is shutting down.
+            Err(TrySendError::Disconnected(_)) => self.app.outbox = None,
+        }
+    }
+
+    /// Puts an envelope in one of the additional outboxes, or opens or closes one. An envelope that
+    /// finds no space is discarded.
+    fn write_to_extra_outbox(&mut self, world: &mut Context<'_>) {
+        if self.app.extra_outboxes.len() < 4 && world.rng.u32(..4) == 0 {
+            let peer = self.draw_peer(world);
+            self.app.opened += 1;
+            let sender = self.outboxes.open(peer);
+            self.app.extra_outboxes.push(ExtraOutbox { peer, id: self.app.opened, sender });
+            return;
+        }
+        let app = &mut self.app;
+        if app.extra_outboxes.is_empty() {
+            return;
+        }
+        let at = world.rng.usize(..app.extra_outboxes.len());
+        if world.rng.u32(..20) == 0 {
+            app.extra_outboxes.remove(at);
+            self.wake_both();
+            return;
+        }
+        let envelope = self.draw(world);
+        let ExtraOutbox { peer, id, ref sender } = self.app.extra_outboxes[at];
+        if sender.try_send(envelope.clone()).is_ok() {
+            // The recipient in the envelope does not matter here.
+            self.note_sent(peer.into(), id, Mode::of(&envelope), world);
+        }
+    }
+
+    fn draw(&self, world: &mut Context<'_>) -> Envelope {
+        let largest = self.limits.max_message;
+        let envelope = message::draw(world.rng, self.next_record(), self.pid, world.plan, largest);
+        let incarnation = match envelope.to {
+            Recipient::Peer(peer) => self.app.incarnations.get(&peer),
+            Recipient::Broadcast => self.app.incarnations.values().next(),
+        };
+        match (world.rng.u32(..4), incarnation) {
+            _ if self.app.never_waits => envelope.or_return(),
+            (0, _) if world.plan.delivery_options => envelope.or_return(),
+            (1, Some(incarnation)) if world.plan.delivery_options => {
+                envelope.for_incarnation(*incarnation)
+            }
+            _ => envelope,
+        }
+    }
+
+    /// Draws the length of a question or an answer, in bytes. A few exceed the limit of the sender
+    /// or of the peer.
+    pub(super) fn draw_length(&self, world: &mut Context<'_>) -> usize {
+        let largest = self.limits.max_message as usize * 21 / 20;
+        match world.rng.u32(..8) {
+            0 => world.rng.usize(QuestionId::LEN..=largest),
+            _ => world.rng.usize(QuestionId::LEN..=60),
+        }
+    }
+
+    pub(super) fn next_record(&self) -> Record {
+        Record { writer: self.id, serial: self.app.written }
+    }
+
+    /// Records that the envelope with the [next record](Self::next_record) was put in an outbox.
+    pub(super) fn note_sent(
+        &mut self,
+        to: Recipient,
+        outbox_id: u32,
+        mode: Mode,
+        world: &mut Context<'_>,
+    ) {
+        for peer in self.members().filter(|peer| message::includes(to, *peer)) {
+            world.audit.link(self.id, peer).put(self.next_record(), outbox_id, mode);
+        }
+        self.app.written += 1;
+    }
+
+    /// Drops the inbox. If the application wrote an odd number of envelopes, unread ones are lost.
+    pub(crate) fn drop_inbox(&mut self, audit: &mut Audit, now: Duration) {
+        if self.app.written % 2 == 0 {
+            self.read(usize::MAX, audit);
+        }
+        if let Some(inbox) = self.app.inbox.take() {
+            self.app.dropped_unread |= !inbox.is_empty();
+        }
+        // The documentation of `Mailbox::inbox` names this exception, and says that the server must
+        // then be ended.
+        let is_unnoticed = self.input.logic.as_ref().is_some_and(|it| !it.notices_dropped_inbox());
+        if is_unnoticed && self.app.dropped_unread {
+            self.end_server(Ending::Finish, now);
+        }
+        self.wake_both();
+    }
+
+    /// Whether the application will never read its inbox again.
+    pub(crate) fn ignores_inbox(&self) -> bool {
+        self.app.ignores_inbox
+    }
+
+    /// Keeps the inbox, but never reads it again.
+    pub(crate) fn stop_reading(&mut self) {
+        self.app.reads_all = false;
+        self.app.ignores_inbox = true;
+    }
+
+    /// How many of the application's envelopes are still waiting for the server to take them.
+    pub(crate) fn unsent(&self) -> usize {
+        let extra_outboxes = self.app.extra_outboxes.iter().map(|outbox| outbox.sender.len());
+        let waiting =
+            self.app.outbox.as_ref().map_or(0, Sender::len) + extra_outboxes.sum::<usize>();
+        waiting + usize::from(self.app.outbox.is_some() && self.app.unsent.is_some())
+    }
+}

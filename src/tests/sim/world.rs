@@ -1,0 +1,391 @@
+//! The servers, the network between them, and the faults of both.
+
+mod phases;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use crate::id::Pid;
+use crate::tests::sim::audit::Audit;
+use crate::tests::sim::context::Context;
+use crate::tests::sim::faults::Fault;
+use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::network::SimNetwork;
+use crate::tests::sim::plan::{NEVER, Plan, up_to};
+use crate::tests::sim::process::{Change, Process, Program};
+use crate::tests::sim::runner::trace;
+use crate::threads::ending::Ending;
+use crate::transport::memory::network::Route;
+
+/// The longest time to deliver one frame after the last fault. A window may hold only one frame, so
+/// these times add up.
+const FRAME_TIME: Duration = Duration::from_millis(20);
+
+/// The longest that an application sends at full speed.
+const FLOOD: Duration = Duration::from_millis(100);
+
+pub(super) struct World {
+    pub(super) now: Duration,
+    pub(super) rng: Rng,
+    pub(super) plan: Plan,
+    pub(super) network: SimNetwork,
+    pub(super) audit: Audit,
+    /// All running processes. Of several with the same pid, the last one owns the address.
+    pub(super) processes: Vec<Process>,
+    /// The finite program that the next process of each server runs, if any.
+    pub(super) programs: BTreeMap<Pid, Program>,
+    /// When to start each server that is not running.
+    starts: Vec<(Pid, Duration)>,
+    /// The servers that started at least once.
+    started: BTreeSet<Pid>,
+    /// The smallest incarnation so far.
+    smallest_id: ProcessId,
+    /// The largest incarnation so far.
+    largest_id: ProcessId,
+    pub(super) next_fault: Duration,
+    /// Whether the faults are over. From then on, the applications only read.
+    healed: bool,
+}
+
+impl World {
+    /// Draws a plan from the seed. `adapt` changes it for a scenario.
+    pub(super) fn new(seed: u64, adapt: fn(Plan, &mut Rng) -> Plan) -> Self {
+        let mut rng = Rng::with_seed(seed);
+        let plan = adapt(Plan::draw(&mut rng), &mut rng);
+        let mut starts = Vec::new();
+        for pid in plan.pids() {
+            let late = if rng.u32(..4) == 0 {
+                up_to(&mut rng, plan.longest_fault)
+            } else {
+                Duration::ZERO
+            };
+            let at = if plan.late_starts { late } else { Duration::ZERO };
+            starts.push((pid, at));
+        }
+        Self {
+            now: Duration::ZERO,
+            starts,
+            network: SimNetwork::new(rng.u64(..), &plan),
+            rng,
+            plan,
+            audit: Audit::default(),
+            processes: Vec::new(),
+            programs: BTreeMap::new(),
+            started: BTreeSet::new(),
+            smallest_id: 1_000,
+            largest_id: 1_000,
+            next_fault: Duration::ZERO,
+            healed: false,
+        }
+    }
+
+    /// Whether all servers run, and none is leaving.
+    fn all_healthy(&self) -> bool {
+        self.processes.len() == self.plan.servers as usize
+            && self.processes.iter().all(Process::is_open)
+    }
+
+    /// Runs until `done` returns `true` or the time is over. Returns whether it was done.
+    fn run_until(&mut self, end: Duration, done: impl Fn(&Self) -> bool) -> bool {
+        let mut steps_now = 0;
+        // The last action of the caller may have woken a thread.
+        self.step();
+        while !done(self) {
+            let next = self.poll_timeout();
+            if next > end {
+                self.now = end;
+                return false;
+            }
+            steps_now = if next > self.now { 0 } else { steps_now + 1 };
+            assert!(steps_now < 500, "time stands still:\n{}", self.describe());
+            self.now = self.now.max(next);
+            self.step();
+        }
+        true
+    }
+
+    /// Runs until `done` returns `true`, which must happen within this time.
+    #[track_caller]
+    pub(super) fn expect_within(&mut self, time: Duration, done: impl Fn(&Self) -> bool) {
+        let is_done = self.run_until(self.now + time, done);
+        assert!(is_done, "timed out {}", self.describe());
+    }
+
+    fn poll_timeout(&self) -> Duration {
+        let threads = self.processes.iter().map(Process::poll_timeout);
+        let applications = self.processes.iter().map(Process::application_due);
+        let starts = self.starts.iter().map(|(_, at)| *at);
+        let arrival = self.network.network.poll_timeout().unwrap_or(NEVER);
+        let others = threads.chain(applications).chain(starts);
+        others.fold(self.next_fault.min(arrival), Duration::min)
+    }
+
+    fn step(&mut self) {
+        while let Some(due) = self.starts.iter().position(|(_, at)| *at <= self.now) {
+            let (pid, _) = self.starts.remove(due);
+            self.start(pid);
+        }
+        while let Some(header) = self.network.deliver(self.now) {
+            let at = self.newest(header.to).expect("it listens");
+            self.processes[at].note_arrival(&header);
+        }
+        if self.now >= self.next_fault {
+            self.inject_fault();
+        }
+        self.run_processes();
+        self.remove_ended();
+        if self.healed {
+            self.release_outboxes();
+        }
+    }
+
+    /// After the faults, no server restarts, so an outbox that waits for one would wait for ever.
+    /// The same goes for a peer that has removed this server unnoticed. The application therefore
+    /// removes that peer, as the documentation of `OnOutage` advises.
+    fn release_outboxes(&mut self) {
+        for at in 0..self.processes.len() {
+            for peer in self.processes[at].waits_for(self.now) {
+                let will_start = self.starts.iter().any(|(pid, _)| *pid == peer);
+                let pid = self.processes[at].pid;
+                let process = self.newest(peer).map(|at| &self.processes[at]);
+                let receives = process.is_some_and(|it| it.is_inbox_open() && it.lists(pid));
+                let is_paused = process.is_some_and(|it| it.paused_until > self.now);
+                let will_continue = process.is_some_and(Process::is_interrupted);
+                if !will_start && !will_continue && !is_paused && !receives {
+                    self.processes[at].change(peer, Change::Remove(self.now), self.now);
+                }
+            }
+        }
+    }
+
+    fn inject_fault(&mut self) {
+        self.next_fault = self.now + up_to(&mut self.rng, self.plan.fault_interval);
+        let Some(fault) = self.rng.choice(self.plan.faults.iter().copied()) else { return };
+        let a = self.rng.u32(..self.plan.servers);
+        let b = (a + self.rng.u32(1..self.plan.servers)) % self.plan.servers;
+        let a = Pid::new(a + 1);
+        let b = Pid::new(b + 1);
+        let route = Route { from: a, to: b };
+        let until = self.now + up_to(&mut self.rng, self.plan.longest_fault);
+        trace(self.now, format_args!("{fault:?} {a} {b} until {until:?}"));
+        match fault {
+            Fault::PartitionOneWay => self.network.cut(route, until),
+            Fault::Partition => {
+                self.network.cut(route, until);
+                self.network.cut(route.reversed(), until);
+            }
+            Fault::Isolate => self.isolate(a, until),
+            Fault::Stall => self.network.network.line(route).faults.stalled_until = until,
+            Fault::Reset => {
+                let loss = if self.rng.bool() { 1.0 } else { 0.5 };
+                self.reset(a, b, loss);
+            }
+            _ => self.inject_process_fault(fault, a, b, until),
+        }
+    }
+
+    pub(super) fn isolate(&mut self, pid: Pid, until: Duration) {
+        for other in self.plan.pids() {
+            for route in both(pid, other) {
+                self.network.cut(route, until);
+            }
+        }
+    }
+
+    /// Breaks the connections between two servers. They lose this share of their frames in flight.
+    pub(super) fn reset(&mut self, a: Pid, b: Pid, loss: f64) {
+        for route in both(a, b) {
+            self.network.network.reset(route, loss);
+        }
+    }
+
+    fn inject_process_fault(&mut self, fault: Fault, pid: Pid, peer: Pid, until: Duration) {
+        let Some(at) = self.newest(pid) else { return };
+        let process = &mut self.processes[at];
+        match fault {
+            Fault::Blackhole => process.link_mut(peer).stuck = true,
+            Fault::Kill => self.kill(pid, until),
+            Fault::TakeOver => self.start(pid),
+            Fault::Pause => process.pause(until, self.now),
+            Fault::StopReading => process.app.busy_until = until,
+            Fault::DropInbox => process.drop_inbox(&mut self.audit, self.now),
+            Fault::Leave => process.leave(&mut self.audit),
+            Fault::Finish => process.end_server(Ending::Finish, self.now),
+            Fault::DropServer => process.end_server(Ending::Drop, self.now),
+            Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
+            Fault::Reroute => process.change(peer, Change::Reroute, self.now),
+            Fault::ShutDown => {
+                process.end_server(Ending::Shutdown, self.now);
+                if self.rng.bool() {
+                    process.flood_until_closed(self.now);
+                }
+            }
+            _ => process.app.floods_until = self.now + up_to(&mut self.rng, FLOOD),
+        }
+    }
+
+    /// Returns the index of the newest process of a server, which owns its address.
+    pub(super) fn newest(&self, pid: Pid) -> Option<usize> {
+        self.processes.iter().rposition(|process| process.pid == pid)
+    }
+
+    fn remove_ended(&mut self) {
+        for pid in self.plan.pids() {
+            let newest = self.newest(pid).map(|at| &self.processes[at]);
+            let Some(ended) = newest.filter(|process| process.has_ended()) else { continue };
+            let program = ended.app.program;
+            let is_interrupted = ended.is_interrupted();
+            let start = self.now + up_to(&mut self.rng, self.plan.longest_fault);
+            self.kill(pid, start);
+            // A program is started again only if it has work left, but then even after the faults.
+            let Some(program) = program else { continue };
+            self.starts.retain(|(starting, _)| *starting != pid);
+            if is_interrupted {
+                self.programs.insert(pid, program);
+                self.starts.push((pid, start));
+            }
+        }
+        self.remove(Process::has_ended);
+    }
+
+    /// Removes processes and closes their connections. The frames that they sent still arrive.
+    fn remove(&mut self, is_gone: impl Fn(&Process) -> bool) {
+        for link in self.processes.iter().filter(|it| is_gone(it)).flat_map(|it| &it.links) {
+            self.network.network.remove(link.connection);
+        }
+        self.processes.retain(|process| !is_gone(process));
+    }
+
+    /// Ends all processes of a server. It starts again at `start`, unless the faults are over.
+    pub(super) fn kill(&mut self, pid: Pid, start: Duration) {
+        for process in self.processes.iter_mut().filter(|process| process.pid == pid) {
+            process.kill(&mut self.audit);
+        }
+        self.remove(|process| process.pid == pid);
+        self.network.stop_listening(pid, self.now);
+        if !self.healed {
+            self.starts.push((pid, start));
+        }
+    }
+
+    /// Makes a server that has ended or is about to end start again at this time, and no earlier.
+    pub(super) fn start_again_at(&mut self, pid: Pid, start: Duration) {
+        self.starts.retain(|(starting, _)| *starting != pid);
+        self.kill(pid, start);
+    }
+
+    fn run_processes(&mut self) {
+        let now = self.now;
+        let healed = self.healed;
+        let Self { plan, rng, network, audit, processes, .. } = self;
+        let mut context = Context { now, healed, plan, rng, network, audit };
+        for process in processes.iter_mut().filter(|process| now >= process.paused_until) {
+            if process.application_due() <= now {
+                process.use_channels(&mut context);
+            }
+            process.add_removed_peer(healed, now);
+            process.run(&mut context);
+        }
+    }
+
+    pub(super) fn start(&mut self, pid: Pid) {
+        let id = self.draw_id(pid);
+        trace(self.now, format_args!("{id} starts as {pid}"));
+        let mut limits = self.plan.draw_limits(&mut self.rng);
+        if self.plan.slow_heartbeat == Some(pid) {
+            limits.heartbeat *= 15;
+            limits.peer_timeout *= 12;
+        }
+        let network = &mut self.network;
+        let mut process = Process::start(pid, id, limits, &self.plan, network, self.now);
+        process.has_predecessor = !self.started.insert(pid);
+        process.app.program = self.programs.get(&pid).copied();
+        if self.healed {
+            process.app.heal(self.now);
+        }
+        self.processes.push(process);
+    }
+
+    /// Draws the incarnation of a new process. If the process takes over an address, it gets the
+    /// larger one.
+    fn draw_id(&mut self, pid: Pid) -> ProcessId {
+        let alone = !self.processes.iter().any(|process| process.pid == pid);
+        if self.plan.clock_jumps && alone && self.rng.bool() {
+            self.smallest_id -= 1;
+            return self.smallest_id;
+        }
+        self.largest_id += 1;
+        self.largest_id
+    }
+
+    /// Removes all processes of each server except the newest.
+    fn remove_replaced(&mut self) {
+        let newest = self.plan.pids().filter_map(|pid| self.newest(pid));
+        let newest: Vec<_> = newest.map(|at| self.processes[at].id).collect();
+        self.remove(|process| !newest.contains(&process.id));
+    }
+
+    /// Returns each process together with each process that it sends to.
+    fn pairs(&self) -> impl Iterator<Item = (&Process, &Process)> {
+        let all = self.processes.iter().flat_map(|from| repeat(from).zip(&self.processes));
+        all.filter(|(from, to)| from.pid != to.pid)
+    }
+
+    fn pending(&self) -> usize {
+        let links = self.processes.iter().flat_map(|from| repeat(from.id).zip(from.peers()));
+        links.map(|(from, to)| self.audit.pending(from, to)).sum()
+    }
+
+    /// How many of the applications' envelopes are still waiting for their servers to take them.
+    fn unsent(&self) -> usize {
+        self.processes.iter().map(Process::unsent).sum()
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.starts.is_empty()
+            && self.unsent() == 0
+            && self.processes.iter().all(|process| process.app.asking.pending_answers() == 0)
+            && self.pairs().all(|(from, to)| self.has_delivered_all(from, to))
+            && self.is_connected()
+    }
+
+    /// Whether no envelope is on its way. Those for a closed inbox wait for the next process.
+    fn has_delivered_all(&self, from: &Process, to: &Process) -> bool {
+        !to.is_inbox_open() || self.audit.pending(from.id, to.pid) == 0
+    }
+
+    /// Whether all processes that are not leaving see each other as up.
+    fn is_connected(&self) -> bool {
+        let mut open = self.pairs().filter(|(from, to)| from.is_open() && to.is_open());
+        open.all(|(from, to)| to.peer_states.up(from.pid) == Some(from.id))
+    }
+
+    fn check_quiet(&mut self) {
+        assert!(self.is_connected(), "not connected:\n{}", self.describe());
+        for to in self.processes.iter().filter(|to| to.app.inbox.is_some() && to.is_inbox_open()) {
+            for from in self.processes.iter().filter(|from| from.pid != to.pid) {
+                self.audit.link(from.id, to.pid).check_quiet(to.id);
+            }
+        }
+    }
+
+    fn describe(&self) -> String {
+        let describe = |from: &Process| {
+            let peers = from.peers().map(|peer| {
+                let pending = self.audit.pending(from.id, peer);
+                let up = from.peer_states.up(peer);
+                format!("[{peer}: {pending} pending, hears {up:?}]")
+            });
+            format!("{} {}\n", from.describe(), peers.collect::<String>())
+        };
+        let processes: String = self.processes.iter().map(describe).collect();
+        format!("at {:?}, {:?}\n{processes}", self.now, self.plan)
+    }
+}
+
+fn both(a: Pid, b: Pid) -> [Route; 2] {
+    [Route { from: a, to: b }, Route { from: b, to: a }]
+}

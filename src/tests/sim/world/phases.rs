@@ -1,0 +1,265 @@
+//! The phases of a simulation: faults, the end of all faults, and the checks that follow.
+
+use std::time::Duration;
+
+use super::{FRAME_TIME, World};
+use crate::id::Pid;
+use crate::stats::PeerState;
+use crate::tests::sim::faults::Fault;
+use crate::tests::sim::network::Traffic;
+use crate::tests::sim::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT};
+use crate::tests::sim::process::Process;
+use crate::threads::ending::Ending;
+
+impl World {
+    /// Lets faults happen for a while, as the applications send envelopes.
+    pub(crate) fn run_with_faults(&mut self) {
+        self.run_until(self.plan.fault_period.max(self.now), |_| false);
+    }
+
+    pub(crate) fn run_for(&mut self, time: Duration) {
+        self.run_until(self.now + time, |_| false);
+    }
+
+    /// Returns the newest process of a server, which must be running.
+    pub(crate) fn process(&mut self, pid: Pid) -> &mut Process {
+        let at = self.newest(pid).expect("the server runs");
+        &mut self.processes[at]
+    }
+
+    /// Whether a server sees a peer as up.
+    pub(crate) fn is_up(&self, pid: Pid, peer: Pid) -> bool {
+        let process = self.newest(pid).map(|at| &self.processes[at]);
+        process.is_some_and(|process| process.peer_states.up(peer).is_some())
+    }
+
+    /// How many times the running processes saw a peer go down.
+    pub(crate) fn downs(&self) -> usize {
+        self.processes.iter().map(|process| process.peer_states.downs).sum()
+    }
+
+    /// How many times a peer was reported down before it had been silent for the peer timeout.
+    pub(crate) fn early_downs(&self) -> usize {
+        self.processes.iter().map(|process| process.peer_states.early_downs).sum()
+    }
+
+    /// Ends all faults, and starts the servers that are not running.
+    pub(crate) fn end_faults(&mut self) {
+        self.healed = true;
+        self.next_fault = NEVER;
+        self.remove_replaced();
+        self.network.heal(self.now);
+        for (_, at) in &mut self.starts {
+            *at = self.now;
+        }
+        for process in &mut self.processes {
+            process.paused_until = process.paused_until.min(self.now);
+            process.app.heal(self.now);
+        }
+    }
+
+    /// Ends all faults, and runs until everything settles. This must take a bounded time and a
+    /// bounded number of frames.
+    pub(crate) fn heal(&mut self) {
+        self.end_faults();
+        self.network.traffic = Traffic::default();
+        let scheduled: usize =
+            self.processes.iter().map(|process| process.app.asking.pending_answers()).sum();
+        // A question in flight is answered twice at most.
+        let in_flight = if self.plan.questions { self.pending() * 2 } else { 0 };
+        let pending =
+            self.pending() + in_flight + scheduled + self.unsent() * self.plan.servers as usize;
+        let frames = pending * (1 + self.plan.largest as usize / self.plan.frames.min);
+        self.expect_within(self.recovery_time() + FRAME_TIME * frames as u32, Self::is_quiet);
+        self.check_traffic(pending);
+    }
+
+    /// The longest time from the last fault until everything settles.
+    fn recovery_time(&self) -> Duration {
+        // A stuck socket must be replaced first. A process that was wrongly accepted must fall
+        // silent. A peer that ends blocks others until they notice that it is gone.
+        let is_slow =
+            |fault| matches!(fault, Fault::Blackhole | Fault::TakeOver | Fault::RemovePeer);
+        let slow = self.plan.faults.iter().copied().any(is_slow);
+        let ending = self.processes.iter().any(|process| !process.is_open());
+        let slow = slow || ending || self.plan.clock_jumps;
+        if slow { PEER_TIMEOUT * 3 } else { HEARTBEAT * 2 }
+    }
+
+    /// Lets one machine sleep for an hour, with envelopes to it and from it in flight. Its network
+    /// may be cut too. The other servers must see it as down, and keep trying to reach it.
+    pub(crate) fn sleep(&mut self) {
+        const HOUR: Duration = Duration::from_secs(3_600);
+        let asleep = self.rng.usize(..self.processes.len());
+        let wakes = self.now + HOUR;
+        let sleeper = self.processes[asleep].pid;
+        let isolated = self.rng.bool();
+        if isolated {
+            self.isolate(sleeper, wakes);
+        }
+        for process in &mut self.processes {
+            process.app.extra_writes = 5;
+        }
+        self.run_for(HEARTBEAT / 20);
+        if isolated && self.rng.bool() {
+            // When it wakes, it still needs to send the envelopes that it lingers for.
+            self.processes[asleep].end_server(Ending::Shutdown, self.now);
+            self.run_for(HEARTBEAT / 20);
+        }
+        self.network.traffic = Traffic::default();
+        self.processes[asleep].pause(wakes, self.now);
+        self.run_until(wakes - HEARTBEAT, |_| false);
+        for process in self.processes.iter().filter(|process| process.pid != sleeper) {
+            let state = process.stats().peer(sleeper).map(|stats| stats.state);
+            assert_eq!(state, Some(PeerState::Down), "{} at {sleeper}", process.pid);
+        }
+        let Traffic { heartbeats, attempts, .. } = self.network.traffic;
+        assert!(heartbeats + attempts > 3_000, "{heartbeats} heartbeats, {attempts} attempts");
+        self.run_until(wakes, |_| false);
+    }
+
+    /// Checks that healthy servers answer each other's questions within a heartbeat interval.
+    pub(crate) fn check_questions(&mut self) {
+        if !self.plan.questions {
+            return;
+        }
+        let pairs: Vec<_> = self.healthy_pairs().map(|(from, to)| (from.id, to.pid)).collect();
+        for process in &mut self.processes {
+            let peers = pairs.iter().filter(|(from, _)| *from == process.id);
+            let count = self.rng.u32(1..4);
+            process.app.asking.final_questions = peers.map(|(_, to)| (*to, count)).collect();
+            process.app.busy_until = self.now;
+        }
+        // The idle timeout may close an inbox meanwhile.
+        self.expect_within(HEARTBEAT, |world| {
+            world.healthy_pairs().all(|(from, _)| !from.app.asking.awaits_final_answers())
+        });
+        for (from, to) in self.healthy_pairs() {
+            assert_eq!(from.app.asking.unanswered.get(&to.pid), None, "{}", self.describe());
+        }
+    }
+
+    /// Checks that server 1 gets its answers while its full inbox blocks the outbox of server 2.
+    pub(crate) fn check_answers_at_full_inbox(&mut self) {
+        let asker = Pid::new(1);
+        let answerer = Pid::new(2);
+        self.process(asker).stop_reading();
+        self.process(answerer).app.asking.avoids_mailbox = true;
+        for _ in 0..100 {
+            self.process(answerer).app.extra_writes = 50;
+            self.run_for(HEARTBEAT / 10);
+        }
+        assert!(self.process(answerer).peer_states.is_stalled(asker), "the inbox is not full");
+
+        self.process(asker).app.asking.final_questions.insert(answerer, 20);
+        self.expect_within(HEARTBEAT, |world| {
+            world.processes.iter().all(|process| !process.app.asking.awaits_final_answers())
+        });
+        assert_eq!(self.process(asker).app.asking.unanswered.get(&answerer), None);
+    }
+
+    fn healthy_pairs(&self) -> impl Iterator<Item = (&Process, &Process)> {
+        let is_healthy = |process: &Process| process.is_open() && process.is_inbox_open();
+        self.pairs().filter(move |(from, to)| is_healthy(from) && is_healthy(to))
+    }
+
+    /// Checks that idle servers exchange heartbeats and nothing else.
+    pub(crate) fn idle(&mut self) {
+        // First, wait for the last acknowledgements to arrive, and for stuck sockets to be
+        // replaced.
+        self.run_for(HEARTBEAT * 5);
+        self.network.traffic = Traffic::default();
+        self.run_for(HEARTBEAT * 10);
+        self.check_quiet();
+        let traffic = self.network.traffic;
+        if self.all_healthy() {
+            assert_eq!(traffic.others, 0, "resent without need");
+        }
+        let links = u64::from(self.plan.servers * (self.plan.servers - 1));
+        assert!(traffic.heartbeats <= links * 15, "{} heartbeats", traffic.heartbeats);
+    }
+
+    /// If all servers are healthy, checks that ten more envelopes of each arrive within `time`, and
+    /// without drops or resends.
+    pub(crate) fn check_delivery(&mut self, time: Duration) {
+        if !self.all_healthy() {
+            return;
+        }
+        let before = self.drops_and_resends();
+        for process in &mut self.processes {
+            process.app.extra_writes = 10;
+        }
+        // Let the applications write the envelopes first.
+        self.run_for(HEARTBEAT / 10);
+        self.expect_within(time, Self::is_quiet);
+        assert_eq!(self.drops_and_resends(), before, "dropped or resent");
+    }
+
+    pub(crate) fn assert_no_drops_or_resends(&self) {
+        assert_eq!(self.drops_and_resends(), 0, "dropped or resent:\n{}", self.describe());
+    }
+
+    /// How many envelopes were resent, or dropped because a peer was down.
+    fn drops_and_resends(&self) -> u64 {
+        let stats = self.processes.iter().flat_map(|process| process.stats().peers);
+        let resent = u64::from(self.plan.window.is_some());
+        stats.map(|stats| stats.returned.peer_down + resent * stats.resent).sum()
+    }
+
+    /// Makes all servers leave, and checks that they end in a bounded time.
+    pub(crate) fn leave(&mut self) {
+        let unread = self.plan.leaves_unread;
+        let healthy = self.all_healthy() && !unread;
+        if unread {
+            let index = self.rng.usize(..self.processes.len().max(1));
+            if let Some(process) = self.processes.get_mut(index) {
+                process.stop_reading();
+            }
+            for process in &mut self.processes {
+                process.app.extra_writes = 20;
+            }
+            self.run_for(HEARTBEAT);
+        }
+        for process in &mut self.processes {
+            process.leave(&mut self.audit);
+            if process.ignores_inbox() {
+                process.end_server(Ending::Finish, self.now);
+            }
+        }
+        // A peer that is missing takes the peer timeout to count as away, and is then awaited for
+        // the linger time.
+        self.end_within(if healthy { HEARTBEAT / 2 } else { PEER_TIMEOUT + LINGER + HEARTBEAT });
+    }
+
+    /// Runs until a program ends its server or drops its outbox, for this long at most.
+    pub(crate) fn run_until_a_server_ends(&mut self, time: Duration) {
+        let open = |world: &Self| world.processes.iter().filter(|it| it.is_open()).count();
+        let before = open(self);
+        self.run_until(self.now + time, |world| open(world) < before);
+    }
+
+    pub(crate) fn leave_one(&mut self, pid: Pid) {
+        if let Some(at) = self.newest(pid) {
+            self.processes[at].leave(&mut self.audit);
+        }
+    }
+
+    /// Checks that all servers end within this time.
+    #[track_caller]
+    pub(crate) fn end_within(&mut self, time: Duration) {
+        self.expect_within(time, |world| world.processes.is_empty() && world.starts.is_empty());
+    }
+
+    fn check_traffic(&self, pending: usize) {
+        let traffic = self.network.traffic;
+        let links = u64::from(self.plan.servers * (self.plan.servers - 1));
+        let transmissions = if self.plan.window.is_some() { 4 } else { 20 };
+        // Large messages take many frames each.
+        let bulk_bytes = if self.plan.is_bulk() { traffic.acknowledged_bytes } else { 0 };
+        let fragments = bulk_bytes / self.plan.frames.min as u64;
+        let limit = 20 * links + transmissions * pending as u64 + fragments;
+        let others = traffic.others;
+        assert!(others <= limit, "{others} frames sent for {pending}:\n{}", self.describe());
+        assert!(traffic.heartbeats <= limit * 2, "{} heartbeats", traffic.heartbeats);
+    }
+}
