@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use libfuzzer_sys::fuzz_target;
 use raft_cluster::Bytes;
-use raft_cluster::internals::{Frame, HEADER_LEN, announce};
+use raft_cluster::fuzzing::{Frame, HEADER_LEN, announce};
 
 /// The length of an envelope's head in a batch, in bytes: without its id, and with it.
 const SHORT_HEAD: usize = 4;

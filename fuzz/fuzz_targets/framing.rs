@@ -4,7 +4,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use raft_cluster::internals::{HEADER_LEN, deframe};
+use raft_cluster::fuzzing::{HEADER_LEN, deframe};
 
 const MAX_BODY: usize = 500;
 
