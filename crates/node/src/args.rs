@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use raft_cluster::Pid;
-use raft_config_edit::Keygen;
+use raft_keygen::Keygen;
 
 /// Runs the servers of a cluster, and shows the messages that arrive.
 ///

@@ -9,7 +9,7 @@ use std::process::{self, ChildStdin, ExitStatus, Stdio};
 use anyhow::{Context, Result};
 use crossbeam_channel::Sender;
 use raft_cluster::Pid;
-use raft_process::STDERR;
+use raft_terminal::STDERR;
 
 use crate::console::warn;
 use crate::input::Command;

@@ -4,7 +4,7 @@ use std::env::{self, VarError};
 use std::io;
 
 use anyhow::{Context, Result, anyhow};
-use raft_process::STDERR;
+use raft_terminal::STDERR;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{fmt, registry};

@@ -19,8 +19,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use raft_cluster::ConfigError;
-use raft_config_edit::{NextStep, OutputError};
-use raft_process::STDERR;
+use raft_keygen::{NextStep, OutputError};
+use raft_terminal::STDERR;
 
 use crate::args::{Args, Mode};
 use crate::console::{Exit, warn};
@@ -45,15 +45,15 @@ fn main() -> ExitCode {
 }
 
 fn run(args: &Args) -> Result<Exit> {
-    raft_process::survive_sighup().context("cannot handle SIGHUP")?;
+    raft_terminal::survive_sighup().context("cannot handle SIGHUP")?;
     STDERR.start().context("cannot start a thread")?;
-    raft_process::print_panics();
+    raft_terminal::print_panics();
     log::start(args.log)?;
     match args.mode() {
         Mode::Server(pid) => server::run(args, pid),
         Mode::All => supervisor::run(args),
         Mode::Demo => demo::run(),
-        Mode::Keygen(keygen) => raft_config_edit::run(keygen, key_advice).map(|()| Exit::Success),
+        Mode::Keygen(keygen) => raft_keygen::run(keygen, key_advice).map(|()| Exit::Success),
     }
 }
 

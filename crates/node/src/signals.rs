@@ -7,7 +7,7 @@ use std::{process, thread};
 
 use anyhow::Result;
 use crossbeam_channel::{Receiver, Sender, bounded};
-use raft_process::STDERR;
+use raft_terminal::STDERR;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;

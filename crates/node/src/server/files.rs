@@ -38,8 +38,7 @@ impl Files {
 
     pub fn load(&self) -> Result<Settings> {
         let config = Config::load(&self.config)?;
-        let secret_key =
-            self.secret_key.as_ref().map(|path| raft_config_edit::load(path, self.pid));
+        let secret_key = self.secret_key.as_ref().map(|path| raft_keygen::load(path, self.pid));
         Ok(Settings { config, secret_key: secret_key.transpose()? })
     }
 

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{panic, thread};
 
-use raft_process::STDOUT;
 use raft_replica::backup::{Rehearsal, RestoreOptions, RestoreTime};
 use raft_replica::options::ReplicaSettings;
 use raft_replica::{Config, Pid, ReadError, Replica, SecretKey, ServerEntry};
+use raft_terminal::STDOUT;
 use serde::Serialize;
 use serde_json::json;
 

@@ -86,7 +86,7 @@ impl<S: Service> Server<S> {
     /// other machines can reach an address that is not protected by TLS and tokens, or by keys,
     /// unless `--insecure` or `--insecure-peers` allows that.
     pub fn start(options: &Options, state: S) -> Result<Self, Error> {
-        raft_process::survive_sighup().context("cannot handle SIGHUP")?;
+        raft_terminal::survive_sighup().context("cannot handle SIGHUP")?;
         Self::with_settings(options.settings()?, &Extensions::default(), state)
     }
 

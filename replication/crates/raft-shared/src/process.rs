@@ -1,4 +1,4 @@
-//! What the processes of `raft-service` and `raft-kv` share beyond the package `raft-process`.
+//! What the processes of `raft-service` and `raft-kv` share beyond the package `raft-terminal`.
 //!
 //! - [`main`] frames a program. It prints the log, panics and the last error without blocking.
 //! - [`LogOptions`] is the part of a command line that chooses the format of the log.

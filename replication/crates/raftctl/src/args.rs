@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::error::ErrorKind;
 use clap::{ArgGroup, CommandFactory, Parser, Subcommand, ValueHint};
 use clap_complete::Shell;
-use raft_config_edit::Keygen;
+use raft_keygen::Keygen;
 use raft_replica::admin::Client;
 use raft_replica::backup::RestoreTime;
 use raft_replica::{Pid, PublicKey};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use raft_config_edit::ConfigFile;
+use raft_keygen::ConfigFile;
 use raft_replica::admin::{Client, ListedServer, ServerList};
 use raft_replica::{Config, Pid, PublicKey};
 use serde_json::json;

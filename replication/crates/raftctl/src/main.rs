@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{CommandFactory, Parser};
 use console::style;
-use raft_config_edit::NextStep;
+use raft_keygen::NextStep;
 use raft_replica::Pid;
 use raft_replica::admin::{AdminError, Client};
 use serde_json::json;
@@ -91,7 +91,7 @@ fn run(args: &Args) -> Result<ExitCode> {
             return Err(wrong_use("this command has no output in JSON").into());
         }
         Command::Keygen(keygen) => {
-            raft_config_edit::run(keygen, key_advice)?;
+            raft_keygen::run(keygen, key_advice)?;
             return Ok(ExitCode::SUCCESS);
         }
         Command::Completions { shell } => {

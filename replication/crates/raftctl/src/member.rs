@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use raft_config_edit::ConfigFile;
+use raft_keygen::ConfigFile;
 use raft_replica::admin::{ListedServer, ServerList};
 use raft_replica::{Config, Pid};
 use serde_json::json;

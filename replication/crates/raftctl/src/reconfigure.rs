@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use raft_config_edit::ConfigFile;
+use raft_keygen::ConfigFile;
 use raft_replica::admin::Client;
 use serde_json::json;
 

@@ -3,7 +3,7 @@
 use std::env::{self, VarError};
 use std::process::ExitCode;
 
-use raft_process::{STDERR, STDOUT, print_panics, survive_sighup};
+use raft_terminal::{STDERR, STDOUT, print_panics, survive_sighup};
 use tracing::Level;
 use tracing_subscriber::filter::{ParseError, Targets};
 use tracing_subscriber::fmt::writer::MakeWriterExt;
