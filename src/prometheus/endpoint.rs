@@ -22,7 +22,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 use socket2::SockRef;
 
-use self::connection::Connection;
+use self::connection::HttpConnection;
 use self::response::Response;
 use self::worker::Worker;
 use super::Collector;
@@ -137,7 +137,7 @@ struct Service {
     stopped: UnixStream,
     listener: TcpListener,
     /// The oldest comes first.
-    connections: Vec<Connection>,
+    connections: Vec<HttpConnection>,
     max_connections: usize,
     is_live: Box<dyn Fn() -> bool + Send>,
     /// ReturnCounts last, so that a slow collection does not keep the port open.
@@ -183,7 +183,7 @@ impl Service {
             PollFd::new(&self.listener, PollFlags::IN),
             self.worker.poll_item(),
         ];
-        sockets.extend(self.connections.iter().map(Connection::poll_item));
+        sockets.extend(self.connections.iter().map(HttpConnection::poll_item));
         let mut timeout = None;
         if let Some(oldest) = self.connections.first() {
             let left = oldest.deadline().saturating_duration_since(Instant::now());
@@ -219,7 +219,7 @@ impl Service {
                 self.connections.push(connection);
             }
         }
-        if self.connections.iter().any(Connection::awaits_metrics) {
+        if self.connections.iter().any(HttpConnection::awaits_metrics) {
             self.worker.collect();
         }
         if ready.has_new_connection {
@@ -234,12 +234,12 @@ impl Service {
             Err(error) if matches!(error.kind(), ConnectionAborted | WouldBlock) => return Ok(()),
             accepted => accepted?,
         };
-        self.connections.push(Connection::new(socket, address.ip(), now)?);
+        self.connections.push(HttpConnection::new(socket, address.ip(), now)?);
         if self.connections.len() > self.max_connections {
             // Waiting scrapes count separately. Otherwise a flood of them could displace a liveness
             // check from the same address, and a flood of idle connections could displace a scrape.
             let group =
-                |connection: &Connection| (connection.address(), connection.awaits_metrics());
+                |connection: &HttpConnection| (connection.address(), connection.awaits_metrics());
             let groups: Vec<_> = self.connections.iter().map(group).collect();
             self.connections.remove(surplus(&groups));
         }

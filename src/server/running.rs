@@ -15,8 +15,8 @@ use crate::trace::{Scope, log};
 /// The threads of a running server.
 #[derive(Debug)]
 pub(super) struct Threads {
-    output: JoinHandle<output::Outcome>,
-    input: JoinHandle<io::Result<input::Outcome>>,
+    output: JoinHandle<output::OutputReport>,
+    input: JoinHandle<io::Result<input::InputReport>>,
     /// The span in which they log.
     pub(super) scope: Scope,
     /// The process that started them. A child process that it forks inherits a copy of the handle,
@@ -26,8 +26,8 @@ pub(super) struct Threads {
 
 /// The results of both threads.
 pub(super) struct Joined {
-    pub(super) output: output::Outcome,
-    pub(super) input: io::Result<input::Outcome>,
+    pub(super) output: output::OutputReport,
+    pub(super) input: io::Result<input::InputReport>,
 }
 
 impl Threads {
@@ -72,6 +72,6 @@ impl Threads {
         mem::forget(self);
         let forked = "this process was forked after the start of the server, which runs only in the \
                       parent process: fork first, and then start the server";
-        Ok(Joined { output: output::Outcome::default(), input: Err(io::Error::other(forked)) })
+        Ok(Joined { output: output::OutputReport::default(), input: Err(io::Error::other(forked)) })
     }
 }

@@ -17,7 +17,7 @@ pub(super) const MAX_REQUEST: usize = 8 << 10;
 const MAX_HEADERS: usize = 64;
 
 /// A connection that never blocks.
-pub(super) struct Connection {
+pub(super) struct HttpConnection {
     socket: TcpStream,
     address: IpAddr,
     deadline: Instant,
@@ -31,7 +31,7 @@ enum Stage {
     Over,
 }
 
-impl Connection {
+impl HttpConnection {
     pub(super) fn new(socket: TcpStream, address: IpAddr, now: Instant) -> io::Result<Self> {
         socket.set_nonblocking(true)?;
         let stage = Stage::Reading { request: Vec::new() };

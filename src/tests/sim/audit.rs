@@ -64,7 +64,7 @@ struct Entry {
     /// The number of the outbox that it was sent through.
     outbox: u32,
     mode: Mode,
-    outcome: Outcome,
+    fate: Fate,
     /// The processes that, according to the sender, have not received it and never will.
     forbidden: Vec<ProcessId>,
     /// The processes whose applications read it.
@@ -76,7 +76,7 @@ struct Entry {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Outcome {
+enum Fate {
     #[default]
     Pending,
     Acknowledged {
@@ -125,7 +125,7 @@ impl Audit {
     /// its whole inbox, or dies.
     pub(super) fn check_acknowledged(&self, by: ProcessId) {
         let entries = self.links.values().flat_map(|link| &link.entries);
-        for entry in entries.filter(|entry| entry.outcome == Outcome::Acknowledged { by }) {
+        for entry in entries.filter(|entry| entry.fate == Fate::Acknowledged { by }) {
             assert!(
                 entry.delivered_to.contains(&by),
                 "exactly once: {by} acknowledged {:?} unread",
@@ -146,21 +146,17 @@ impl Audit {
     /// worked.
     pub(super) fn check_no_doubles(&self) {
         for link in self.links.values() {
-            let missed = link.entries.iter().filter(|entry| entry.outcome == Outcome::Missed);
+            let missed = link.entries.iter().filter(|entry| entry.fate == Fate::Missed);
             assert!(
                 link.reported_missed <= missed.count() as u64,
                 "restarts: a gap was reported twice"
             );
         }
         for entry in self.links.values().flat_map(|link| &link.entries) {
-            let Entry { record, outcome, delivered_to, met_removal, .. } = entry;
-            let has_returned =
-                matches!(outcome, Outcome::Missed | Outcome::Returned) && !met_removal;
+            let Entry { record, fate, delivered_to, met_removal, .. } = entry;
+            let has_returned = matches!(fate, Fate::Missed | Fate::Returned) && !met_removal;
             let copies = delivered_to.len() + usize::from(has_returned);
-            assert!(
-                copies <= 1,
-                "restarts: {record:?} is {outcome:?}, and reached {delivered_to:?}"
-            );
+            assert!(copies <= 1, "restarts: {record:?} is {fate:?}, and reached {delivered_to:?}");
         }
     }
 }
@@ -174,7 +170,7 @@ impl Link {
 
     /// Records that the sender counts an envelope as acknowledged by this process.
     pub(super) fn acknowledge(&mut self, record: Record, by: ProcessId) {
-        self.resolve(record, Outcome::Acknowledged { by });
+        self.resolve(record, Fate::Acknowledged { by });
         self.acknowledged += 1;
     }
 
@@ -191,16 +187,16 @@ impl Link {
         }
         let mode = self.entry(record).mode;
         let returned = &mut self.returned;
-        let (count, outcome) = match reason {
-            ReturnReason::TooLarge { .. } => (&mut returned.too_large, Outcome::Missed),
-            ReturnReason::PeerDown => (&mut returned.peer_down, Outcome::Missed),
-            ReturnReason::WindowFull => (&mut returned.window_full, Outcome::Missed),
-            ReturnReason::Restarted => (&mut returned.restarted, Outcome::Returned),
-            _ if mode == Mode::Plain => (&mut returned.inbox_closed, Outcome::Missed),
-            _ => (&mut returned.inbox_closed, Outcome::Returned),
+        let (count, fate) = match reason {
+            ReturnReason::TooLarge { .. } => (&mut returned.too_large, Fate::Missed),
+            ReturnReason::PeerDown => (&mut returned.peer_down, Fate::Missed),
+            ReturnReason::WindowFull => (&mut returned.window_full, Fate::Missed),
+            ReturnReason::Restarted => (&mut returned.restarted, Fate::Returned),
+            _ if mode == Mode::Plain => (&mut returned.inbox_closed, Fate::Missed),
+            _ => (&mut returned.inbox_closed, Fate::Returned),
         };
         *count += 1;
-        self.resolve(record, outcome);
+        self.resolve(record, fate);
         let waits = circumstances.on_outage == OnOutage::Wait;
         let could_wait = mode == Mode::Plain && (circumstances.had_space || waits);
         match reason {
@@ -236,7 +232,7 @@ impl Link {
     /// if the envelope was an ordinary one.
     pub(super) fn reject_too_large(&mut self, record: Record) {
         let is_ordinary = self.entry(record).mode == Mode::Plain;
-        self.resolve(record, if is_ordinary { Outcome::Missed } else { Outcome::Returned });
+        self.resolve(record, if is_ordinary { Fate::Missed } else { Fate::Returned });
         if self.is_removed_by_peer {
             self.removed_at = self.entries.len();
         }
@@ -246,18 +242,18 @@ impl Link {
     /// Records that an envelope returns because its peer was removed. An envelope that was sent
     /// after the removal has no entry.
     fn return_after_removal(&mut self, record: Record) {
-        if self.find(record).is_some_and(|index| self.entries[index].outcome != Outcome::Returned) {
-            self.resolve(record, Outcome::Returned);
+        if self.find(record).is_some_and(|index| self.entries[index].fate != Fate::Returned) {
+            self.resolve(record, Fate::Returned);
             self.entry(record).met_removal = true;
         }
     }
 
-    /// Gives a pending envelope its outcome.
-    fn resolve(&mut self, record: Record, outcome: Outcome) {
+    /// Gives a pending envelope its fate.
+    fn resolve(&mut self, record: Record, fate: Fate) {
         let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
         let was_pending = self.pending.remove(&index);
-        assert!(was_pending, "{record:?} is not pending: {outcome:?}");
-        self.entries[index].outcome = outcome;
+        assert!(was_pending, "{record:?} is not pending: {fate:?}");
+        self.entries[index].fate = fate;
     }
 
     /// Records that the last acknowledgement of a process that closed its inbox is on its way to
@@ -297,7 +293,7 @@ impl Link {
     pub(super) fn remove_peer(&mut self) {
         self.has_had_removal = true;
         for index in std::mem::take(&mut self.pending) {
-            self.entries[index].outcome = Outcome::Returned;
+            self.entries[index].fate = Fate::Returned;
             self.entries[index].met_removal = true;
         }
         self.removed_at = self.entries.len();
@@ -375,7 +371,7 @@ impl Link {
     /// Returns how many ordinary messages the sender has given up.
     pub(super) fn ordinary_missed(&self) -> u64 {
         let ordinary = self.entries.iter().filter(|entry| entry.mode == Mode::Plain);
-        ordinary.filter(|entry| entry.outcome == Outcome::Missed).count() as u64
+        ordinary.filter(|entry| entry.fate == Fate::Missed).count() as u64
     }
 
     /// Returns whether either server has ever removed the other.
@@ -445,8 +441,8 @@ impl Link {
             if entry.outbox != outbox {
                 continue;
             }
-            match entry.outcome {
-                Outcome::Missed => {
+            match entry.fate {
+                Fate::Missed => {
                     let known = entry.reported || !entry.delivered_to.is_empty();
                     if known || reported_to_others || index < self.removed_at {
                         optional += 1;
@@ -455,11 +451,11 @@ impl Link {
                     }
                     entry.reported = true;
                 }
-                Outcome::Acknowledged { by } => {
+                Fate::Acknowledged { by } => {
                     assert_ne!(by, at, "exactly once: {at} acknowledged {:?} unread", entry.record);
                 }
-                Outcome::Returned => {}
-                Outcome::Pending => {
+                Fate::Returned => {}
+                Fate::Pending => {
                     panic!("exactly once: {at} skipped {:?}, which is pending", entry.record)
                 }
             }

@@ -21,7 +21,7 @@ use self::application::Application;
 use self::feedback::FeedbackTap;
 pub(super) use self::program::{Program, Recipe};
 pub(super) use self::state::{Change, Process};
-use self::state::{Connection, Thread};
+use self::state::{PeerRoute, Thread};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::Limits;
 use crate::link::frame::{ClusterId, Header};
@@ -56,7 +56,7 @@ impl Process {
         let mut outlets = Vec::new();
         for &peer in &peers {
             let mut link =
-                Connection::new(Route { from: pid, to: peer }, notify.clone(), network, now);
+                PeerRoute::new(Route { from: pid, to: peer }, notify.clone(), network, now);
             outlets.push(link.open_outlet());
             links.push(link);
         }

@@ -51,7 +51,7 @@ pub(crate) struct Dispatcher {
 
 /// What the output thread did not deliver, for the final report.
 #[derive(Debug, Default)]
-pub(crate) struct Outcome {
+pub(crate) struct OutputReport {
     pub(crate) peers: Vec<PeerReport>,
     pub(crate) losses: Vec<Loss>,
 }
@@ -203,8 +203,8 @@ impl Dispatcher {
     }
 
     /// Closes all connections, and returns what was not delivered.
-    pub(super) fn end(&mut self, now: Duration) -> Outcome {
-        let mut outcome = Outcome::default();
+    pub(super) fn end(&mut self, now: Duration) -> OutputReport {
+        let mut outcome = OutputReport::default();
         for sender in self.peers.take_all() {
             let peer = sender.pid();
             let report = sender.end(now, &mut self.returns);

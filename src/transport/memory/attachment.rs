@@ -54,19 +54,19 @@ impl Dialer for NetworkDialer {
         let (owner, events) = Owner::new(self.notify.clone());
         let ends = Ends { route: Route { from: self.own, to: peer }, address: url.into(), owner };
         let id = self.network.with(|network, _| network.add(ends));
-        let connection = Connection { network: self.network.clone(), id };
+        let connection = ConnectionHandle { network: self.network.clone(), id };
         Box::new(MemoryOutlet::over(move |sent| connection.take(sent), events))
     }
 }
 
 /// A handle to the connection to one peer. Dropping the handle removes the connection from the
 /// network.
-struct Connection {
+struct ConnectionHandle {
     network: Driver,
     id: ConnectionId,
 }
 
-impl Connection {
+impl ConnectionHandle {
     fn take(&self, sent: Sent) -> io::Result<()> {
         self.network.with(|network, now| match sent {
             Sent::Frame(frame) => network.send(self.id, &frame, now),
@@ -76,7 +76,7 @@ impl Connection {
     }
 }
 
-impl Drop for Connection {
+impl Drop for ConnectionHandle {
     fn drop(&mut self) {
         self.network.with(|network, _| network.remove(self.id));
     }

@@ -35,7 +35,7 @@ pub(crate) struct Network {
     seed: u64,
     lines: BTreeMap<Route, Line>,
     listeners: BTreeMap<Arc<str>, Arrivals>,
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: BTreeMap<ConnectionId, VirtualConnection>,
     /// The future events, ordered by time. The second part of the key is a sequence number, which
     /// keeps simultaneous events in the order in which they were scheduled.
     events: BTreeMap<(Duration, u64), NetworkEvent>,
@@ -57,7 +57,7 @@ pub(crate) struct Ends {
 }
 
 /// The connection of a server to one peer.
-struct Connection {
+struct VirtualConnection {
     ends: Ends,
     is_open: bool,
     /// The time at which the current connection attempt times out. It is set only while an attempt
@@ -113,14 +113,14 @@ impl Network {
     /// Adds a connection, which is not open yet.
     pub(crate) fn add(&mut self, ends: Ends) -> ConnectionId {
         let id = ConnectionId(self.next_number());
-        self.connections.insert(id, Connection { ends, is_open: false, deadline: None });
+        self.connections.insert(id, VirtualConnection { ends, is_open: false, deadline: None });
         id
     }
 
     /// Tries to open a connection, and reports the result to its owner. If the connection is open,
     /// it is closed first.
     pub(crate) fn connect(&mut self, id: ConnectionId, now: Duration) {
-        let Some(Connection { ends, .. }) = self.connections.get(&id) else { return };
+        let Some(VirtualConnection { ends, .. }) = self.connections.get(&id) else { return };
         let route = ends.route;
         let listens = self.listeners.contains_key(&ends.address);
         let is_cut = self.is_cut(route, now);

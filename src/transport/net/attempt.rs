@@ -38,7 +38,7 @@ pub(crate) struct Attempt {
 }
 
 /// A new connection with its address, or the cause of the failure.
-pub(super) type Outcome = Result<(Box<dyn Connection>, Candidate), ConnectionFailure>;
+pub(super) type AttemptResult = Result<(Box<dyn Connection>, Candidate), ConnectionFailure>;
 
 impl Attempt {
     pub(crate) fn new(
@@ -53,7 +53,7 @@ impl Attempt {
     /// Tries each of the peer's addresses in turn, and returns the first connection that succeeds.
     /// If all addresses fail, the reported cause is the first refusal, or the last failure if no
     /// address refused.
-    pub(super) fn run(&self, timeouts: Timeouts) -> Outcome {
+    pub(super) fn run(&self, timeouts: Timeouts) -> AttemptResult {
         let mut failure = ConnectionFailure::Name;
         // Try the last known address first, and query DNS only if that address fails. DNS may be
         // slow, and the peer has probably not moved.

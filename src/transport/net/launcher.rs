@@ -4,7 +4,7 @@ use std::io;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::attempt::{Attempt, Outcome};
+use super::attempt::{Attempt, AttemptResult};
 use crate::spawn::spawn;
 use crate::trace::Scope;
 use crate::transport::Timeouts;
@@ -31,7 +31,7 @@ struct Job {
     attempt: Attempt,
     timeouts: Timeouts,
     scope: Scope,
-    outcome: Sender<Outcome>,
+    outcome: Sender<AttemptResult>,
     notify: Sender<()>,
 }
 
@@ -49,7 +49,7 @@ impl Launcher {
     /// Starts an attempt, and returns the channel on which its outcome will arrive. If no thread
     /// can be spawned and the standby thread's queue is full, the attempt does not run, and the
     /// returned channel is disconnected.
-    pub(super) fn launch(&self, attempt: Attempt, timeouts: Timeouts) -> Receiver<Outcome> {
+    pub(super) fn launch(&self, attempt: Attempt, timeouts: Timeouts) -> Receiver<AttemptResult> {
         let (outcome, receiver) = bounded(1);
         let name = format!("connect-{}", attempt.peer);
         let notify = self.notify.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
-use super::attempt::{Attempt, Outcome};
+use super::attempt::{Attempt, AttemptResult};
 use super::connection::Connection;
 use super::launcher::Launcher;
 use crate::key::Keyring;
@@ -25,7 +25,7 @@ const MTU_PROBING: Duration = Duration::from_secs(10);
 pub(crate) struct NetOutlet {
     attempt: Attempt,
     /// Receives the result of the attempt in progress.
-    result: Option<Receiver<Outcome>>,
+    result: Option<Receiver<AttemptResult>>,
     connection: Option<Box<dyn Connection>>,
     launcher: Launcher,
 }

@@ -14,7 +14,7 @@ use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{Record, UNKNOWN_PID};
 use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::threads::ending::Ending;
-use crate::threads::output::{Outcome, Output};
+use crate::threads::output::{Output, OutputReport};
 
 /// How much longer than the linger time a shutdown may take, because its threads need to wake.
 const END_SLACK: Duration = Duration::from_millis(10);
@@ -147,7 +147,7 @@ impl Process {
         let ending = output.ending().expect("the server was ending");
         let acknowledged = output.take_acknowledged();
         let links: Vec<Outgoing> = output.links().cloned().collect();
-        let Outcome { peers, mut losses } = output.end(world.now);
+        let OutputReport { peers, mut losses } = output.end(world.now);
         self.output.due = NEVER;
         self.check_output(acknowledged, world);
         for link in &links {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crossbeam_channel::bounded;
 
-use super::state::{Change, Connection, PendingChange, Process};
+use super::state::{Change, PeerRoute, PendingChange, Process};
 use crate::id::Pid;
 use crate::tests::sim::context::Context;
 use crate::threads::change::Change as ThreadChange;
@@ -25,7 +25,7 @@ impl Process {
     /// from the outboxes.
     pub(crate) fn add_removed_peer(&mut self, healed: bool, now: Duration) {
         let due =
-            |link: &&Connection| link.removed_until.is_some_and(|until| healed || now >= until);
+            |link: &&PeerRoute| link.removed_until.is_some_and(|until| healed || now >= until);
         let Some(peer) = self.links.iter().find(due).map(|link| link.peer) else { return };
         let drained = self.output.logic.as_ref().is_some_and(output::Output::is_drained);
         let runs = self.input.logic.is_some();
@@ -63,7 +63,7 @@ impl Process {
 
     /// Lists the counters of all current peers, and of `also`.
     fn list_counters(&self, also: Option<Pid>) {
-        let counts = |link: &&Connection| link.removed_until.is_none() || Some(link.peer) == also;
+        let counts = |link: &&PeerRoute| link.removed_until.is_none() || Some(link.peer) == also;
         let peers: Vec<_> = self.links.iter().filter(counts).map(|link| link.peer).collect();
         self.shared.counters.list(&peers);
     }

@@ -43,7 +43,7 @@ pub(crate) struct Process {
     pub(crate) app: Application,
     pub(super) outboxes: Arc<Outboxes>,
     pub(super) events: Receiver<Event>,
-    pub(crate) links: Vec<Connection>,
+    pub(crate) links: Vec<PeerRoute>,
     pub(super) arrivals: Arrivals,
     /// The headers of the frames that arrived but are not read yet.
     pub(super) unread: VecDeque<Header>,
@@ -78,7 +78,7 @@ impl<T, W> Thread<T, W> {
 }
 
 /// The connection to one peer.
-pub(crate) struct Connection {
+pub(crate) struct PeerRoute {
     pub(crate) peer: Pid,
     pub(super) departures: Departures,
     pub(crate) connection: ConnectionId,
@@ -93,7 +93,7 @@ pub(crate) struct Connection {
     pub(super) added_at: Duration,
 }
 
-impl Connection {
+impl PeerRoute {
     pub(super) fn new(
         route: Route,
         notify: Sender<()>,
@@ -164,11 +164,11 @@ impl Process {
         self.links.iter().map(|link| link.peer)
     }
 
-    pub(super) fn link(&self, peer: Pid) -> &Connection {
+    pub(super) fn link(&self, peer: Pid) -> &PeerRoute {
         self.links.iter().find(|link| link.peer == peer).expect("a peer")
     }
 
-    pub(crate) fn link_mut(&mut self, peer: Pid) -> &mut Connection {
+    pub(crate) fn link_mut(&mut self, peer: Pid) -> &mut PeerRoute {
         self.links.iter_mut().find(|link| link.peer == peer).expect("a peer")
     }
 
