@@ -215,10 +215,27 @@ fn contenders(traffic: Traffic) -> Vec<Contender> {
         contenders.push(Contender::LibzmqBatching);
     }
     #[cfg(feature = "rivals")]
-    contenders.extend(rivals::settings_for(traffic).iter().copied().map(Contender::Rival));
+    contenders.extend(rivals_for(traffic).iter().copied().map(Contender::Rival));
     contenders.push(match traffic {
         Traffic::PingPong | Traffic::Barrier { servers: 2 } => Contender::LibzmqPair,
         _ => Contender::Libzmq,
     });
     contenders
+}
+
+/// Returns the settings of the rivals that can be the fastest for this traffic. Each takes its own turns.
+#[cfg(feature = "rivals")]
+fn rivals_for(traffic: Traffic) -> &'static [rivals::Rival] {
+    use rivals::{BATCHING, LOW_LATENCY, ONE_WAY, TWO_WAY};
+
+    match traffic {
+        Traffic::Flood(Layout { senders: 1, .. }) | Traffic::Line { .. } => &[BATCHING, ONE_WAY],
+        // Without batches, zenoh cannot keep up with such rates.
+        Traffic::Flood(_) | Traffic::Paced { per_second: 100_000.. } => {
+            &[BATCHING, ONE_WAY, TWO_WAY]
+        }
+        Traffic::Paced { .. } | Traffic::PingPong => &[BATCHING, LOW_LATENCY, ONE_WAY, TWO_WAY],
+        // Their inboxes cannot hold back a message that arrives early, for the next barrier.
+        Traffic::Barrier { .. } => &[],
+    }
 }

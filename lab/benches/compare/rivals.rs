@@ -9,14 +9,13 @@ use lab::table::Table;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Endpoint, Layout};
-use crate::traffic::Traffic;
 use message_io::Connections;
 use zenoh::Transport;
 
-const BATCHING: Rival = Rival::Zenoh(Transport::Batching);
-const LOW_LATENCY: Rival = Rival::Zenoh(Transport::LowLatency);
-const ONE_WAY: Rival = Rival::MessageIo(Connections::OneWay);
-const TWO_WAY: Rival = Rival::MessageIo(Connections::TwoWay);
+pub const BATCHING: Rival = Rival::Zenoh(Transport::Batching);
+pub const LOW_LATENCY: Rival = Rival::Zenoh(Transport::LowLatency);
+pub const ONE_WAY: Rival = Rival::MessageIo(Connections::OneWay);
+pub const TWO_WAY: Rival = Rival::MessageIo(Connections::TwoWay);
 
 /// A rival with one of its settings.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,20 +39,6 @@ impl Rival {
             Self::Zenoh(transport) => zenoh::connect(layout, servers, transport),
             Self::MessageIo(connections) => message_io::connect(layout, servers, connections),
         }
-    }
-}
-
-/// Returns the settings that can be the fastest for this traffic. Each takes its own turns.
-pub fn settings_for(traffic: Traffic) -> &'static [Rival] {
-    match traffic {
-        Traffic::Flood(Layout { senders: 1, .. }) | Traffic::Line { .. } => &[BATCHING, ONE_WAY],
-        // Without batches, zenoh cannot keep up with such rates.
-        Traffic::Flood(_) | Traffic::Paced { per_second: 100_000.. } => {
-            &[BATCHING, ONE_WAY, TWO_WAY]
-        }
-        Traffic::Paced { .. } | Traffic::PingPong => &[BATCHING, LOW_LATENCY, ONE_WAY, TWO_WAY],
-        // Their inboxes cannot hold back a message that arrives early, for the next barrier.
-        Traffic::Barrier { .. } => &[],
     }
 }
 

@@ -10,6 +10,7 @@ mod feedback;
 mod membership;
 mod program;
 mod questions;
+mod recipe;
 mod state;
 mod traffic;
 
@@ -19,7 +20,7 @@ use std::time::Duration;
 
 use self::application::Application;
 use self::feedback::FeedbackTap;
-pub(super) use self::program::{Program, Recipe};
+pub(super) use self::recipe::{Program, Recipe};
 pub(super) use self::state::{Change, Process};
 use self::state::{PeerRoute, Thread};
 use crate::id::{IncarnationNumber, Pid};
