@@ -1,25 +1,10 @@
-//! The rules by which a server ends. `ARCHITECTURE.md` has a sequence diagram.
+//! The rules by which a server ends. `docs/ending.md` states them for users, and `ARCHITECTURE.md`
+//! has a sequence diagram.
 //!
 //! Each [`Ending`] closes the outboxes, sends what they held, and then says goodbye to each peer.
 //! In the input thread, [`InboxEnd`] decides when the inbox ends by itself. In the output thread,
-//! [`Countdown`] decides how long the server waits for each peer:
-//!
-//! | ending | the inbox | waits for a peer that lacks messages | or only the goodbye |
-//! |---|---|---|---|
-//! | `Leave` | ends by itself | without a limit | the same, also across a restart |
-//! | `Finish` | closes | without a limit | the same, also across a restart |
-//! | `Drop` | closes | for the linger time after its last progress | the same, while it is heard |
-//! | `Shutdown` | closes | for the linger time | the same, while it is heard |
-//!
-//! These rules shorten the wait:
-//!
-//! - No ending waits for a peer that is [lost](Absence).
-//! - `Drop` and `Shutdown` do not wait for a peer whose inbox is closed.
-//! - Questions and envelopes with `or_return` get the linger time after the last progress at most.
-//! - A peer that was never heard, and lacks only the goodbye, gets one attempt to connect.
-//!
-//! One rule extends it. Once our inbox is closed, the peers get the linger time to confirm our last
-//! acknowledgement. Otherwise they would take messages for undelivered that have entered the inbox.
+//! [`Countdown`] decides how long the server waits for each peer. Neither waits for a peer that is
+//! [lost](Absence).
 
 use std::time::Duration;
 
@@ -187,6 +172,8 @@ impl Countdown {
         for peer in peers {
             let gives_up_at = self.delivery_deadline(peer).min(peer.absence.lost_at());
             end = end.max(gives_up_at);
+            // Without our last acknowledgement, the peer would take messages for undelivered that
+            // have entered our inbox.
             if peer.link.lacks_confirmation_of_last_ack() {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
@@ -202,6 +189,7 @@ impl Countdown {
         } else if peer.has_failed_to_connect {
             Duration::ZERO
         } else {
+            // A peer that was never heard is probably not running. One attempt will tell.
             self.began_at + self.linger
         }
     }
