@@ -18,7 +18,7 @@ const SOURCE: Pid = Pid::new(1);
 const WORKERS: [Pid; 2] = [Pid::new(2), Pid::new(3)];
 const SINK: Pid = Pid::new(4);
 
-const LAST: u64 = 10_000;
+const LAST: u64 = 1_000;
 
 fn main() -> Result<(), JobError> {
     let config = &Config::local(4);

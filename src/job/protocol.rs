@@ -109,6 +109,11 @@ impl Protocol {
         self.roster.handle_away(peer, cause, now);
     }
 
+    /// Returns the peers that cannot be reached, including those that were never heard.
+    pub(super) fn away(&self) -> Vec<Pid> {
+        self.roster.away().collect()
+    }
+
     /// Records that the port of a peer that is away has refused a connection.
     pub(super) fn handle_refusal(&mut self, peer: Pid, now: Duration) {
         self.roster.handle_refusal(peer, now);

@@ -142,6 +142,7 @@ impl Relay {
         while let Ok(event) = self.server.events().try_recv() {
             self.handle_event(&event, now);
         }
+        self.update_causes(now);
         self.count_refusals(now);
         let received = self.network.inbox.len();
         for _ in 0..received {
@@ -168,15 +169,12 @@ impl Relay {
         received + sent
     }
 
-    /// An error explains the loss of a peer with the text of its last event. So whatever an event
-    /// says about the cause reaches the user from here.
     fn handle_event(&mut self, event: &Event, now: Duration) {
         match *event {
             Event::Up { peer, incarnation, .. } => {
                 self.refusals.remove(&peer);
                 self.protocol.handle_up(peer, incarnation);
             }
-            Event::Absent { peer, .. } => self.protocol.handle_away(peer, event.to_string(), now),
             Event::Down { peer, .. } | Event::OneWay { peer, .. } => {
                 self.refusals.insert(peer, refused_by(&self.server, peer));
                 self.protocol.handle_away(peer, event.to_string(), now);
@@ -186,6 +184,15 @@ impl Relay {
                 self.fail(format!("could not send to server {peer}: {reason}"), now);
             }
             _ => {}
+        }
+    }
+
+    /// The server learns more about a peer while that is away, but reports it only once.
+    fn update_causes(&mut self, now: Duration) {
+        for peer in self.protocol.away() {
+            if let Some(diagnosis) = self.server.diagnose(peer) {
+                self.protocol.handle_away(peer, diagnosis.to_string(), now);
+            }
         }
     }
 

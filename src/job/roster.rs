@@ -1,6 +1,7 @@
 //! Which processes take part in a run, whether they can be reached, and what they last said.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::time::Duration;
 
 use crate::id::{Incarnation, Pid};
@@ -78,6 +79,11 @@ impl Roster {
         self.view.keys().copied().filter(|&server| server != self.pid)
     }
 
+    pub(super) fn away(&self) -> impl Iterator<Item = Pid> {
+        let is_away = |peer: &Peer| matches!(peer.presence, Presence::Away { .. });
+        self.peers.iter().filter_map(move |(&pid, peer)| is_away(peer).then_some(pid))
+    }
+
     /// Returns whether the view has changed.
     pub(super) fn handle_up(&mut self, pid: Pid, incarnation: Incarnation) -> bool {
         let is_new = !self.contains(pid, incarnation);
@@ -106,8 +112,7 @@ impl Roster {
         let Some(Peer { presence, .. }) = self.peers.get_mut(&pid) else { return };
         let Presence::Away { cause, refuses_since, .. } = presence else { return };
         if now - *refuses_since.get_or_insert(now) >= REFUSAL_TIMEOUT {
-            let cause = format!("{cause}, and has refused connections for {REFUSAL_TIMEOUT:?}");
-            *presence = Presence::Gone { cause };
+            *presence = Presence::Gone { cause: mem::take(cause) };
         }
     }
 

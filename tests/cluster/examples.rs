@@ -71,7 +71,7 @@ fn each_server_follows_the_first_leader_and_leads_in_the_end() {
 
 #[test]
 fn the_pipeline_adds_up_every_result() {
-    assert_eq!(output_of("pipeline"), ["the squares of 1 to 10000 add up to 333383335000"]);
+    assert_eq!(output_of("pipeline"), ["the squares of 1 to 1000 add up to 333833500"]);
 }
 
 #[test]

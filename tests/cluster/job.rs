@@ -279,7 +279,9 @@ fn another_list_of_servers_fails_the_job() {
 fn a_server_that_never_starts_is_named() {
     let cluster = Cluster::simulated(2);
     let error = fail_to_begin(job(&cluster, ONE, []).timeout(Duration::from_millis(10)));
-    assert_eq!(error, "server 2 did not join server 1 within 10ms: peer 2 has not been heard yet");
+    let expected =
+        "server 2 did not join server 1 within 10ms: peer 2 at server-2:1 never answered";
+    assert!(error.starts_with(expected), "{error}");
 }
 
 #[test]
@@ -292,7 +294,7 @@ fn a_server_that_cannot_start_says_why() {
 }
 
 #[test]
-fn an_outage_beyond_the_timeout_is_explained_by_the_last_event() {
+fn an_outage_beyond_the_timeout_names_its_cause() {
     let have_begun = Barrier::new(2);
     let results = on_all(Cluster::simulated(2), move |cluster, pid| {
         let job = job(cluster, pid, [ONE, TWO]).timeout(Duration::from_secs(5));
@@ -302,7 +304,8 @@ fn an_outage_beyond_the_timeout_is_explained_by_the_last_event() {
             Ok(mailbox.inbox.recv()?)
         })
     });
-    assert_all_name(&results[..1], TWO, "was out of reach of server 1 for 5s: peer 2 is down");
+    let expected = "was out of reach of server 1 for 5s: peer 2 at server-2:1 is down: ";
+    assert_all_name(&results[..1], TWO, expected);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use harness::mistakes::{self, Mistake, Setup};
 use harness::poll;
-use raft_cluster::{Builder, Config, Envelope, Mailbox, SecretKey, Server};
+use raft_cluster::{Builder, Config, Envelope, Job, Mailbox, SecretKey, Server};
 
 use crate::support::{fail_to_finish, start};
 
@@ -42,6 +42,18 @@ fn ask_and_finish_name_each_mistake() {
 
         mailbox.outbox.send(Envelope::broadcast("is anyone there?")).unwrap();
         let error = fail_to_finish(server).to_string();
+        assert!(error.contains(&mistake.diagnosis), "{error}");
+    });
+}
+
+#[test]
+fn a_job_names_each_mistake() {
+    for_each_mistake(|mistake| {
+        let _others: Vec<_> = mistake.others.iter().map(start_server).collect();
+        let witness = &mistake.witness;
+        let config = Config::load(&witness.config).unwrap();
+        let job = Job::new(&config, witness.pid, []).options(|server| configure(server, witness));
+        let error = job.timeout(Duration::from_secs(8)).run(|_| Ok(())).unwrap_err().to_string();
         assert!(error.contains(&mistake.diagnosis), "{error}");
     });
 }
