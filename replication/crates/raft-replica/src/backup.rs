@@ -70,6 +70,7 @@ pub(crate) use self::source::{LogExcerpt, Source};
 pub use crate::machine::CommandOutcome;
 pub use crate::machine::Rehearsal;
 use crate::machine::RequestLimits;
+use crate::program::ProgramHash;
 use crate::storage::Directory;
 
 /// Writes a backup of a stopped server. Its directory may be read-only or corrupt, and stays
@@ -148,6 +149,16 @@ pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     Source::stopped(locked.clone())?.write(io::sink())
 }
 
+/// Returns the hash of an executable, as it appears in [`BackupInfo::program`].
+///
+/// # Errors
+///
+/// Fails if the file cannot be read.
+#[doc(hidden)]
+pub fn program_hash(executable: &Path) -> io::Result<String> {
+    Ok(ProgramHash::of(executable)?.to_string())
+}
+
 /// Reads a backup to its end, and checks it as [`restore`] does: its checksums, and that a server
 /// can start from it.
 ///
@@ -195,6 +206,9 @@ pub fn commands<R: Read>(from: R) -> Result<LoggedCommands<R>, BackupError> {
 /// Stop the old cluster first, and restore on one server only. Start the others with empty
 /// directories, and they join. The new cluster keeps the version and the revoked keys of the old
 /// one.
+///
+/// The new cluster applies the commands after the backup's snapshot again. `raftctl restore` checks
+/// that the same [program](BackupInfo::program) will do so, but this function does not.
 ///
 /// # Until the others join
 ///

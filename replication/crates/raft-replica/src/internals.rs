@@ -55,7 +55,7 @@ impl Restored {
         };
         let disk = SimulatedDisk::new(SEGMENT_BYTES);
         let prepared = cluster.prepare(backup, disk.start_process())?;
-        let dropped_commands = prepared.dropped_commands;
+        let dropped_commands = prepared.commands.dropped;
         prepared.commit()?;
         Ok(Self { disk, dropped_commands })
     }

@@ -91,6 +91,7 @@ mod membership;
 #[doc(hidden)]
 pub mod options;
 mod position;
+mod program;
 #[cfg(feature = "prometheus")]
 pub mod prometheus;
 mod replica;

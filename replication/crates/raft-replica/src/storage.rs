@@ -7,6 +7,7 @@
 //! | `ID-000000000700-3.snapshot` | the [snapshot](snapshots::format) up to entry 700, whose term is 3 |
 //! | `ID.notes` | how far the log was synced: see [`log::notes`] |
 //! | `ID.cluster` | the name of the cluster, if it has one |
+//! | `ID.program` | the hash of the executable that ran last: see [`program`] |
 //! | `ID.retired` | marks a member that the cluster removed |
 //! | `ID….new`, `ID….incoming`, `ID.allocating` | unfinished files |
 //! | `admin.sock` | the admin socket, while the server runs |
@@ -30,6 +31,7 @@ mod log;
 mod log_maintenance;
 mod names;
 mod open;
+mod program;
 pub(crate) mod record;
 mod recovery;
 mod salvage;
@@ -49,6 +51,7 @@ pub(crate) use log::history::{History, Retention};
 pub(crate) use log::wal::Wal;
 pub(crate) use log_maintenance::{DiskUsage, LogMaintenance};
 pub(crate) use open::{Opened, Owner, Recovered, open};
+pub(crate) use program::ProgramRecord;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) use simulated::{DiskFault, SimulatedDisk, SimulatedFiles};
 pub(crate) use snapshots::{Incoming, Outgoing, SnapshotStore, Verified};

@@ -38,7 +38,7 @@ use super::{BackupError, BackupInfo};
 use crate::entry::{LogEntry, Terms};
 use crate::id::{Index, LogId};
 use crate::machine::SnapshotHeader;
-use crate::storage::{Files, History};
+use crate::storage::{Files, History, ProgramRecord};
 
 /// How many bytes of entries are read from old log segments at a time. A read may exceed this by
 /// one batch.
@@ -49,6 +49,7 @@ const HISTORY_BYTES: usize = 4 << 20;
 pub(super) fn write(
     base: impl Read,
     own: Manifest,
+    program: Option<ProgramRecord>,
     mut log: ServerLog<impl Files>,
     to: impl Write,
 ) -> Result<BackupInfo, BackupError> {
@@ -60,7 +61,11 @@ pub(super) fn write(
     if earlier.last > own.last {
         return Err(BackupError::BehindBase);
     }
-    let manifest = Manifest { snapshot: earlier.snapshot, ..own };
+    // The result names the server's program only if that has also applied the commands of the base,
+    // and no other release has run since then.
+    let program = program.filter(|program| program.since <= earlier.last.index);
+    let program = program.map(|program| program.hash).filter(|&hash| earlier.program == Some(hash));
+    let manifest = Manifest { snapshot: earlier.snapshot, program, ..own };
     let mut writer = Writer::new(manifest, to)?;
     writer.copy_snapshot(&mut base)?;
 

@@ -39,6 +39,12 @@ pub struct BackupInfo {
     /// Describes the first corruption that was found in the data directory, if any. In that case,
     /// the server may have had entries after `index` that the backup lacks.
     pub corruption: Option<String>,
+    /// The SHA-256 hash of the executable that has applied the commands after the snapshot, in
+    /// hexadecimal. Another program could give these commands other results.
+    ///
+    /// This is `None` if the server could not record its program, or if the backup continues one
+    /// from before an upgrade.
+    pub program: Option<String>,
 }
 
 /// A member of the cluster that a backup comes from.
@@ -47,6 +53,8 @@ pub struct BackupInfo {
 pub struct BackupMember {
     /// The server.
     pub pid: Pid,
+    /// The random id of its data directory.
+    pub member_id: String,
     /// Whether it votes, and so counts towards a majority.
     pub voter: bool,
     /// The server's url, as recorded in the log.
@@ -62,11 +70,25 @@ impl BackupInfo {
     }
 
     pub(super) fn new(manifest: Manifest, size: u64) -> Self {
-        let Manifest { pid, member, snapshot, last, time, membership, version, corruption } =
-            manifest;
+        let Manifest {
+            pid,
+            member,
+            snapshot,
+            last,
+            time,
+            membership,
+            version,
+            corruption,
+            program,
+        } = manifest;
         let describe = |(&id, &Member { pid, .. }): (&MemberId, &Member)| {
             let url = membership.address(pid)?.url.clone();
-            Some(BackupMember { pid, voter: membership.is_voter(id), url })
+            Some(BackupMember {
+                pid,
+                member_id: id.to_string(),
+                voter: membership.is_voter(id),
+                url,
+            })
         };
         let mut members: Vec<_> = membership.members.iter().filter_map(describe).collect();
         members.sort_by_key(|member| member.pid);
@@ -83,6 +105,7 @@ impl BackupInfo {
             version,
             size,
             corruption,
+            program: program.map(|hash| hash.to_string()),
         }
     }
 }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{LogId, MemberId};
 use crate::membership::Membership;
+use crate::program::ProgramHash;
 use crate::timestamp::Timestamp;
 
 /// Describes a backup: the server that it comes from, its snapshot, and the state of the cluster
@@ -21,4 +22,6 @@ pub(super) struct Manifest {
     pub membership: Arc<Membership>,
     pub version: u32,
     pub corruption: Option<String>,
+    /// The executable that has applied all commands after the snapshot, if one is known to have.
+    pub program: Option<ProgramHash>,
 }

@@ -14,7 +14,7 @@ use super::format::Reader;
 use super::manifest::Manifest;
 use super::{BackupError, BackupInfo};
 use crate::entry::{HardState, LogEntry, Payload};
-use crate::id::{ClusterId, LogId, Term};
+use crate::id::{ClusterId, Index, LogId, Term};
 use crate::machine::{RequestLimits, SnapshotHeader};
 use crate::membership::{Member, Membership, Origin, Servers, Suffrage, listed_voters};
 use crate::secret::Secret;
@@ -68,8 +68,17 @@ pub(crate) struct NewCluster {
 #[derive(Debug)]
 pub(crate) struct Prepared<F: Files> {
     import: Import<F>,
-    info: BackupInfo,
-    pub dropped_commands: u64,
+    pub info: BackupInfo,
+    pub commands: Commands,
+}
+
+/// What a restore does with the commands after the backup's snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Commands {
+    /// Whether the new cluster applies any of them again.
+    pub are_replayed: bool,
+    /// How many applied commands `Extent::Before` drops. This is 0 for the other extents.
+    pub dropped: u64,
 }
 
 impl<F: Files> Prepared<F> {
@@ -91,9 +100,12 @@ impl NewCluster {
             Extent::Everything | Extent::Before(_) => copy_snapshot(&mut backup, &mut import)?,
             Extent::NoState => backup.skip_snapshot()?,
         }
-        let dropped_commands = self.write_log(&mut backup, &mut import)?;
+        let commands = self.write_log(&mut backup, &mut import)?;
+        // Until a server starts here, a backup of this directory must name the same program.
+        let recorded = import.snapshots.files().set_program(backup.manifest().program, Index::ZERO);
+        recorded.map_err(BackupError::Directory)?;
         let info = backup.finish()?;
-        Ok(Prepared { import, info, dropped_commands })
+        Ok(Prepared { import, info, commands })
     }
 
     fn check(&self, old: &Manifest) -> Result<(), BackupError> {
@@ -113,20 +125,19 @@ impl NewCluster {
     }
 
     /// Writes the kept entries of the backup to the log, followed by the first entry of the new
-    /// cluster. For `Extent::Before`, returns how many applied commands were dropped. For the other
-    /// extents, returns 0.
+    /// cluster.
     fn write_log(
         &self,
         backup: &mut Reader<impl Read>,
         import: &mut Import<impl Files>,
-    ) -> Result<u64, BackupError> {
+    ) -> Result<Commands, BackupError> {
         let mut counter = match self.extent {
             Extent::Before(index) => {
                 Some((EntryDecoder::new(backup.state(), self.request_limits), index))
             }
             Extent::Everything | Extent::NoState => None,
         };
-        let mut dropped_commands = 0;
+        let mut commands = Commands::default();
         let old = backup.manifest();
         let term = Term(old.last.term.0.saturating_add(1));
         let time = match self.time {
@@ -145,9 +156,10 @@ impl NewCluster {
         let mut bytes = 0;
         while let Some(next) = backup.next_entry()? {
             if let Some((decoder, first_dropped)) = &mut counter {
-                dropped_commands += decoder.count_applied(&next, *first_dropped);
+                commands.dropped += decoder.count_applied(&next, *first_dropped);
             }
             let Some(entry) = cutter.keep(next) else { continue };
+            commands.are_replayed |= matches!(entry.payload, Payload::Command(_));
             bytes += entry.size();
             batch.push(entry);
             if bytes >= BATCH_BYTES {
@@ -161,7 +173,7 @@ impl NewCluster {
         let id = LogId { term, index: membership.origin.index };
         batch.push(LogEntry { id, time, payload: Payload::Membership(membership.into()) });
         write(&batch)?;
-        Ok(dropped_commands)
+        Ok(commands)
     }
 
     /// Builds the first membership of the new cluster. `end` must be the state after the last entry

@@ -142,7 +142,19 @@ impl PreparedRestore {
     /// Returns how many [applied](super::CommandOutcome::Applied) commands
     /// [`before`](RestoreOptions::before) drops.
     pub fn dropped_commands(&self) -> u64 {
-        self.prepared.dropped_commands
+        self.prepared.commands.dropped
+    }
+
+    /// Returns whether the new cluster will apply commands of the backup again. If so, start it
+    /// with the [program](BackupInfo::program) that has applied them before, or clients may find
+    /// other results than they were given.
+    pub fn replays_commands(&self) -> bool {
+        self.prepared.commands.are_replayed
+    }
+
+    /// Describes the whole backup.
+    pub fn info(&self) -> &BackupInfo {
+        &self.prepared.info
     }
 
     /// Completes the restore in one atomic step, and describes the whole backup.

@@ -13,7 +13,9 @@ use crate::consensus::Raft;
 use crate::entry::LogEntry;
 use crate::id::{Index, MemberId};
 use crate::machine::{SnapshotHeader, StoredSnapshot};
-use crate::storage::{self, Files, History, Inspection, Recovered, SnapshotStore, Standing};
+use crate::storage::{
+    self, Files, History, Inspection, ProgramRecord, Recovered, SnapshotStore, Standing,
+};
 
 /// Consecutive committed entries that were copied from the log of a running server. The copy is
 /// cheap, because the entries share their command bytes with the log.
@@ -50,6 +52,7 @@ pub(crate) struct Source {
     end: SnapshotHeader,
     corruption: Option<String>,
     standing: Standing,
+    program: Option<ProgramRecord>,
 }
 
 impl Source {
@@ -89,6 +92,7 @@ impl Source {
             end,
             corruption: None,
             standing: Standing::Current,
+            program: snapshots.files().program(),
         })
     }
 
@@ -109,7 +113,9 @@ impl Source {
             (None, Some(error)) => Some(format!("the disk reports {error}")),
             (None, None) => None,
         };
-        Ok(Self { pid, member, snapshot, entries: Box::new(entries), end, corruption, standing })
+        let program = snapshots.files().program();
+        let entries = Box::new(entries);
+        Ok(Self { pid, member, snapshot, entries, end, corruption, standing, program })
     }
 
     /// Fails if the data belongs to a server that is no longer a member. Such data may be stale,
@@ -159,7 +165,7 @@ impl Source {
         let compacted = self.snapshot.map(|snapshot| snapshot.header.terms).unwrap_or_default();
         let history = History::of_member(directory, self.member);
         let log = ServerLog::new(history, compacted, self.entries, self.end);
-        base::write(base, manifest, log, to)
+        base::write(base, manifest, self.program, log, to)
     }
 
     fn manifest(&self) -> Manifest {
@@ -173,6 +179,7 @@ impl Source {
             membership: Arc::clone(&end.membership),
             version: end.sessions.version(),
             corruption: self.corruption.clone(),
+            program: self.program.map(|program| program.hash),
         }
     }
 }

@@ -14,9 +14,10 @@ use super::admin;
 use super::error::StartError;
 use crate::engine::output::JobResult;
 use crate::engine::{Settings, Setup};
-use crate::id::MemberId;
+use crate::id::{Index, MemberId};
 use crate::machine::{DynMachine, Rehearsal, SharedMachine};
 use crate::membership::{Key, servers_of};
+use crate::program::ProgramHash;
 use crate::runtime::memory::Memory;
 use crate::runtime::workers::{CheckPolicy, ProcessParts};
 use crate::runtime::{DropOnLargeStack, Network, Shared, Threads};
@@ -120,11 +121,15 @@ impl StartOptions {
             seed: random()?,
             new_secret: Secret::generate().map_err(|source| StartError::Threads { source })?,
         };
+        let files = opened.snapshots.files().clone();
+        let snapshot = opened.recovered.snapshot.map_or(Index::ZERO, |id| id.last.index);
         let mut parts = ProcessParts::new(setup, opened, Arc::clone(&machine), self.snapshot_check)
             .map_err(|error| self.directory_error(error))?;
         if let Some(stop) = parts.engine.stopped() {
             return Err(StartError::Incompatible { reason: stop.to_string() });
         }
+        let recorded = files.set_program(ProgramHash::current(), snapshot);
+        recorded.map_err(|error| self.directory_error(error))?;
         if let Some(rehearsal) = &self.rehearsal {
             parts.rehearse(rehearsal.clone());
         }

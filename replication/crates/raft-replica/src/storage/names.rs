@@ -20,6 +20,7 @@ pub(crate) enum Name {
     NewIdentity,
     Notes,
     Cluster,
+    Program,
     Retired,
     /// A segment that is being allocated.
     NewSegment,
@@ -39,6 +40,7 @@ impl Name {
             Self::NewIdentity => format!("{member}.new"),
             Self::Notes => format!("{member}.notes"),
             Self::Cluster => format!("{member}.cluster"),
+            Self::Program => format!("{member}.program"),
             Self::Retired => format!("{member}.retired"),
             Self::NewSegment => format!("{member}.allocating"),
             Self::Segment(number) => format!("{member}-{number:08}.log"),
@@ -72,6 +74,7 @@ impl Name {
             ("new", []) => Self::NewIdentity,
             ("notes", []) => Self::Notes,
             ("cluster", []) => Self::Cluster,
+            ("program", []) => Self::Program,
             ("retired", []) => Self::Retired,
             ("allocating", []) => Self::NewSegment,
             // Reject huge segment numbers, so that incrementing the number for each new segment

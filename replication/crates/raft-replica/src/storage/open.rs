@@ -253,7 +253,7 @@ fn resume<F: Files>(
     Ok(Opened { wal, maintenance, snapshots, history, recovered })
 }
 
-fn ignore_shortage(result: io::Result<()>) -> io::Result<()> {
+pub(super) fn ignore_shortage(result: io::Result<()>) -> io::Result<()> {
     match result {
         Err(error) if is_shortage(&error) => Ok(()),
         result => result,

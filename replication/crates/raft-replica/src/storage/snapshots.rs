@@ -36,6 +36,11 @@ impl<F: Files> SnapshotStore<F> {
         Self { files: files.clone(), writers: Arc::default() }
     }
 
+    /// Returns the files of the member that owns these snapshots.
+    pub(crate) fn files(&self) -> &MemberFiles<F> {
+        &self.files
+    }
+
     /// Returns the latest snapshot that the directory contains now.
     pub(crate) fn latest(&self) -> io::Result<Option<SnapshotId>> {
         for name in self.files.list()?.into_iter().rev() {

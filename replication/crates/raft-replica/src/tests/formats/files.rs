@@ -17,6 +17,7 @@ use crate::machine::{
     Applier, Entry, NoResponse, RequestLimits, SharedMachine, StateMachine, StoredSnapshot,
     encode_command, encode_once,
 };
+use crate::program::ProgramHash;
 use crate::storage::{self, Opened, Owner, SimulatedDisk, SimulatedFiles, record};
 use crate::testing::Cluster;
 use crate::testing::server::file;
@@ -146,6 +147,8 @@ fn write_directory() -> SimulatedDisk {
         wal.write(CLUSTER, STATE, batch).unwrap();
     }
     maintenance.run().unwrap();
+    let program = ProgramHash::of("/dev/null".as_ref()).unwrap();
+    snapshots.files().set_program(Some(program), Index(2)).unwrap();
     disk
 }
 

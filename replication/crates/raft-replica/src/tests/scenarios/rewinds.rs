@@ -35,7 +35,7 @@ fn restore(
         cluster.wipe(pid);
     }
     let prepared = cluster.prepare_restore(ONE, backup, options)?;
-    let dropped = prepared.dropped_commands;
+    let dropped = prepared.commands.dropped;
     prepared.commit()?;
     Ok(dropped)
 }

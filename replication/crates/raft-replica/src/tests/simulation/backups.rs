@@ -264,7 +264,7 @@ impl Backup {
         let restore = |cluster: &mut Journals| {
             let prepared =
                 cluster.prepare_restore(first, &self.bytes, extent.options.time(time))?;
-            assert_eq!(prepared.dropped_commands, extent.dropped_commands as u64);
+            assert_eq!(prepared.commands.dropped, extent.dropped_commands as u64);
             prepared.commit()
         };
         let disk = cluster.disk(first).clone();
