@@ -134,7 +134,7 @@ def restore(servers):
     for pid in servers.pids:
         shutil.rmtree(servers.folder / str(pid))
     first_notification = len(Webhook.accepted)
-    servers.raftctl(1, "restore", "backup", "--config", "config.json", "--pid", "1")
+    servers.raftctl(1, "restore", "backup", "--config", "config.json", "--pid", "1", "--allow-replay")
     servers.start(*servers.pids)
     return first_notification
 

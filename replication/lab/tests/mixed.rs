@@ -43,7 +43,11 @@ fn servers_on_x86_and_arm_share_a_cluster_and_their_files() -> Result<()> {
         for pid in PIDS {
             mixed.cluster.wipe(pid)?;
         }
-        mixed.raftctl(target, 1, "restore moved.backup --config config.json --pid 1")?;
+        mixed.raftctl(
+            target,
+            1,
+            "restore moved.backup --config config.json --pid 1 --allow-replay",
+        )?;
         fs::remove_file(mixed.cluster.site().path("moved.backup"))?;
         mixed.start([target, source, x86])?;
         mixed.write_and_check(x86, step)?;

@@ -74,8 +74,15 @@ Examples:
     /// Without this server, a majority must still be able to write and apply a new entry, reach
     /// each other, and have enough free space. The answer is not a lock: two servers can both get a
     /// yes, so stop only one server at a time.
+    ///
+    /// The answer is also no while another server has diverged, so that a rollout ends at the first
+    /// server that gives other responses.
     #[command(after_help = "Example:\n  raftctl -d data/1 can-stop && systemctl restart raft-kv")]
-    CanStop,
+    CanStop {
+        /// Ignore that other servers respond differently, because a new version does so on purpose
+        #[arg(long)]
+        allow_diverged: bool,
+    },
     /// Make a voter the leader
     #[command(after_help = "Example:\n  raftctl -d data/1 transfer-leader 2")]
     TransferLeader {
@@ -153,11 +160,41 @@ Examples:
     ///
     /// Stop the old cluster first, and restore on one server only. Start the other servers with
     /// empty directories, and they will join and copy the data.
+    ///
+    /// The new cluster applies the commands after the backup's snapshot again. If there are any,
+    /// --program must be the executable that has applied them before.
     #[command(after_help = "\
 Examples:
-  raftctl -d data/1 restore monday.backup --config config.json --pid 1
-  raftctl -d data/1 restore latest.backup --config config.json --pid 1 --before 93")]
+  raftctl -d data/1 restore monday.backup --config config.json --pid 1 --program board
+  raftctl -d data/1 restore latest.backup --config config.json --pid 1 --program board --before 93")]
     Restore(Restore),
+    /// Choose the most up-to-date log among several stopped servers
+    ///
+    /// Pass what `inspect --json` prints on each server. Logs of a former cluster are ignored. The
+    /// command fails unless a majority of the voters has an intact log, because only then does the
+    /// best one contain every answered command.
+    #[command(after_help = "\
+Example:
+  for pid in 1 2 3; do raftctl -d data/$pid inspect --json; done | raftctl choose-log -")]
+    ChooseLog(ChooseLog),
+    /// Rename the data directory of a stopped server to DIR.TIME, so that it can start empty
+    ///
+    /// The command fails if the server runs, or if its log is newer than the backup that is to
+    /// replace it. It succeeds if there is no data.
+    #[command(after_help = "\
+Examples:
+  raftctl inspect final.backup --json | raftctl -d data/1 set-aside --replacement -
+  raftctl -d data/1 set-aside --accept-loss")]
+    SetAside(SetAside),
+    /// Turn the commands in a backup into a snapshot, which keeps their results in a rollback
+    ///
+    /// The program must be built on raft-service, and must be the one that has applied these
+    /// commands. It replays them on this machine. Any release that can load its snapshot can then
+    /// restore the output.
+    #[command(after_help = "\
+Example:
+  raftctl compact final.backup rollback.backup --program releases/board-2")]
+    Compact(Compact),
     /// Print the commands in a backup or a data directory, as lines of JSON
     ///
     /// Only the commands after the latest snapshot can be printed, because the snapshot has
@@ -262,6 +299,48 @@ pub struct Rehearse {
 }
 
 #[derive(Debug, clap::Args)]
+pub struct ChooseLog {
+    /// Files with the output of `inspect --json`, or - for standard input
+    #[arg(required = true, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub descriptions: Vec<Location>,
+    /// Choose even without the logs of a majority, although answered commands may be lost
+    #[arg(long)]
+    pub allow_minority: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct SetAside {
+    /// What `inspect --json` prints for the backup that replaces the data, or - for standard input
+    #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
+    pub replacement: Option<Location>,
+    /// Set the data aside even if no backup has it
+    #[arg(long)]
+    pub accept_loss: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Compact {
+    /// The backup with the commands
+    #[arg(value_hint = ValueHint::FilePath)]
+    pub backup: PathBuf,
+    /// The backup to write
+    #[arg(value_hint = ValueHint::FilePath)]
+    pub output: PathBuf,
+    /// The release that has applied the commands
+    #[arg(long, value_hint = ValueHint::ExecutablePath)]
+    pub program: PathBuf,
+    /// Accept another program than the backup names, although it may give other results
+    #[arg(long)]
+    pub allow_replay: bool,
+    /// Replace the output if it exists
+    #[arg(long)]
+    pub force: bool,
+    /// Options of your own that the program needs
+    #[arg(last = true, value_name = "OPTIONS")]
+    pub options: Vec<OsString>,
+}
+
+#[derive(Debug, clap::Args)]
 pub struct Restore {
     /// The backup, or - for standard input
     #[arg(value_hint = ValueHint::FilePath)]
@@ -272,6 +351,12 @@ pub struct Restore {
     /// The server of the new cluster that will use the restored directory
     #[arg(long)]
     pub pid: Pid,
+    /// The executable that the new cluster will run
+    #[arg(long, value_hint = ValueHint::ExecutablePath)]
+    pub program: Option<PathBuf>,
+    /// Let any program apply the backup's commands again, although it may give other results
+    #[arg(long)]
+    pub allow_replay: bool,
     /// Drop the entry with this index and all later ones
     ///
     /// Take the index from `raftctl log` or from the message of a panic. The command says how many

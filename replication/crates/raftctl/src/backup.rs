@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{self, Path};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use indicatif::HumanBytes;
 use raft_replica::admin::{AdminError, Client};
 use raft_replica::backup::{RestoreOptions, RestoreTime};
@@ -126,6 +126,9 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
     let temporary = if args.dry_run { Some(temporary_directory_beside(directory)?) } else { None };
     let target = temporary.as_ref().map_or(directory, TempDir::path);
     let prepared = options.prepare(reader, target, &config, pid)?;
+    if prepared.replays_commands() && !args.allow_replay {
+        require_same_program(prepared.info(), args.program.as_deref())?;
+    }
     let dropped = prepared.dropped_commands();
     if let Some(index) = before {
         let noun = if dropped == 1 { "command" } else { "commands" };
@@ -166,6 +169,31 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
         outcome.json["dropped_commands"] = dropped.into();
     }
     Ok(outcome)
+}
+
+/// Fails unless `program` is the executable that has applied the commands of a backup.
+pub fn require_same_program(info: &BackupInfo, program: Option<&Path>) -> Result<()> {
+    const RISK: &str = "another program could give them other results than their clients got";
+    let Some(recorded) = &info.program else {
+        bail!(
+            "the backup does not name one program that has applied all its commands, and {RISK}; \
+             pass --allow-replay to accept that"
+        );
+    };
+    let Some(program) = program else {
+        bail!(
+            "the new cluster will apply commands of the backup again, and {RISK}; name its \
+             executable with --program"
+        );
+    };
+    let name = program.display();
+    let hash = backup::program_hash(program).with_context(|| format!("cannot read {name}"))?;
+    ensure!(
+        hash == *recorded,
+        "{name} has not applied the commands of this backup, and {RISK}; use the executable whose \
+         SHA-256 hash is {recorded}, let that one `compact` the backup, or pass --allow-replay"
+    );
+    Ok(())
 }
 
 /// Creates a temporary directory in the nearest existing ancestor of `directory`. That is normally
@@ -223,7 +251,7 @@ fn with_progress(file: File, message: &'static str) -> Result<impl Read> {
     Ok(byte_bar(message, total).wrap_read(file))
 }
 
-fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
+pub fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
     let time = format_time(info.time);
     let snapshot = if info.snapshot == LogPosition::default() {
         "-".to_owned()
@@ -239,6 +267,7 @@ fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
         row("server", format!("{}, with the member id {}", cell(info.pid), info.member_id)),
         row("cluster", cell(info.cluster_id.as_ref())),
         row("version", info.version.to_string()),
+        row("program", cell(info.program.as_ref())),
         row("snapshot", snapshot),
         row("last entry", format!("term {}, index {}, at {time}", info.term, info.index)),
         row("size", HumanBytes(info.size).to_string()),
@@ -255,14 +284,14 @@ fn describe(info: &BackupInfo, conclusion: &str) -> Result<Outcome> {
 
 /// Formats a time as RFC 3339. Times outside the years 1970 to 9999 are described in words, because
 /// `humantime` would panic on them.
-fn format_time(time: SystemTime) -> String {
+pub fn format_time(time: SystemTime) -> String {
     let Ok(since_epoch) = time.duration_since(UNIX_EPOCH) else {
         return "a time before 1970".to_owned();
     };
     if since_epoch.as_secs() >= END_OF_RFC_3339 {
         return "a time after the year 9999".to_owned();
     }
-    humantime::format_rfc3339_seconds(time).to_string()
+    humantime::format_rfc3339_micros(time).to_string()
 }
 
 struct SyncingWriter<'a> {
@@ -303,7 +332,7 @@ mod tests {
         let second = Duration::from_secs(1);
         let end = UNIX_EPOCH + Duration::from_secs(END_OF_RFC_3339);
         assert_eq!(format_time(UNIX_EPOCH - second), "a time before 1970");
-        assert_eq!(format_time(end - second), "9999-12-31T23:59:59Z");
+        assert_eq!(format_time(end - second), "9999-12-31T23:59:59.000000Z");
         assert_eq!(format_time(end), "a time after the year 9999");
     }
 }

@@ -5,8 +5,12 @@
 
 mod args;
 mod backup;
+mod can_stop;
 mod change;
+mod choose;
+mod compact;
 mod config;
+mod description;
 mod init;
 mod log;
 mod member;
@@ -14,6 +18,8 @@ mod new_file;
 mod output;
 mod reconfigure;
 mod rehearse;
+mod replay;
+mod set_aside;
 mod source;
 mod status;
 
@@ -30,6 +36,7 @@ use serde_json::json;
 
 use crate::args::{Args, Command, Location, Restore, wrong_use};
 use crate::backup::{Content, Stale};
+use crate::can_stop::Divergence;
 use crate::new_file::Existing;
 use crate::output::{Outcome, escape_lines, note, spinner};
 use crate::reconfigure::Consent;
@@ -54,8 +61,9 @@ fn run(args: &Args) -> Result<ExitCode> {
         Command::Init(init) => init::run(init)?,
         Command::Status => status::describe(&args.client()?.cluster_status()?),
         Command::Ready => check("ready", args.client()?.ready(), "this server is ready")?,
-        Command::CanStop => {
-            let result = args.client()?.can_stop();
+        Command::CanStop { allow_diverged } => {
+            let divergence = if *allow_diverged { Divergence::Allow } else { Divergence::Refuse };
+            let result = can_stop::check(&args.client()?, divergence);
             check("can_stop", result, "the cluster works as before without this server")?
         }
         Command::TransferLeader { pid } => transfer_leader(&args.client()?, *pid)?,
@@ -79,6 +87,9 @@ fn run(args: &Args) -> Result<ExitCode> {
             backup::write(&args.client()?, file, existing, &content)?
         }
         Command::Restore(restore) => backup::restore(restore, args.directory()?)?,
+        Command::ChooseLog(choose) => choose::run(choose)?,
+        Command::SetAside(set_aside) => set_aside::run(set_aside, args.directory()?)?,
+        Command::Compact(compact) => compact::run(compact)?,
         Command::Log { source, from, applied } => {
             let filter = log::Filter { from: *from, only_applied: *applied };
             log::print(args, source.as_ref(), filter)?;

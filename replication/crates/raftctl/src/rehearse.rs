@@ -15,42 +15,15 @@
 //! makes no difference, whereas one that it renames or loses does. Steps 3 and 5 also prove that
 //! the old program can read the new snapshots, which a rollback depends on.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
-use std::fs::{self, File, Permissions};
-use std::io::{self, BufReader};
-use std::os::unix::fs::PermissionsExt;
-use std::path::{self, Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::collections::BTreeSet;
+use std::fs;
 
-use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
+use anyhow::Result;
 use serde_json::json;
-use signal_hook::consts::SIGINT;
-use tempfile::TempDir;
 
 use crate::args::Rehearse;
-use crate::output::{Outcome, escape, note};
-
-/// The name of the file to which each replay writes its report.
-const REPORT: &str = "report.json";
-
-/// The content of the report file, which a program built on `raft-service` writes when it is run
-/// with `--replay-report`.
-#[derive(Deserialize)]
-struct Report {
-    /// The index of each applied command, and a checksum of its response.
-    responses: Vec<(u64, u64)>,
-    /// Each change in the result of the state machine's `deadline` method: the index of the entry
-    /// before which the change was seen, and the new deadline.
-    deadlines: Vec<(u64, Option<SystemTime>)>,
-    /// A checksum for each field of the final state, by name.
-    state: BTreeMap<String, u64>,
-    /// The index of the first command that this program cannot decode in the encoding of the other.
-    undecodable: Option<u64>,
-}
+use crate::output::{Outcome, escape};
+use crate::replay::{REPORT, Replay, Report, Stage};
 
 struct Difference {
     /// The name that the operator passes to `--accept` in order to accept this difference.
@@ -59,10 +32,7 @@ struct Difference {
 }
 
 pub fn run(args: &Rehearse) -> Result<Outcome> {
-    // Survive Ctrl-C, so that this process can still delete the temporary copies of the state. The
-    // running replay gets the signal too and exits, which ends the rehearsal.
-    signal_hook::flag::register(SIGINT, Arc::default())?;
-    let stage = Stage::new(args)?;
+    let stage = Stage::new("rehearsal", &args.options)?;
     let Rehearse { old, new, backup, before, .. } = args;
     let old_state = stage.path("old.backup");
     let new_state = stage.path("new.backup");
@@ -169,73 +139,4 @@ fn describe(commands: usize, differences: &[Difference], accepted: &[String]) ->
     let options = options.join(" ");
     lines.push(format!("The rehearsal has failed. If you intend all of this, add: {options}"));
     Outcome::new(lines.join("\n"), json).failed()
-}
-
-/// The environment that all replays share: a temporary directory, and the user's extra options for
-/// the programs.
-struct Stage<'a> {
-    directory: TempDir,
-    options: &'a [OsString],
-}
-
-#[derive(Clone, Copy)]
-struct Replay<'a> {
-    program: &'a Path,
-    from: &'a Path,
-    before: Option<u64>,
-    /// Where the program writes a backup of its final state.
-    save: Option<&'a Path>,
-    /// The report of the other program, whose commands this one tries to decode.
-    other_report: Option<&'a Path>,
-}
-
-impl<'a> Replay<'a> {
-    fn of(program: &'a Path, from: &'a Path) -> Self {
-        Self { program, from, before: None, save: None, other_report: None }
-    }
-}
-
-impl<'a> Stage<'a> {
-    fn new(args: &'a Rehearse) -> Result<Self> {
-        let private = Permissions::from_mode(0o700);
-        let directory = tempfile::Builder::new().permissions(private).tempdir();
-        let directory = directory.context("cannot create a temporary directory")?;
-        Ok(Self { directory, options: &args.options })
-    }
-
-    fn path(&self, name: &str) -> PathBuf {
-        self.directory.path().join(name)
-    }
-
-    /// Runs one replay to its end, and returns its report.
-    fn run(&self, description: &str, replay: Replay<'_>) -> Result<Report> {
-        let Replay { program, from, before, save, other_report } = replay;
-        note(format_args!("rehearsal: {description}"));
-        let report = self.path(REPORT);
-        // Empty the previous report, so that it is not mistaken for that of a replay which writes
-        // none.
-        File::create(&report)?;
-        // Make the path absolute. A bare name such as `board` would be looked up in `PATH`, which
-        // might find a different release than the file `board` in the current directory.
-        let mut command = Command::new(path::absolute(program)?);
-        command.args(self.options).arg("--local=1").arg("--replay-report").arg(&report);
-        command.arg("--from").arg(from);
-        if let Some(index) = before {
-            command.arg(format!("--before={index}"));
-        }
-        if let Some(path) = save {
-            command.arg("--replay-backup").arg(path);
-        }
-        if let Some(path) = other_report {
-            command.arg("--replay-commands").arg(path);
-        }
-        command.env("TMPDIR", self.directory.path());
-        command.stdin(Stdio::null()).stdout(io::stderr());
-        let status =
-            command.status().with_context(|| format!("cannot run {}", program.display()))?;
-        ensure!(status.success(), "the rehearsal has failed while {description} ({status})");
-
-        let file = File::open(&report)?;
-        serde_json::from_reader(BufReader::new(file)).context("cannot read the program's report")
-    }
 }

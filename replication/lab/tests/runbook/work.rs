@@ -2,13 +2,15 @@
 //! feed.
 
 use std::collections::BTreeSet;
+use std::iter;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
-use std::{fs, iter};
 
 use harness::poll;
+use lab::process::run;
 use parking_lot::Mutex;
 use raft_service::raft_replica::EventId;
 use raft_service_client::ProposeError;
@@ -30,13 +32,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub fn with_work_queue(prepare: &str, test: impl FnOnce(&Site)) {
     let directory = tempfile::tempdir().unwrap();
     let first = directory.path().join("queue");
-    fs::write(&first, launcher("first")).unwrap();
-    let init = "chmod +x queue; ./raftctl init queue --options '--insecure --drain 0'";
+    run(Command::new("bash").args(["-ec", &build("first", &first.display().to_string())])).unwrap();
+    let init = "./raftctl init queue --options '--insecure --drain 0'";
     Site::with_program(&first, init, |site| {
-        site.run(&format!(
-            "for machine in machine-?; do cp '{ALL_RELEASES}' $machine/opt/all-releases; done
-            {prepare}"
-        ));
+        site.run(prepare);
         site.follow("First start");
         test(site);
     });
@@ -44,28 +43,21 @@ pub fn with_work_queue(prepare: &str, test: impl FnOnce(&Site)) {
 
 /// Puts a release where the book expects the next one.
 pub fn stage_release(site: &Site, release: &str) {
-    site.run(&format!("install /dev/stdin next/$name <<'END'\n{}END", launcher(release)));
+    site.run(&build(release, "next/$name"));
 }
 
-/// Returns a program that runs one release, both in a container and on the operator's machine.
-fn launcher(release: &str) -> String {
-    format!(
-        r#"#!/bin/sh
-        export RELEASE={release}
-        if [ -e /usr/local/bin/all-releases ]; then exec /usr/local/bin/all-releases "$@"; fi
-        exec '{ALL_RELEASES}' "$@"
-"#
-    )
+/// Returns a script that writes the executable of a release.
+fn build(release: &str, path: &str) -> String {
+    format!(r"install '{ALL_RELEASES}' {path}; printf '\nRELEASE={release}' >>{path}")
 }
 
 /// Checks which release the processes on these machines are running.
 #[track_caller]
 pub fn assert_running(site: &Site, machines: &[u32], release: &str) {
     for machine in machines {
-        let running = site.run(&format!(
-            r#"on {machine} 'grep -z ^RELEASE= /proc/$(systemctl show -P MainPID queue)/environ'"#
-        ));
-        assert_eq!(running, format!("RELEASE={release}\0"), "machine {machine}");
+        let last_line = "tail -n 1 /proc/$(systemctl show -P MainPID queue)/exe";
+        let running = site.run(&format!("on {machine} '{last_line}'"));
+        assert_eq!(running, format!("RELEASE={release}"), "machine {machine}");
     }
 }
 

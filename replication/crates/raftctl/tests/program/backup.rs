@@ -18,18 +18,68 @@ fn backups_of_a_running_and_of_a_stopped_server_start_new_clusters() {
     drop(server);
     site.expect("-d 1 backup offline", 0, "The server does not run");
     site.expect("-d 1 inspect", 0, "intact");
-    site.expect("-d 1 restore online --config config.json --pid 1", 1, "not empty");
-    let both = "-d 1 restore online --config config.json --pid 1 --reset-time --keep-time";
+    site.expect("-d 1 restore online --config config.json --pid 1 --allow-replay", 1, "not empty");
+    let both =
+        "-d 1 restore online --config config.json --pid 1 --allow-replay --reset-time --keep-time";
     site.expect(both, 2, "cannot be used with");
     for (file, time, text, sum) in
         [("online", "--reset-time", "Request ids", 3), ("offline", "--keep-time", "Restored", 7)]
     {
         fs::remove_dir_all(site.path("1")).unwrap();
         site.expect(&format!("inspect {file} --json"), 0, r#""corruption": null"#);
-        let restore = format!("-d 1 restore {file} --config config.json --pid 1 {time}");
+        let restore =
+            format!("-d 1 restore {file} --config config.json --pid 1 --allow-replay {time}");
         site.expect(&restore, 0, text);
         assert_eq!(site.start(1).propose(&0).unwrap(), sum);
     }
+}
+
+#[test]
+fn only_the_program_that_has_applied_the_commands_may_apply_them_again() {
+    let site = Site::of(&[1]);
+    let server = site.start(1);
+    site.until("-d 1 backup without-commands", 0, "written and verified");
+    server.propose(&1).unwrap();
+    site.expect("-d 1 backup with-commands", 0, "written and verified");
+    std::os::unix::fs::symlink(std::env::current_exe().unwrap(), site.path("same")).unwrap();
+    site.write("other", "another release");
+
+    let restore = |rest| format!("-d new restore --config config.json --pid 1 --dry-run {rest}");
+    site.expect(&restore("with-commands"), 1, "name its executable with --program");
+    site.expect(&restore("with-commands --program other"), 1, "other has not applied");
+    for allowed in [
+        "with-commands --program same",
+        "with-commands --program other --allow-replay",
+        "with-commands --program other --before 1",
+        "without-commands --program other",
+    ] {
+        site.expect(&restore(allowed), 0, "can be restored");
+    }
+}
+
+#[test]
+fn a_directory_is_set_aside_only_for_the_best_log_of_a_stopped_majority() {
+    let site = Site::of(&[1, 2, 3]);
+    let mut servers = site.start_all();
+    site.expect("-d 3 set-aside --accept-loss", 1, "a server runs in");
+    servers.pop();
+    // Without server 3, only these two logs can have the command.
+    servers[0].propose(&1).unwrap();
+    drop(servers);
+    for pid in [1, 3] {
+        site.write(&format!("{pid}.json"), site.stdout(&format!("-d {pid} inspect --json")));
+    }
+    site.expect("choose-log 3.json", 1, "only 1 of 3 voters");
+    site.expect("choose-log 3.json --allow-minority", 0, "Server 3 has the most");
+    site.expect("choose-log 1.json 3.json", 0, "Server 1 has the most");
+
+    site.expect("-d 1 set-aside", 1, "pass --replacement");
+    site.expect("-d 1 set-aside --replacement 3.json", 1, "is newer than the backup");
+    let moved = site.stdout("-d 3 set-aside --replacement 1.json --json");
+    let moved: serde_json::Value = moved.parse().unwrap();
+    site.expect(&format!("-d {} inspect", moved["moved_to"].as_str().unwrap()), 0, "intact");
+    site.expect("-d 3 set-aside", 0, "no data");
+    site.expect("-d 1 set-aside --accept-loss", 0, "The data is now in");
 }
 
 #[test]
@@ -46,7 +96,7 @@ fn a_restore_before_an_index_announces_what_it_drops_and_needs_consent() {
     let second: serde_json::Value = serde_json::from_str(log.lines().nth(1).unwrap()).unwrap();
     let index = second["index"].as_str().unwrap();
 
-    let restore = "-d 1 restore file --config config.json --pid 1";
+    let restore = "-d 1 restore file --config config.json --pid 1 --allow-replay";
     site.expect(&format!("{restore} --before 1000 --yes"), 1, "has no entry 1000");
     site.expect(&format!("{restore} --before {index}"), 1, "This drops 2 applied commands");
     site.expect(&format!("{restore} --before {index}"), 1, "deadlines that fired from there on");
@@ -64,7 +114,7 @@ fn a_dry_run_tries_a_restore_beside_a_running_server_and_leaves_nothing_behind()
     let files = || fs::read_dir(site.directory()).unwrap().count();
     let before = files();
 
-    let restore = "-d 1 restore file --config config.json --pid 1 --dry-run";
+    let restore = "-d 1 restore file --config config.json --pid 1 --allow-replay --dry-run";
     site.expect(restore, 0, "This was a dry run");
     site.expect(&format!("{restore} --before 1"), 0, "This drops 1 applied command");
     site.expect(&format!("{restore} --before 1000"), 1, "has no entry 1000");
@@ -98,8 +148,9 @@ fn a_backup_with_a_base_undoes_a_command_that_a_snapshot_has_replaced() {
     assert_eq!(commands, [2, 4, 8, 16]);
     fs::remove_dir_all(site.path("1")).unwrap();
     let index = lines[2]["index"].as_str().unwrap();
-    let restore =
-        format!("-d 1 restore offline --config config.json --pid 1 --before {index} --yes");
+    let restore = format!(
+        "-d 1 restore offline --config config.json --pid 1 --allow-replay --before {index} --yes"
+    );
     site.expect(&restore, 0, "This drops 2 applied commands");
     let server = site.start(1);
     assert_eq!(server.propose(&0).unwrap(), 7);
@@ -143,7 +194,11 @@ fn a_dash_streams_the_backup_and_sends_the_text_to_stderr() {
     server.propose(&5).unwrap();
     for (backup, consumer, conclusion) in [
         ("-d 1 backup - --json", "inspect -", "intact"),
-        ("-d 1 backup -", "-d restored restore - --config config.json --pid 1", "Restored"),
+        (
+            "-d 1 backup -",
+            "-d restored restore - --config config.json --pid 1 --allow-replay",
+            "Restored",
+        ),
     ] {
         let mut producer = site.raftctl(backup).spawn().unwrap();
         let pipe = producer.stdout.take().unwrap();

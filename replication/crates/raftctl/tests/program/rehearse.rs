@@ -1,16 +1,14 @@
-//! `rehearse`, with the releases of `tests/programs/work_queue.rs`.
-
-use std::process::Command;
+//! `rehearse` and `compact`, with the releases of `tests/programs/work_queue.rs`.
 
 use harness::{Site, example};
 use serde_json::{Value, json};
 use service_harness::ServiceSite;
-use service_harness::http::command;
+use service_harness::http::{command, query};
 
 use crate::support::Operate;
 
 /// Returns a site with a backup of the first release, which has no snapshot. Its clients have
-/// finished 20 jobs.
+/// finished 20 jobs, and its server has stopped.
 fn site_with_backup() -> Site {
     let site = Site::with_clients(1);
     let [server] = site.start_service(example("work_queue"), [1], &[]);
@@ -24,17 +22,19 @@ fn site_with_backup() -> Site {
     site
 }
 
+/// Creates the executable of a release, under its name.
+fn build(site: &Site, release: &str) {
+    // Another process writes the program, since Linux refuses to run a file that a forked test
+    // thread has open.
+    let mut shell = site.command("sh");
+    shell.args(["-c", r#"cp "$0" $1 && printf '\nRELEASE=%s' $1 >>$1"#]);
+    assert!(shell.arg(example("work_queue")).arg(release).status().unwrap().success());
+}
+
 /// Returns the arguments that compare a release with the first one.
 fn rehearse(site: &Site, release: &str) -> String {
-    let program = example("work_queue");
-    for name in ["first", release] {
-        let script = format!("#!/bin/sh\nRELEASE={name} exec '{}' \"$@\"\n", program.display());
-        site.write("script", script);
-        // Another process writes the program, since Linux refuses to run a file that a forked test
-        // thread has open.
-        let mut install = Command::new("install");
-        assert!(install.args([site.path("script"), site.path(name)]).status().unwrap().success());
-    }
+    build(site, "first");
+    build(site, release);
     format!("rehearse backup --old first --new {release}")
 }
 
@@ -116,6 +116,21 @@ fn a_backup_without_commands_and_a_program_that_fails_do_not_pass() {
     assert_eq!(names(&site, "unchanged"), ["no-commands"]);
     let unknown_option = format!("{} -- --relay", rehearse(&site, "unchanged"));
     site.expect(&unknown_option, 1, "failed while the old program replays the backup");
+}
+
+#[test]
+fn a_compacted_backup_keeps_its_results_under_a_release_that_would_give_others() {
+    let site = site_with_backup();
+    build(&site, "wrong-response");
+    std::os::unix::fs::symlink(example("work_queue"), site.path("original")).unwrap();
+    site.expect("compact backup compacted --program wrong-response", 1, "has not applied");
+    site.expect("compact backup compacted --program original", 0, "results of all commands");
+
+    std::fs::rename(site.path("1"), site.path("old")).unwrap();
+    site.expect("-d 1 restore compacted --config config.json --pid 1", 0, "Restored");
+    let [server] = site.start_service(site.path("wrong-response"), [1], &[]);
+    let state = query(&Value::Null).send(&server.url).ok();
+    assert_eq!(state["finished"], json!(Vec::from_iter(0..20)));
 }
 
 /// Returns the index of the first command in the backup that equals this one.

@@ -1,12 +1,13 @@
 //! A job queue with leases, a feed and a worker, in several good and defective releases.
 //!
-//! The variable `RELEASE` selects the release, so that the tests need only one program.
+//! The tests make a release by appending a line such as `RELEASE=forgetful` to a copy of the
+//! executable. They thus compile only one program, and yet each release has a hash of its own.
 
 use std::collections::{BTreeMap, HashSet};
-use std::env;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
+use std::{env, fs};
 
 use raft_service::raft_replica::{EventId, Feed};
 use raft_service::{Entry, Program, Service, StateMachine, Worker};
@@ -17,7 +18,12 @@ use serde_json::{Value, json};
 /// on, so they pass a rehearsal.
 const FIRST_RARE_JOB: u64 = 1_000_000;
 
-static RELEASE: LazyLock<String> = LazyLock::new(|| env::var("RELEASE").unwrap_or_default());
+static RELEASE: LazyLock<String> = LazyLock::new(|| {
+    let executable = fs::read(env::current_exe().unwrap()).unwrap();
+    let last_line = executable.rsplit(|&byte| byte == b'\n').next().unwrap();
+    let name = last_line.strip_prefix(b"RELEASE=").unwrap_or_default();
+    String::from_utf8_lossy(name).into_owned()
+});
 
 /// Defines the commands, with an attribute for the variant `Claim`.
 macro_rules! commands {
