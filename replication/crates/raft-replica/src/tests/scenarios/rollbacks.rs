@@ -7,7 +7,7 @@ use fastrand::Rng;
 use serde::{Deserialize, Serialize};
 
 use super::*;
-use crate::backup;
+use crate::backup::{self, RestoreTime};
 use crate::machine::{Entry, StateMachine};
 use crate::testing::Ticket;
 
@@ -46,43 +46,42 @@ impl Rollback {
         }
     }
 
-    /// Returns the backup from which the old program continues, or `None` if the runbook gives up.
-    fn save_results(&mut self) -> Option<Vec<u8>> {
-        let leader = self.cluster.leader().unwrap();
-        let term = self.cluster.status(leader).unwrap().term;
-        let mut others = self.cluster.pids();
-        others.retain(|&pid| pid != leader);
-        self.random.shuffle(&mut others);
-        if self.random.u8(..4) == 0 {
-            self.cluster.transfer_leadership(leader, others[0]);
+    /// Stops the servers one after the other, and returns the best log of a random majority.
+    fn stop(&mut self) -> Vec<u8> {
+        let mut pids = self.cluster.pids();
+        self.random.shuffle(&mut pids);
+        if self.random.bool() {
+            let leader = self.cluster.leader().unwrap();
+            self.cluster.transfer_leadership(leader, pids[0]);
         }
-        for &pid in &others {
+        for &pid in &pids {
             self.work();
             self.cluster.kill(pid);
         }
-        for &pid in &others {
-            let log = self.cluster.backup(pid).unwrap();
-            if backup::verify(&log[..]).unwrap().term > term {
-                return None;
-            }
-        }
-        // Acknowledgements that were already on their way can still commit entries.
-        self.work();
-        self.cluster.run(seconds(1));
-        let index = self.cluster.request_snapshot(leader).unwrap();
-        let is_written =
-            |it: &Cluster<Old>| it.status(leader).unwrap().snapshot >= index.position();
-        assert!(self.cluster.run_until(seconds(10), is_written));
-        self.work();
-        let status = self.cluster.status(leader).unwrap();
-        assert_eq!(status.snapshot, status.committed, "a lone leader has committed");
-        self.cluster.kill(leader);
-        Some(self.cluster.backup(leader).unwrap())
+        self.random.shuffle(&mut pids);
+        let majority = &pids[..=pids.len() / 2];
+        let logs = majority.iter().map(|&pid| self.cluster.backup(pid).unwrap());
+        let last_entry = |log: &Vec<u8>| {
+            let info = backup::verify(&log[..]).unwrap();
+            (info.term, info.index)
+        };
+        logs.max_by_key(last_entry).unwrap()
     }
 }
 
-/// Returns whether the rollback has taken place.
-fn roll_back(seed: u64) -> bool {
+/// Lets the defective release turn a backup into a snapshot, as `raftctl compact` does.
+fn compact(backup: &[u8], seed: u64) -> Vec<u8> {
+    let mut copy = Cluster::new(1, seed, Defective::default);
+    copy.wipe(ONE);
+    copy.restore_with(ONE, backup, RestoreTime::Keep).unwrap();
+    copy.start(ONE);
+    copy.run(seconds(3));
+    copy.request_snapshot(ONE).unwrap();
+    copy.run(seconds(3));
+    copy.backup(ONE).unwrap()
+}
+
+fn roll_back(seed: u64) {
     let mut random = Rng::with_seed(seed);
     let mut cluster = Cluster::new(if random.bool() { 3 } else { 5 }, seed, Old::default);
     let pids = cluster.pids();
@@ -93,7 +92,7 @@ fn roll_back(seed: u64) -> bool {
     let mut rollback = Rollback { cluster, random, tickets: Vec::new() };
     rollback.work();
     rollback.cluster.run(seconds(1));
-    let Some(backup) = rollback.save_results() else { return false };
+    let backup = compact(&rollback.stop(), seed);
 
     let Rollback { mut cluster, tickets, .. } = rollback;
     let responses: Vec<_> = tickets.into_iter().map(|ticket| cluster.response(ticket)).collect();
@@ -114,12 +113,12 @@ fn roll_back(seed: u64) -> bool {
             }
         }
     }
-    true
 }
 
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
-fn the_rollback_after_wrong_results_keeps_every_answered_result_or_gives_up() {
-    let completed = (0..24).filter(|&seed| roll_back(seed)).count();
-    assert!((12..24).contains(&completed), "{completed} rollbacks were completed");
+fn the_rollback_after_wrong_results_keeps_every_answered_result() {
+    for seed in 0..24 {
+        roll_back(seed);
+    }
 }
