@@ -49,14 +49,12 @@ pub struct Args {
 pub enum Command {
     /// Write the files that deploy and operate a service into the current directory
     ///
-    /// These are a configuration, units for systemd, manifests for Kubernetes, and the script
-    /// `./cluster`, which has one command for each common task. No existing file is replaced,
-    /// except with --update-script.
+    /// These are Ansible playbooks for machines with systemd, and manifests for Kubernetes. No
+    /// existing file is replaced.
     #[command(after_help = "\
 Examples:
   raftctl init board
-  raftctl init raft-kv --port 6379 --options '--password-file clients/password'
-  raftctl init board --update-script")]
+  raftctl init raft-kv --port 6379 --options '--password-file clients/password'")]
     Init(Init),
     /// Show all members, how many more may fail, and any problems
     ///
@@ -268,10 +266,6 @@ pub struct Init {
         default_value = "--tls-cert clients/chain.pem --tls-key clients/key.pem --tokens clients/tokens"
     )]
     pub options: String,
-    /// In an existing working directory, replace `./cluster` by the script of this raftctl, and
-    /// keep all other files
-    #[arg(long, conflicts_with_all = ["port", "options"])]
-    pub update_script: bool,
 }
 
 #[derive(Debug, clap::Args)]

@@ -13,12 +13,8 @@ use replication_lab::jobs::Command;
 use crate::queue::{CORRECTED, Client, SCRIPT, SHOP, WRONG_IDS, client, stage_release, with_queue};
 use crate::site::{Site, procedure};
 
-/// The headings of the runbook that only this module follows.
-pub const HEADINGS: [&str; 4] =
-    ["Find the command", "Go back", "Rehearse the fix", "Migrate the state"];
-
-/// Limits each client to 50 writes per second.
-const WRITE_INTERVAL: Duration = Duration::from_millis(20);
+/// Limits each client to 5 writes per second, which leaves the CPU to Ansible.
+const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The script that the runbook expects from the author of a service.
 const COPY_STATE: &str = r#"#!/bin/bash
@@ -36,15 +32,9 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
         let retrying_client = thread::spawn(move || propose_until_final(&client(SHOP), &retried));
         let index = index_of_panic(site);
 
-        let replay = site.run(
-            "./cluster --yes stop
-            ./cluster backup
-            ! ./$name --local 1 --from latest.backup 2>&1",
-        );
-        assert!(replay.contains(&format!("has panicked at entry {index}")), "{replay}");
-
-        site.run(&format!("sed -i /{SCRIPT}/d clients/tokens; ./cluster push"));
-        let review = go_back(site, &format!("index={index}"));
+        site.run(&format!("sed -i /{SCRIPT}/d clients/tokens"));
+        site.play(&format!("restore.yml -e before={index}"));
+        let review = site.run(&format!("raftctl log backups/latest.backup --from {index}"));
         assert!(review.contains(r#""delay_seconds":18446744073709551615"#), "{review}");
 
         assert_eq!(code_of(retrying_client.join().unwrap()), "expired");
@@ -56,7 +46,7 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
 #[test]
 fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehearsal() {
     with_load(|site, load| {
-        site.run("cp latest.backup monday.backup; ctl 3 snapshot; rm latest.backup; ctl 3 backup - >latest.backup");
+        site.run("ctl 1 snapshot");
         load.await_further_writes();
         let poison = Command::Enqueue { name: "poison".into(), delay_seconds: u64::MAX };
         let retrying_client = thread::spawn(move || propose_until_final(&client(SCRIPT), &poison));
@@ -65,15 +55,10 @@ fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehea
         assert!(!logs.contains(r#"caller="shop""#), "{logs}");
 
         let rehearsal = format!("index={index}\n{}", site.adapt(&procedure("Rehearse the fix")));
-        stage_release(site, CORRECTED);
-        // The other servers would apply commands from before the snapshot of server 3.
-        let errors = site.run_to_failure(&rehearsal);
-        assert!(!errors.contains("rehearsing"), "{errors}");
-        site.run("ln -sf monday.backup latest.backup");
         stage_release(site, WRONG_IDS);
         let errors = site.run_to_failure(&rehearsal);
         assert!(errors.contains("is the first with another response"), "{errors}");
-        site.run("cp $name next");
+        site.run("cp releases/$name-{1,2}");
         let errors = site.run_to_failure(&rehearsal);
         assert!(errors.contains(&format!("panicked at entry {index}")), "{errors}");
         stage_release(site, CORRECTED);
@@ -89,12 +74,8 @@ fn the_log_names_the_caller_of_a_poison_and_only_a_faithful_fix_passes_the_rehea
 fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
     with_load(|site, load| {
         // After this restore, the index of a command differs from its position in the log.
-        site.run(
-            "./cluster --yes stop
-            ./cluster backup
-            ./cluster --yes restore latest.backup
-            cp latest.backup monday.backup",
-        );
+        site.play("restore.yml");
+        site.run("ctl 1 backup - >monday.backup");
         load.await_further_writes();
         let script = client(SCRIPT);
         let id = script.new_id().unwrap();
@@ -104,20 +85,15 @@ fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
         script.propose_once(id, &retried).unwrap();
         load.await_further_writes();
         site.run("for machine in 1 2 3; do await $machine ready; ctl $machine snapshot; done");
-        site.run("./cluster backup");
 
-        // Neither a backup that lacks the command nor an operator who declines leaves the cluster
-        // stopped.
-        let errors = site.run_to_failure(&format!("./cluster --yes undo {mistake}"));
-        assert!(errors.contains("already includes entry"), "{errors}");
+        // The snapshots have replaced the command, so the restore fails without a base.
+        site.assert_refused(&format!("restore.yml -e before={mistake}"), "already includes entry");
+        site.follow("An unfinished restore");
         load.await_further_writes();
         site.follow("Find the command");
         let find = r#"jq -r 'select(.command == "Clear").index' commands.jsonl"#;
         assert_eq!(site.run(find), format!("{mistake}\n"));
-        let errors = site.run_to_failure(&format!("printf 'y\\nn\\n' | ./cluster undo {mistake}"));
-        assert!(errors.contains(r#""command":"Clear""#), "{errors}");
-        load.await_further_writes();
-        go_back(site, &format!("index={mistake}"));
+        site.follow_with("Go back", &format!("index={mistake}"));
 
         let dropped = site.run("jq -r '.command | objects.Enqueue.name' dropped.jsonl");
         let dropped: BTreeSet<String> = dropped.lines().map(str::to_owned).collect();
@@ -144,7 +120,7 @@ fn a_migration_keeps_each_job_under_its_id() {
 /// Runs a test with a cluster of the program `jobs`, after a first backup and some answered writes.
 fn with_load(test: impl FnOnce(&Site, &Load)) {
     with_queue(|site| {
-        site.follow("Back up");
+        site.run("ctl 1 backup - >monday.backup");
         let load = Load::start();
         load.await_further_writes();
         test(site, &load);
@@ -160,12 +136,6 @@ fn index_of_panic(site: &Site) -> String {
 
 fn logs(site: &Site) -> String {
     site.run("for pid in 1 2 3; do on $pid journalctl -u $name; done")
-}
-
-/// Returns the first dropped command.
-fn go_back(site: &Site, setting: &str) -> String {
-    site.follow_with("Go back", setting);
-    site.run("head -n 1 dropped.jsonl")
 }
 
 /// Repeats a command under one id until it gets a response, or until that id expires.
@@ -201,7 +171,7 @@ struct Load {
 impl Load {
     fn start() -> Arc<Self> {
         let load = Arc::default();
-        for _ in 0..4 {
+        for _ in 0..2 {
             let load = Arc::downgrade(&load);
             thread::spawn(move || enqueue(&load));
         }
@@ -211,7 +181,7 @@ impl Load {
     fn await_further_writes(&self) {
         let count = || self.answered.lock().unwrap().len();
         let before = count();
-        poll("answers to further writes", count, |count| *count >= before + 50);
+        poll("answers to further writes", count, |count| *count >= before + 20);
     }
 
     /// Checks that no job exists twice. Returns the names of the answered jobs that are not under

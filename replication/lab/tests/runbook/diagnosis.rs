@@ -9,14 +9,15 @@ use crate::site::Site;
 fn status_names_the_server_that_a_first_start_lacks() {
     Site::with(|site| {
         site.run(
-            r"echo patience=3 >>settings
-            on 3 'mkdir /etc/systemd/system/raft-kv.service.d'
+            r"on 3 'mkdir /etc/systemd/system/raft-kv.service.d'
             printf '[Unit]\nConditionPathExists=/missing\n' \
                 >machine-3/etc/systemd/system/raft-kv.service.d/broken.conf",
         );
-        let errors = site.follow_to_failure("First start");
-        assert!(errors.contains("waited for 3 s in vain until server 1 is ready"), "{errors}");
+        site.interrupt("deploy.yml -e bootstrap=true", "Start the new servers");
         await_diagnosis(site, "no answer from server 3; a new cluster needs all");
+
+        site.run("on 3 'rm -r /etc/systemd/system/raft-kv.service.d'");
+        site.follow("First start");
     });
 }
 
@@ -66,7 +67,7 @@ fn status_names_a_cloned_server() {
         site.run(
             r#"on 4 useradd --system --user-group raft-kv
             on 3 systemctl stop raft-kv
-            on 3 tar -c /{etc,var/lib,usr/local/bin}/raft-kv /etc/systemd/system/raft-kv.service | on 4 tar -x
+            on 3 tar -c /{etc,opt,var/lib,usr/local/bin}/raft-kv /etc/systemd/system/raft-kv.service | on 4 tar -x
             on 4 sed -i s/10.0.0.3/10.0.0.4/g $config
             for pid in 3 4; do on $pid systemctl start raft-kv; done"#,
         );

@@ -2,64 +2,32 @@
 
 use replication_lab::programs::bookings;
 
-use crate::site::Site;
-
-const INIT: &str = "./raftctl init bookings; openssl rand -hex 32 >clients/tokens";
-
-const NEW_CERTIFICATE: &str = "
-    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout clients/key.pem \
-        -out clients/chain.pem -subj /CN=$RANDOM -addext subjectAltName=DNS:bookings.test";
+use crate::site::{Site, procedure};
 
 #[test]
-fn a_service_on_http_keeps_its_stock() {
-    let prepare = format!("{INIT}{NEW_CERTIFICATE}");
+fn a_service_with_the_certificate_and_the_tokens_of_the_book_keeps_its_stock() {
+    let commands = procedure("The working directory").replace("board", "bookings");
+    let prepare = commands.replace("mkdir work && cd work", "PATH=$PWD:$PATH");
     Site::with_program(&bookings().unwrap(), &prepare, |site| {
         let mut stock = 0;
-        let mut follow = |headings: &[&str]| {
-            for heading in headings {
-                site.follow(heading);
-            }
+        let mut follow = |heading| {
+            site.follow(heading);
             for pid in 1..=3 {
                 stock += 1;
                 assert_eq!(restock(site, pid), stock);
             }
         };
-        follow(&["First start"]);
-        site.run("cp $name next; echo another release >>next/$name");
-        follow(&["Rolling restart", "Rehearse", "Roll out"]);
-        follow(&["Grow", "Shrink"]);
-        site.lose_disk(3);
-        follow(&["Lost disk"]);
-        follow(&["New addresses"]);
-        follow(&["Rotate a key", "Diagnose"]);
-        site.run(NEW_CERTIFICATE);
-        follow(&["Certificates and tokens"]);
-        follow(&["Back up", "Restore"]);
-    });
-}
+        follow("First start");
+        site.run("cp releases/$name-{1,2}; echo another release >>releases/$name-2");
+        site.select_release(2);
+        follow("Roll out");
+        site.select_release(1);
+        follow("After a majority");
 
-#[test]
-fn a_new_machine_that_the_certificate_does_not_name_is_noticed_before_anything_changes() {
-    let with_names = |names| NEW_CERTIFICATE.replace("DNS:bookings.test", names);
-    let prepare = format!("{INIT}{}", with_names("IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3"));
-    Site::with_program(&bookings().unwrap(), &prepare, |site| {
-        site.follow("First start");
-        let errors = site.run_to_failure("./cluster add 4 10.0.0.4");
-        assert!(errors.contains("but not 10.0.0.4"), "{errors}");
-
-        site.run(&with_names("IP:10.0.0.1,IP:10.0.0.2,IP:10.0.0.3,IP:10.0.0.4"));
-        site.run(
-            "./cluster push
-            ./cluster add 4 10.0.0.4 --learner
-            for machine in 1 4; do
-                curl -fsS --retry 30 --retry-all-errors --cacert clients/chain.pem https://10.0.0.$machine:8080/ready
-            done
-            on 4 systemctl is-active $name-backup.timer
-            ./raftctl inspect machine-4/var/backups/$name/*.backup",
-        );
-        assert_eq!(site.status(4)["role"], "learner");
-        site.follow("Promote a learner");
-        assert_ne!(site.status(4)["role"], "learner");
+        let processes = site.processes();
+        site.run(&commands[commands.find("openssl req").unwrap()..]);
+        follow("Certificates and tokens");
+        assert_eq!(site.processes(), processes);
     });
 }
 
@@ -67,10 +35,10 @@ fn a_new_machine_that_the_certificate_does_not_name_is_noticed_before_anything_c
 /// certificate is used.
 fn restock(site: &Site, pid: u32) -> u64 {
     let script = format!(
-        r#"address=$(jq -r '.object.Servers[] | select(.mypid == {pid}).info.clients' config.json)
+        r#"read -r token _ <clients/tokens
         post() {{
             curl -sSf --retry 30 --retry-delay 1 --retry-all-errors --noproxy '*' --cacert clients/chain.pem \
-                --connect-to "::$address" --oauth2-bearer "$(<clients/tokens)" -X POST "https://bookings.test$@"
+                --oauth2-bearer "$token" -X POST "https://10.0.0.{pid}:8080$@"
         }}
         key=$(post /v1/ids)
         post /v1/command -H "Idempotency-Key: $key" -H 'Content-Type: application/json' \

@@ -1,52 +1,42 @@
-//! Kills `./cluster` in each of its steps, and runs it again until it succeeds.
+//! Kills a playbook after each step that changes something, and runs it again until it succeeds.
 
-use crate::site::{Site, procedure};
+use crate::site::Site;
 use crate::upgrades::roll_out_hidden_defect;
-use crate::work::{Work, assert_running, client, stage_release, with_work_queue};
+use crate::voters;
+use crate::work::{Work, assert_running, stage_release, with_work_queue};
 
-/// Checks that no other procedure begins between two runs.
-const OTHERS_REFUSE: &str =
-    "if tar -tf machine-2/var/lib/$name.cluster/record.tar ./unfinished; then
-    (./cluster restart 2>&1 || true) | grep 'would interfere'; fi >/dev/null";
-
-/// Runs a command with `bin/interrupting-ssh`. `between` runs after each interruption. Returns the
-/// steps of all runs.
-fn interrupt_everywhere(site: &Site, command: &str, between: &str) -> String {
-    let steps = site.run(&format!(
-        r#"rm -rf interruptions steps.log; mkdir interruptions
-        cp settings settings.saved
-        echo "ssh='$LAB/tests/runbook/bin/interrupting-ssh -F ssh_config'" >>settings
-        while true; do
-            status=0
-            setsid ./cluster --yes {command} >>steps.log 2>&1 || status=$?
-            if [ $status != 137 ]; then break; fi
-            echo INTERRUPTED >>steps.log
-            {between}
-        done 2>/dev/null
-        mv settings.saved settings
-        if [ $status != 0 ]; then tail -n 40 steps.log; exit 1; fi
-        ./cluster status 2>warnings >/dev/null
-        if grep ^warning: warnings; then exit 1; fi
-        cat steps.log"#
-    ));
-    let interruptions = steps.matches("INTERRUPTED").count();
-    println!("`{command}` was interrupted {interruptions} times");
-    assert!(interruptions > 15, "{steps}");
-    steps
+/// Runs a playbook with `callbacks/interrupt.py`, and returns the output of all runs.
+fn interrupt_everywhere(site: &Site, playbook: &str) -> String {
+    let command = site.adapt(&format!("ansible-playbook {playbook}"));
+    site.run("mkdir interruptions");
+    let mut log = String::new();
+    loop {
+        let output = site.run(&format!(
+            "status=0
+            INTERRUPTIONS=interruptions {command} || status=$?
+            if [ $status = 137 ]; then echo INTERRUPTED; else exit $status; fi"
+        ));
+        log += &output;
+        if !output.ends_with("INTERRUPTED\n") {
+            break;
+        }
+    }
+    let steps = site.run("ls -tr interruptions");
+    println!("{playbook} was interrupted after:\n{steps}");
+    assert!(steps.lines().count() >= 5, "{log}");
+    log
 }
 
 #[test]
 fn an_interrupted_upgrade_continues_and_takes_no_snapshot_once_the_rollout_has_begun() {
     with_work_queue("", |site| {
         let work = Work::start(&[1, 2, 3]);
-        work.slow_down();
         stage_release(site, "added-field");
-        let steps = interrupt_everywhere(site, "upgrade next/$name", "");
-        let (before, rollout) = steps.split_once("restarting server 1").unwrap();
-        assert!(before.contains("taking a snapshot on server 3"), "{steps}");
-        assert!(!rollout.contains("taking a snapshot"), "{steps}");
+        let log = interrupt_everywhere(site, "deploy.yml");
+        let (before, rollout) = log.split_once("TASK [Select the release").unwrap();
+        assert!(before.contains("TASK [Take a snapshot"), "{log}");
+        assert!(!rollout.contains("TASK [Take a snapshot"), "{log}");
         assert_running(site, &[1, 2, 3], "added-field");
-        site.run("cmp $name next/$name");
         work.assert_intact(&[1, 2, 3]);
     });
 }
@@ -55,8 +45,8 @@ fn an_interrupted_upgrade_continues_and_takes_no_snapshot_once_the_rollout_has_b
 fn an_interrupted_rollback_changes_no_answer() {
     with_work_queue("", |site| {
         let work = roll_out_hidden_defect(site, &[1, 2, 3], "forgetful");
-        work.slow_down();
-        interrupt_everywhere(site, "rollback", "");
+        site.select_release(1);
+        interrupt_everywhere(site, "restore.yml");
         assert_running(site, &[1, 2, 3], "first");
         work.assert_intact(&[1, 2, 3]);
     });
@@ -66,32 +56,30 @@ fn an_interrupted_rollback_changes_no_answer() {
 fn an_interrupted_replacement_continues() {
     with_work_queue("", |site| {
         let work = Work::start(&[1, 2, 3, 4]);
-        work.slow_down();
-        let command = site.adapt(&procedure("Replace a server"));
-        interrupt_everywhere(
-            site,
-            command.trim().trim_start_matches("./cluster --yes "),
-            OTHERS_REFUSE,
+        site.list(&[2, 3, 4], &[1]);
+        interrupt_everywhere(site, "deploy.yml");
+        assert_eq!(voters(site, 2), [2, 3, 4]);
+        site.run(
+            "if on 1 systemctl is-enabled $name; then exit 1; fi; test ! -e machine-1/etc/$name",
         );
-        assert_eq!(site.run("./cluster pids"), "2\n3\n4\n");
-        site.run("if on 1 systemctl is-enabled $name; then exit 1; fi");
         work.assert_intact(&[2, 3, 4]);
     });
 }
 
 #[test]
-fn an_interrupted_restore_continues_also_after_server_1_was_replaced() {
+fn servers_that_are_started_in_the_middle_of_a_restore_lose_no_command() {
     with_work_queue("", |site| {
-        site.follow("Replace a server");
-        Work::start(&[2, 3, 4]).assert_intact(&[2, 3, 4]);
-        let saved = client(&[2]).query(&None).unwrap();
-        site.follow("Back up");
-        client(&[2]).propose(&serde_json::json!({"Add": 777_777})).unwrap();
-        let steps = interrupt_everywhere(site, "restore latest.backup", OTHERS_REFUSE);
-        let (_, running) = steps.split_once("starting server").unwrap();
-        assert!(!running.contains("aside"), "the new cluster has lost data: {steps}");
-        for machine in [2, 3, 4] {
-            assert_eq!(client(&[machine]).query(&None).unwrap(), saved);
-        }
+        let work = Work::start(&[1, 2, 3]);
+        site.interrupt("restore.yml", "Name the saved log");
+        site.run(
+            "if on 2 systemctl start $name; then exit 1; fi
+            power-cycle 3
+            if on 3 systemctl is-active $name; then exit 1; fi",
+        );
+        site.assert_refused("deploy.yml", "A restore has stopped this server");
+        site.follow("An unfinished restore");
+        work.await_progress();
+        site.play("restore.yml");
+        work.assert_intact(&[1, 2, 3]);
     });
 }

@@ -6,10 +6,9 @@ use crate::work::{Work, assert_running, stage_release, with_work_queue};
 const ALL: &[u32] = &[1, 2, 3];
 
 /// Gives the servers the pids of pods, and saves the first release as an image.
-const AS_PODS: &str = "jq '.object.Servers[].mypid -= 1' config.json >edited
-    mv edited config.json
+const AS_PODS: &str = "sed -i 's/pid: 1/pid: 0/; s/pid: 2/pid: 1/; s/pid: 3/pid: 2/' inventory.yml
     mkdir images
-    cp $name images/$name:0.1.0";
+    cp releases/$name-1 images/$name:0.1.0";
 
 fn recipe(site: &Site, heading: &str) -> String {
     site.adapt(&(kubernetes_procedure("Upgrade") + &kubernetes_procedure(heading)))
@@ -17,7 +16,7 @@ fn recipe(site: &Site, heading: &str) -> String {
 
 fn push_image(site: &Site, release: &str) {
     stage_release(site, release);
-    site.run("cp next/$name images/$name:0.2.0; sed -i s/:0.1.0/:0.2.0/ kubernetes.yaml");
+    site.run("cp releases/$name-2 images/$name:0.2.0; sed -i s/:0.1.0/:0.2.0/ kubernetes.yaml");
 }
 
 #[test]
@@ -47,7 +46,11 @@ fn a_single_pod_with_wrong_results_rejoins() {
     with_work_queue(AS_PODS, |site| {
         let work = Work::start(&[1, 2]);
         stage_release(site, "forgetful");
-        site.run("./cluster switch 2 next/$name; await 3 ready");
+        site.run(
+            "install releases/$name-2 machine-3/programs/$name
+            on 3 systemctl restart $name
+            await 3 ready",
+        );
         work.add_rare_jobs();
         site.run("ctl 3 snapshot");
         site.run(&recipe(site, "Roll back one pod"));

@@ -1,7 +1,8 @@
-//! Measures the backup of a large state.
+//! Measures the backup and the restore of a large state.
 
 use std::time::Instant;
 
+use crate::Operator;
 use crate::load::{Client, Load, fill};
 use crate::site::Site;
 
@@ -28,6 +29,31 @@ fn backup_of_one_gib_takes_little_memory_and_causes_no_election() {
         assert_eq!(site.status(1)["term"], before["term"]);
         let bytes = site.run(&format!("wc -c <machine-{leader}/var/backups/large"));
         assert!(bytes.trim().parse::<usize>().unwrap() > STATE_BYTES);
+    });
+}
+
+#[test]
+fn a_restore_of_200_mb_keeps_every_answered_write() {
+    const BYTES: usize = 200 << 20;
+    Site::with(|site| {
+        let mut operator = Operator::new(site);
+        site.follow("First start");
+        site.play("restore.yml");
+        operator.check();
+        println!("an empty state: no write for {:.1?}", operator.load.take_longest_pause());
+
+        fill(BYTES);
+        site.run("for pid in 1 2 3; do await $pid ready; ctl $pid snapshot; done");
+        operator.check();
+        operator.load.take_longest_pause();
+        site.play("restore.yml");
+        operator.check();
+        println!("200 MB: no write for {:.1?}", operator.load.take_longest_pause());
+
+        let saved = site.run("wc -c <backups/latest.backup");
+        assert!(saved.trim().parse::<usize>().unwrap() > BYTES);
+        let length = Client::connect(3).unwrap().request(&["STRLEN", "large:12000"]).unwrap();
+        assert_eq!(length, ":16384");
     });
 }
 

@@ -7,21 +7,23 @@ use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use harness::{BOUND, poll};
 
 use crate::site::PASSWORD;
 
-/// Limits each client to 200 writes per second.
-const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+/// Limits each client to 4 writes per second, which leaves the CPU to Ansible.
+const WRITE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// One client for each machine. Dropping this ends them.
 #[derive(Default)]
 pub struct Load {
     next_key: AtomicU64,
     answered: Mutex<Vec<u64>>,
+    /// When each write was answered.
+    times: Mutex<Vec<Instant>>,
 }
 
 impl Load {
@@ -39,8 +41,19 @@ impl Load {
     pub fn take_answered(&self) -> Vec<u64> {
         let count = || self.answered.lock().unwrap().len();
         let before = count();
-        poll("answers to further writes", count, |count| *count >= before + 100);
+        poll("answers to further writes", count, |count| *count >= before + 20);
         mem::take(&mut self.answered.lock().unwrap())
+    }
+
+    /// Returns the longest time without any answer since the last call.
+    pub fn take_longest_pause(&self) -> Duration {
+        let times = mem::take(&mut *self.times.lock().unwrap());
+        times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+    }
+
+    fn record_answer(&self, key: u64) {
+        self.answered.lock().unwrap().push(key);
+        self.times.lock().unwrap().push(Instant::now());
     }
 }
 
@@ -49,7 +62,7 @@ fn write(pid: u32, load: &Weak<Load>) {
     while let Some(load) = load.upgrade() {
         let key = load.next_key.fetch_add(1, Ordering::Relaxed);
         match connection.as_mut().map(|client| client.request(&["INCR", &key.to_string()])) {
-            Ok(Ok(reply)) if reply.starts_with(':') => load.answered.lock().unwrap().push(key),
+            Ok(Ok(reply)) if reply.starts_with(':') => load.record_answer(key),
             // The outcome is unknown, so the test expects nothing of this key.
             _ => connection = Client::connect(pid),
         }

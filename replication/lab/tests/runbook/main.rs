@@ -1,18 +1,17 @@
-//! Runs the script `./cluster` and the shell blocks in `replication/docs/operating/` against real
+//! Runs the playbooks and the shell blocks in `replication/docs/operating/` against real
 //! servers, while clients write.
 //!
 //! The tests build `raft-kv`, `raftctl` and `examples/bookings`, unless `PROGRAMS` is a directory
-//! that contains them.
+//! that contains them. `ansible-playbook` must be in the `PATH`.
 
-mod advice;
 mod changes;
 mod diagnosis;
-mod failed_copies;
 mod http;
 mod interruptions;
 mod kubernetes;
 mod large_backup;
 mod load;
+mod members;
 mod queue;
 mod scheduled_backups;
 mod sickness;
@@ -22,7 +21,7 @@ mod upgrades;
 mod warnings;
 mod work;
 
-use std::collections::BTreeSet;
+use std::fs;
 use std::process::Command;
 use std::sync::Arc;
 
@@ -31,57 +30,74 @@ use load::{Client, Load};
 use site::Site;
 
 #[test]
-fn only_a_restore_loses_answered_writes() {
+fn raft_kv_keeps_its_writes_through_restarts_an_upgrade_and_a_rollback() {
     Site::with(|site| {
         let mut operator = Operator::new(site);
-        for heading in ["First start", "Rolling restart", "Grow"] {
-            operator.follow_and_check(heading);
-        }
-        assert_eq!(voters(site), [1, 2, 3, 4]);
-        operator.follow_and_check("Shrink");
-        assert_eq!(voters(site), [1, 2, 3]);
+        site.assert_refused("deploy.yml", "needs -e bootstrap=true");
+        operator.follow_and_check("First start");
+        let output = site.play("deploy.yml");
+        assert_eq!(output.matches("changed=0").count(), 3, "{output}");
+        assert!(site.follow("Diagnose").contains("1 more voter may fail"));
 
-        site.lose_disk(3);
-        for heading in ["Lost disk", "New addresses", "Rotate a key", "Diagnose"] {
-            operator.follow_and_check(heading);
-        }
-        for heading in ["Certificates and tokens", "Secrets of your own", "Update the script"] {
-            operator.follow_and_check(heading);
-        }
+        operator.follow_and_check("Secrets of your own");
         site.run(
             "on 1 'grep -z ^WEBHOOK_SECRET= /proc/$(systemctl show -P MainPID raft-kv)/environ'",
         );
-        operator.follow("Fetch a scheduled backup");
-        // No command of raft-kv panics, so this only reproduces the effect: all servers are down.
-        for pid in 1..=3 {
-            site.crash(pid);
-        }
-        site.run("cp $name next");
-        operator.follow_and_check("Install the fix");
 
-        operator.repair_snapshots();
-        operator.reset_the_time();
-        operator.return_to_a_backup();
-        operator.lose_the_majority();
-        assert_eq!(voters(site), [1, 2, 3]);
-
-        // Other tests follow these.
-        operator.followed.extend(["Full disks", "Keys", "Return to the old key"]);
-        operator.followed.extend(["Promote a learner", "Replace a server"]);
-        operator.followed.extend(changes::HEADINGS);
-        operator.followed.extend(team::HEADINGS);
-        operator.followed.extend(upgrades::HEADINGS);
-        // `Site` implements its own version of this one, for any program.
-        operator.followed.insert("The working directory");
-        assert_eq!(operator.followed, site::procedures().map(|(heading, _)| heading).collect());
+        site.run("cp releases/$name-{1,2}; echo another release >>releases/$name-2");
+        site.select_release(2);
+        operator.follow_and_check("Roll out");
+        site.run("on 3 cmp - /usr/local/bin/$name <releases/$name-2");
+        site.select_release(1);
+        site.follow_to_failure("After a majority", "has not applied the commands");
+        operator.follow_and_check("After crashes");
+        site.run("on 3 cmp - /usr/local/bin/$name <releases/$name-1");
     });
 }
 
 #[test]
-fn the_shipped_scripts_pass_shellcheck() {
-    let templates = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/raftctl/templates");
-    run(Command::new("shellcheck").args(["cluster", "NAME-backup"]).current_dir(templates))
-        .unwrap();
+fn failing_snapshots_and_wrong_clocks_cost_no_write() {
+    Site::with(|site| {
+        let mut operator = Operator::new(site);
+        operator.follow_and_check("First start");
+        operator.repair_snapshots();
+        operator.reset_the_time();
+    });
+}
+
+#[test]
+fn only_an_old_backup_or_a_lost_majority_loses_answered_writes() {
+    Site::with(|site| {
+        let mut operator = Operator::new(site);
+        operator.follow_and_check("First start");
+        operator.return_to_a_backup();
+        operator.lose_the_majority();
+        assert_eq!(voters(site, 1), [1, 2, 3]);
+
+        site.run("sed -i s/10.0.0./10.0.1./ inventory.yml");
+        operator.follow_and_check("New addresses");
+        assert_eq!(site.status(1)["members"][0]["url"], "tcp://10.0.1.1:4001");
+    });
+}
+
+#[test]
+fn a_test_names_each_procedure_of_the_book() {
+    let mut sources = String::new();
+    for entry in fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/runbook")).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_file() {
+            sources += &fs::read_to_string(path).unwrap();
+        }
+    }
+    for (heading, _) in site::procedures() {
+        assert!(sources.contains(&format!("(\"{heading}\"")), "no test follows {heading:?}");
+    }
+}
+
+#[test]
+fn the_script_for_scheduled_backups_passes_shellcheck() {
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/raftctl/templates/NAME-backup");
+    run(Command::new("shellcheck").arg(script)).unwrap();
 }
 
 #[test]
@@ -101,61 +117,16 @@ fn deleting_keys_frees_full_disks() {
     });
 }
 
-#[test]
-fn a_cluster_without_keys_can_get_them() {
-    Site::with(|site| {
-        site.run(
-            r#"for pid in 1 2 3; do
-                on $pid "useradd --system --user-group $name; mkdir /etc/$name; echo OPTIONS=--pid $pid >/etc/$name/options"
-                cp $name machine-$pid/opt
-            done
-            sed -i.generated 's/--secret-key secret.key/--insecure-peers/' $name.service
-            ./cluster push
-            ./cluster start
-            mv $name.service.generated $name.service"#,
-        );
-        let mut operator = Operator::new(site);
-        operator.check();
-        operator.follow_and_check("Keys");
-        operator.follow_and_check("Rotate a key");
-    });
-}
-
-#[test]
-fn a_server_whose_new_key_was_revoked_returns_to_its_old_one() {
-    Site::with(|site| {
-        let mut operator = Operator::new(site);
-        operator.follow_and_check("First start");
-        // During the rotation, another operator reconfigures the cluster with an older file, which
-        // revokes the new key.
-        site.run("on 1 cp $config /tmp/older.json; echo patience=20 >>settings");
-        let revoke = "on 1 raftctl -d /var/lib/raft-kv/data reconfigure /tmp/older.json";
-        site.before_remote_command("systemctl restart", revoke);
-        let errors = site.follow_to_failure("Rotate a key");
-        assert!(errors.contains("in vain until server 3 is ready"), "{errors}");
-        site.run("rm ssh-hook; echo patience=120 >>settings");
-        diagnosis::await_diagnosis(site, "their key is not listed");
-        // The recovery must work without a majority, because the cluster may need server 3 for one.
-        site.crash(2);
-        diagnosis::await_diagnosis(site, "no_quorum");
-        operator.follow("Return to the old key");
-        site.run("on 2 systemctl start $name && await 2 ready");
-        operator.check();
-        operator.follow_and_check("Rotate a key");
-    });
-}
-
 struct Operator<'a> {
     site: &'a Site,
     load: Arc<Load>,
     /// The keys of the writes that must survive.
     answered: Vec<u64>,
-    followed: BTreeSet<&'static str>,
 }
 
 impl<'a> Operator<'a> {
     fn new(site: &'a Site) -> Self {
-        Self { site, load: Load::start(), answered: Vec::new(), followed: BTreeSet::new() }
+        Self { site, load: Load::start(), answered: Vec::new() }
     }
 
     fn repair_snapshots(&mut self) {
@@ -163,6 +134,10 @@ impl<'a> Operator<'a> {
             warnings::break_snapshots_of(self.site, pid);
         }
         warnings::await_warning(self.site, "snapshot_failed");
+        self.site.run("cp releases/$name-{1,2}; echo a fix >>releases/$name-2");
+        self.site.select_release(2);
+        self.site.follow_to_failure("Roll out", "the snapshot cannot be written");
+        self.site.follow("Install the fix");
         self.follow_and_check("Snapshots fail");
         warnings::await_no_warnings(self.site);
     }
@@ -175,10 +150,21 @@ impl<'a> Operator<'a> {
     }
 
     fn return_to_a_backup(&mut self) {
-        self.follow("Back up");
+        self.site.follow("Back up");
         let _maybe_in_backup = self.load.take_answered();
         assert_eq!(Client::connect(1).unwrap().request(&["FLUSHALL"]).unwrap(), "+OK");
-        self.follow("Restore");
+        self.site.run("head -c 200 backups/latest.backup >truncated.backup");
+        let processes = self.site.processes();
+        self.site.assert_refused("restore.yml -e backup=truncated.backup", "truncated");
+        let declined = self.site.run_to_failure("ansible-playbook restore.yml");
+        assert!(declined.contains("Ask for confirmation"), "{declined}");
+        assert_eq!(self.site.processes(), processes);
+
+        let last_words = ["SET", "last", "words"];
+        assert_eq!(Client::connect(1).unwrap().request(&last_words).unwrap(), "+OK");
+        self.site.follow("Restore");
+        let saved = self.site.run("raftctl log backups/latest.backup");
+        assert!(saved.contains("words"), "the dropped commands were not saved");
         let _maybe_lost = self.load.take_answered();
         self.check();
     }
@@ -187,19 +173,15 @@ impl<'a> Operator<'a> {
     fn lose_the_majority(&mut self) {
         self.site.reinstall(1);
         self.site.lose_disk(3);
-        self.follow("After the loss of a majority");
+        self.site.assert_refused("restore.yml", "only 1 of 3 voters");
+        self.site.follow("After the loss of a majority");
         let _maybe_lost = self.load.take_answered();
         self.check();
     }
 
-    fn follow_and_check(&mut self, heading: &'static str) {
-        self.follow(heading);
-        self.check();
-    }
-
-    fn follow(&mut self, heading: &'static str) {
+    fn follow_and_check(&mut self, heading: &str) {
         self.site.follow(heading);
-        self.followed.insert(heading);
+        self.check();
     }
 
     fn check(&mut self) {
@@ -211,11 +193,8 @@ impl<'a> Operator<'a> {
     }
 }
 
-fn voters(site: &Site) -> Vec<u64> {
-    voters_at(site, 1)
-}
-
-fn voters_at(site: &Site, machine: u32) -> Vec<u64> {
+/// Returns the pids of the voters, as the server on this machine sees them.
+fn voters(site: &Site, machine: u32) -> Vec<u64> {
     let status = site.status(machine);
     let members = status["members"].as_array().unwrap().iter();
     let voters = members.filter(|member| member["voter"] == true);

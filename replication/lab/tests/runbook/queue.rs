@@ -26,9 +26,10 @@ pub fn with_queue(test: impl FnOnce(&Site)) {
     });
 }
 
-/// Puts the next release where the book expects it.
+/// Puts the next release where the book expects it, and selects it.
 pub fn stage_release(site: &Site, program: &str) {
-    site.run(&format!("install '{program}' next/$name"));
+    site.run(&format!("install '{program}' releases/$name-2"));
+    site.select_release(2);
 }
 
 pub fn client(token: &str) -> Client {

@@ -10,7 +10,7 @@ fn only_a_successful_backup_displaces_old_ones_and_updates_the_metric() {
     Site::with(|site| {
         site.follow("First start");
         site.run("on 1 systemctl is-active $name-backup.timer");
-        site.run(&format!("./raftctl inspect {FOLDER}/*.backup"));
+        site.follow("Scheduled backups");
         let metrics = site.run(&format!("cat {METRICS}"));
         assert!(metrics.starts_with(r#"raft_backup_timestamp_seconds{program="raft-kv"} 1"#));
 

@@ -1,11 +1,12 @@
 //! Four machines, and the working directory of their operator.
 //!
 //! Each machine is a container with systemd and sshd, and all share one network namespace. The
-//! operator's commands reach them through ssh and sudo, as in production.
+//! playbooks reach them through ssh and sudo, as in production.
 
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
-use std::{fs, thread};
+use std::time::Instant;
+use std::{env, thread};
 
 use lab::network::Namespace;
 use lab::process::run;
@@ -14,8 +15,6 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 const RUNBOOK: &[&str] = &[
-    include_str!("../../../docs/operating/script.md"),
-    include_str!("../../../docs/operating/team.md"),
     include_str!("../../../docs/operating/deploying.md"),
     include_str!("../../../docs/operating/upgrading.md"),
     include_str!("../../../docs/operating/migrating.md"),
@@ -31,27 +30,26 @@ pub const PASSWORD: &str = "the-password-of-the-clients";
 const SCRIPT_TIMEOUT: &str = "30m";
 
 /// Begins the script of each test. These functions take the number of a machine, and bypass
-/// `./cluster`.
+/// Ansible.
 const PRELUDE: &str = r#"set -euo pipefail
-    name=$(sed -n 's/^name=//p' settings)
+    name=$(sed -n 's/^service: //p' group_vars/all.yml)
     data=/var/lib/$name/data
     config=/etc/$name/config.json
     ctl() { on "$1" raftctl -d $data "$(printf '%q ' "${@:2}")"; }
     await() { until ctl "$@"; do sleep 1; done; }
+    set_variable() { sed -i "s|^$1:.*|$1: $2|" group_vars/all.yml; }
 "#;
 
-/// Lets `./cluster` log in, and limits it to tools that a Mac has too, apart from jq.
+/// Lets `ssh` log in to the machines.
 const ACCESS: &str = r#"
     ssh-keygen -q -t ed25519 -N '' -f key
-    printf 'Host machine-%s\n HostName 10.0.0.%s\n' 1 1 2 2 3 3 4 4 >ssh_config
-    printf '%s\n' 'Host *' 'User admin' "IdentityFile $PWD/key" 'UserKnownHostsFile /dev/null' 'StrictHostKeyChecking no' \
-        'KexAlgorithms curve25519-sha256' 'BatchMode yes' 'LogLevel ERROR' \
-        'ControlMaster auto' "ControlPath $PWD/ssh-%h" 'ControlPersist 60' >>ssh_config
-    mkdir tools next temporary
-    for tool in cat chmod cksum cmp cp date grep head id jq ln mkdir mktemp mv od openssl rm sed sh sleep ssh tar tr uname wc; do
-        ln -s "$(command -v $tool)" tools
+    printf '%s\n' 'User admin' "IdentityFile $PWD/key" 'UserKnownHostsFile /dev/null' 'StrictHostKeyChecking no' \
+        'KexAlgorithms curve25519-sha256' 'BatchMode yes' 'LogLevel ERROR' >ssh_config
+    mkdir tools temporary
+    for tool in ssh sftp; do
+        printf '#!/bin/sh\nexec /usr/bin/%s -F %s "$@"\n' $tool $PWD/ssh_config | install /dev/stdin tools/$tool
     done
-    printf '%s\n' "ssh='ssh -F $PWD/ssh_config'" "PATH=$PWD/tools" patience=120 | tee access >>settings"#;
+    sed -i 's/^patience:.*/patience: 180/' group_vars/all.yml"#;
 
 /// Dropping this kills all servers.
 pub struct Site {
@@ -67,6 +65,7 @@ impl Site {
     pub fn with(test: impl FnOnce(&Self)) {
         let prepare = format!(
             r#"./raftctl init raft-kv --port 6379 --options '--password-file clients/password'
+            sed -i 's/^raft_service:.*/raft_service: false/' group_vars/all.yml
             echo {PASSWORD} >clients/password"#
         );
         Self::with_program(&programs().unwrap().join("raft-kv"), &prepare, test);
@@ -119,58 +118,55 @@ impl Site {
         self.run(&format!("on {machine} systemctl stop sshd"));
     }
 
-    /// Makes a machine's root disk read-only, but leaves the disk of its data alone.
-    pub fn make_read_only(&self, machine: u32) {
-        self.run(&format!(
-            r#"for folder in /etc /var/lib/$name.cluster; do on {machine} mount --bind -o ro $folder $folder; done"#
-        ));
-    }
-
     /// Leaves a machine as if its operating system had been installed again.
     pub fn reinstall(&self, machine: u32) {
         self.crash(machine);
         self.run(&format!(
             "on {machine} systemctl disable --now $name $name-backup.timer
-            on {machine} \"rm -r /var/lib/$name{{,.cluster}} /etc/$name /etc/systemd/system/$name* /usr/local/bin/{{$name,raftctl}}\"
+            on {machine} \"rm -r /{{etc,opt,var/lib}}/$name /etc/systemd/system/$name* /usr/local/bin/*\"
             on {machine} systemctl daemon-reload"
         ));
     }
 
-    /// Runs a script whenever `./cluster` is about to run ssh with matching arguments, until
-    /// `ssh-hook` is deleted. A `*` in the pattern stands for any text.
-    pub fn before_remote_command(&self, pattern: &str, script: &str) {
-        let pattern = pattern.replace('*', "'*'");
-        let hook = format!("if [[ $* == *'{pattern}'* ]]; then {script}; fi");
-        fs::write(self.directory.path().join("ssh-hook"), hook).unwrap();
-        self.run(r#"echo "ssh='$LAB/tests/runbook/bin/hooked-ssh -F ssh_config'" >>settings"#);
+    /// Writes the inventory. Each server has the number of its machine as its pid.
+    pub fn list(&self, servers: &[u32], retired: &[u32]) {
+        let hosts = |machines: &[u32]| -> String {
+            machines
+                .iter()
+                .map(|number| format!("    10.0.0.{number}: {{pid: {number}}}\n"))
+                .collect()
+        };
+        let inventory =
+            format!("servers:\n  hosts:\n{}retired:\n  hosts:\n{}", hosts(servers), hosts(retired));
+        self.run(&format!("printf '{inventory}' >inventory.yml"));
     }
 
-    /// Runs `./cluster` until it is about to run ssh with matching arguments, and kills it there.
-    pub fn interrupt(&self, command: &str, pattern: &str) {
-        self.before_remote_command(pattern, "kill -KILL 0");
+    /// Selects the file `releases/NAME-NUMBER` as the release.
+    pub fn select_release(&self, number: u32) {
+        self.run(&format!("set_variable release releases/$name-{number}"));
+    }
+
+    /// Runs a playbook, which must succeed, and returns its output.
+    pub fn play(&self, arguments: &str) -> String {
+        self.run(&self.adapt(&format!("ansible-playbook {arguments}")))
+    }
+
+    /// Runs a playbook that must fail with this text in its output, and returns the output.
+    #[track_caller]
+    pub fn assert_refused(&self, arguments: &str, error: &str) -> String {
+        let output = self.run_to_failure(&self.adapt(&format!("ansible-playbook {arguments}")));
+        assert!(output.contains(error), "{output}");
+        output
+    }
+
+    /// Runs a playbook, and kills it when one machine has completed the task with this name.
+    pub fn interrupt(&self, arguments: &str, task: &str) {
+        let command = self.adapt(&format!("ansible-playbook {arguments}"));
         self.run(&format!(
             "status=0
-            setsid ./cluster --yes {command} || status=$?
-            rm ssh-hook
+            INTERRUPT_AFTER='{task}' {command} || status=$?
             test $status = 137"
         ));
-    }
-
-    /// Gives a second operator the folder `colleague`, with nothing but the generated files and a
-    /// way to log in.
-    pub fn create_colleague(&self) {
-        self.run(
-            "rm -rf colleague; mkdir colleague; cd colleague
-            raftctl init $name
-            cat ../access >>settings
-            ln -sf ../raftctl ../tools",
-        );
-    }
-
-    /// Lets that operator rebuild the folder from the machines.
-    pub fn colleague_joins(&self) {
-        self.create_colleague();
-        self.run("cd colleague; ./cluster pull 10.0.0.2");
     }
 
     /// Returns the process id of each server, which shows whether any has restarted.
@@ -178,11 +174,11 @@ impl Site {
         self.run("for machine in 1 2 3; do on $machine systemctl show -P MainPID $name; done")
     }
 
-    /// Adapts commands of the book to this site's program, and answers the questions of `./cluster`
-    /// in advance.
+    /// Adapts commands of the book to this site's program, and answers the question of a restore in
+    /// advance.
     pub fn adapt(&self, commands: &str) -> String {
         let commands = commands.replace("board", &self.name).replace("8080", self.port);
-        commands.replace("./cluster ", "./cluster --yes ")
+        commands.replace("restore.yml", "restore.yml -e confirmed=true")
     }
 
     /// Runs the commands below a heading of the runbook, and returns their output.
@@ -192,22 +188,30 @@ impl Site {
 
     /// Works like [`follow`](Self::follow), but first runs a line that sets a variable.
     pub fn follow_with(&self, heading: &str, setting: &str) -> String {
-        println!("== {heading}");
+        let started = Instant::now();
         let output = self.run(&format!("{setting}\n{}", self.adapt(&procedure(heading))));
-        print!("{output}");
+        println!("== {heading}: {:.0?}", started.elapsed());
         output
     }
 
-    /// Runs the commands below a heading, which must fail. Returns their errors.
-    pub fn follow_to_failure(&self, heading: &str) -> String {
-        self.run_to_failure(&self.adapt(&procedure(heading)))
+    /// Runs the commands below a heading, which must fail with this text in their output.
+    #[track_caller]
+    pub fn follow_to_failure(&self, heading: &str, error: &str) {
+        let output = self.run_to_failure(&self.adapt(&procedure(heading)));
+        assert!(output.contains(error), "{output}");
     }
 
     /// Runs a script that must fail, and returns its output and its errors.
     pub fn run_to_failure(&self, script: &str) -> String {
         let output = self.execute(script);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        // Ansible exits with 2 if a task has failed, and with 4 if a machine was unreachable.
+        assert!(
+            matches!(output.status.code(), Some(1 | 2 | 4)),
+            "{script}\n{}\n{text}",
+            output.status
+        );
+        text
     }
 
     /// Runs a script in the working directory, and returns its output. The script must succeed.
@@ -225,12 +229,24 @@ impl Site {
 
     fn execute(&self, script: &str) -> Output {
         let directory = self.directory.path().display();
+        let inherited = env::var("PATH").unwrap();
         Command::new("timeout")
             .args([SCRIPT_TIMEOUT, "bash", "-c", &format!("{PRELUDE}{script}")])
             .current_dir(&self.directory)
             .env("LAB", LAB)
             .env("MACHINES", self.directory.path())
-            .env("PATH", format!("{LAB}/tests/runbook/bin:{directory}:/usr/sbin:/usr/bin"))
+            .env(
+                "PATH",
+                format!(
+                    "{LAB}/tests/runbook/bin:{directory}/tools:{directory}:{inherited}:/usr/sbin"
+                ),
+            )
+            .env("ANSIBLE_HOME", format!("{directory}/ansible"))
+            // All sites have the same addresses, so they must not share their ssh connections.
+            .env("ANSIBLE_SSH_CONTROL_PATH_DIR", format!("{directory}/ansible/connections"))
+            .env("ANSIBLE_CALLBACK_PLUGINS", format!("{LAB}/tests/runbook/callbacks"))
+            .env("PYTHONDONTWRITEBYTECODE", "1")
+            .env("LC_ALL", "C.UTF-8")
             .env("TMPDIR", format!("{directory}/temporary"))
             .env("no_proxy", "*")
             .output()
@@ -252,15 +268,15 @@ impl Drop for Site {
     }
 }
 
-/// Follows "The working directory" in `replication/docs/operating/deploying.md`.
+/// Creates a working directory with the program as its first release.
 fn working_directory(program: &Path, prepare: &str) -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let raftctl = programs().unwrap().join("raftctl");
     // Another process must write the programs. If this one did, a child that another test forks
     // meanwhile would inherit the open file, and running it would fail with "Text file busy".
-    run(Command::new("cp").arg(program).arg(raftctl).arg(directory.path())).unwrap();
+    let copy = r#"cp "$1" .; install -D "$0" "releases/${0##*/}-1""#;
     let mut script = Command::new("bash");
-    script.args(["-ec", &format!("{prepare}{ACCESS}")]);
+    script.args(["-ec", &format!("{copy}\n{prepare}{ACCESS}")]).arg(program).arg(raftctl);
     run(script.current_dir(&directory)).unwrap();
     directory
 }

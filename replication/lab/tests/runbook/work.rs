@@ -25,7 +25,9 @@ const ALL_RELEASES: &str = env!("CARGO_BIN_EXE_work-queue");
 /// The defects that a rehearsal cannot find strike only at jobs from this number on.
 const FIRST_RARE_JOB: u64 = 1_000_000;
 
-const PAUSE: Duration = Duration::from_millis(50);
+/// The clients pause for longer while a playbook runs, which leaves the CPU to Ansible.
+const PAUSE: Duration = Duration::from_secs(1);
+const HURRIED_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs a test with a new cluster of the first release. The script `prepare` can edit the files
 /// before that.
@@ -41,9 +43,10 @@ pub fn with_work_queue(prepare: &str, test: impl FnOnce(&Site)) {
     });
 }
 
-/// Puts a release where the book expects the next one.
+/// Puts a release where the book expects the next one, and selects it.
 pub fn stage_release(site: &Site, release: &str) {
-    site.run(&build(release, "next/$name"));
+    site.run(&build(release, "releases/$name-2"));
+    site.select_release(2);
 }
 
 /// Returns a script that writes the executable of a release.
@@ -78,7 +81,7 @@ struct Answers {
 struct Shared {
     next_job: AtomicU64,
     is_stopping: AtomicBool,
-    is_slow: AtomicBool,
+    is_hurried: AtomicBool,
     answers: Mutex<Answers>,
 }
 
@@ -112,12 +115,9 @@ impl Work {
     pub fn await_progress(&self) {
         let count = || self.shared.answers.lock().finished.len();
         let before = count();
+        self.shared.is_hurried.store(true, Ordering::Relaxed);
         poll("further finished jobs", count, |count| *count >= before + 20);
-    }
-
-    /// Keeps the log short in a test that takes many minutes.
-    pub fn slow_down(&self) {
-        self.shared.is_slow.store(true, Ordering::Relaxed);
+        self.shared.is_hurried.store(false, Ordering::Relaxed);
     }
 
     /// Lets the hidden defects strike from now on.
@@ -197,8 +197,8 @@ impl Caller {
     /// Yields once per pause, until the test stops the clients.
     fn rounds(&self) -> impl Iterator<Item = ()> {
         let pauses = iter::repeat_with(|| {
-            let factor = if self.shared.is_slow.load(Ordering::Relaxed) { 10 } else { 1 };
-            thread::sleep(factor * PAUSE);
+            let is_hurried = self.shared.is_hurried.load(Ordering::Relaxed);
+            thread::sleep(if is_hurried { HURRIED_PAUSE } else { PAUSE });
         });
         pauses.take_while(|()| !self.shared.is_stopping.load(Ordering::Relaxed))
     }

@@ -1,0 +1,54 @@
+//! Changes of the members, and servers that rejoin.
+
+use crate::site::Site;
+use crate::{Operator, voters};
+
+#[test]
+fn servers_join_and_leave_but_a_needed_one_stays() {
+    Site::with(|site| {
+        let mut operator = Operator::new(site);
+        site.follow("First start");
+        site.list(&[1, 2, 3, 4], &[]);
+        site.run("sed -i 's/pid: 4/&, voter: false/' inventory.yml");
+        operator.follow_and_check("Change the members");
+        assert_eq!(site.status(4)["role"], "learner");
+        site.list(&[1, 2, 3, 4], &[]);
+        operator.follow_and_check("Change the members");
+        assert_eq!(voters(site, 1), [1, 2, 3, 4]);
+
+        site.list(&[1, 2, 3], &[]);
+        site.follow_to_failure("Change the members", "a member that inventory.yml lacks");
+
+        // Of the two voters that would remain, one is dead.
+        site.lose_machine(3);
+        site.list(&[1, 3], &[2, 4]);
+        site.follow_to_failure("Change the members", "At present");
+        site.run("for machine in 2 4; do ctl $machine ready; done");
+
+        site.list(&[1, 2, 4], &[3]);
+        site.follow("Change the members");
+        assert_eq!(voters(site, 1), [1, 2, 4]);
+    });
+}
+
+#[test]
+fn a_server_comes_back_after_the_loss_of_its_disk_its_machine_or_its_key() {
+    Site::with(|site| {
+        let mut operator = Operator::new(site);
+        operator.follow_and_check("First start");
+        site.lose_disk(3);
+        site.play("deploy.yml");
+        operator.check();
+        site.reinstall(1);
+        site.play("deploy.yml");
+        operator.check();
+
+        let key = site.run("on 3 cat /etc/$name/public.key");
+        site.crash(2);
+        site.follow_to_failure("Lost disk", "Remove the server");
+        site.run("ctl 3 ready; on 2 systemctl start $name; await 2 ready");
+        operator.follow_and_check("Lost disk");
+        assert!(!site.run("ctl 1 config").contains(key.trim()));
+        assert_eq!(voters(site, 1), [1, 2, 3]);
+    });
+}
