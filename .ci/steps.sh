@@ -26,6 +26,16 @@ need_mdbook() {
     fi
 }
 
+# Installs Ansible and its linter into the target folder if they are missing.
+need_ansible() {
+    local tools="$CARGO_TARGET_DIR/ansible"
+    PATH="$tools/bin:$PATH"
+    if [ -x "$tools/bin/ansible-lint" ]; then return; fi
+    python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv
+    python3 -m venv "$tools"
+    "$tools/bin/pip" install --quiet --disable-pip-version-check 'ansible-core==2.19.*' 'ansible-lint==26.*'
+}
+
 # Prints for how long the script has been running, as minutes and seconds.
 elapsed() {
     printf '%d:%02d' $((SECONDS / 60)) $((SECONDS % 60))
