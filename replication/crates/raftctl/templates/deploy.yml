@@ -26,14 +26,14 @@
       ansible.builtin.meta: end_play
       when: ansible_check_mode
 
-    # systemd creates the folder in /run when it starts the server.
-    - name: Look at the machine
+    # systemd creates the folder in /run when it starts the server. A server that still waits to join has no data.
+    - name: Look at the machine # noqa: risky-shell-pipe
       ansible.builtin.shell: |
         answer() { if test "$@"; then echo true; else echo false; fi; }
         edits=$(find {{ link }} /etc/systemd/system/{{ service }}.service {{ etc }}/clients/environment -newer /run/{{ service }})
         echo "release: '$(readlink {{ link }})'"
         echo "runs_later_release: $(answer {{ link }} -nt {{ program }})"
-        echo "has_data: $(answer -e {{ home }}/data/identity)"
+        echo "has_data: $(answer -e {{ home }}/data/identity -a -z "$({{ ctl }} status --json | grep '^  "role": "joining"')")"
         echo "is_held: $(answer -e {{ home }}/data/hold)"
         echo "is_outdated: $(answer -n "$edits")"
       register: look # as `found`, through group_vars/all.yml

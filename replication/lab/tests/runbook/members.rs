@@ -52,3 +52,15 @@ fn a_server_comes_back_after_the_loss_of_its_disk_its_machine_or_its_key() {
         assert_eq!(voters(site, 1), [1, 2, 3]);
     });
 }
+
+#[test]
+fn a_new_server_that_started_before_an_interruption_is_added() {
+    Site::with(|site| {
+        site.list(&[1], &[]);
+        site.follow("First start");
+        site.list(&[1, 2], &[]);
+        site.interrupt("deploy.yml", "Start the new servers");
+        site.follow("Change the members");
+        assert_eq!(voters(site, 1), [1, 2]);
+    });
+}
