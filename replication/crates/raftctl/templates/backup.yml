@@ -17,8 +17,7 @@
       when: base is defined
 
     - name: Write and verify a backup
-      ansible.builtin.command: >-
-        {{ ctl }} backup {{ home }}/outgoing.backup --force {{ '--base ' ~ home ~ '/incoming.backup' if base is defined else '' }}
+      ansible.builtin.command: "{{ ctl }} backup {{ home }}/outgoing.backup --force {{ '--base ' ~ home ~ '/incoming.backup' if base is defined else '' }}"
       throttle: 1
       changed_when: true
 

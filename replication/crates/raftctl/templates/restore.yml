@@ -59,13 +59,14 @@
       ansible.builtin.import_tasks: tasks/stage.yml
       when: backup is defined and inventory_hostname == origin
 
-    - name: Ask for confirmation
+    - name: Ask for confirmation. Any answer but yes ends the run here, before it stops a server
       ansible.builtin.pause:
         prompt: >-
           This stops the cluster, and starts a new one with {{ release }}.
           {{ 'ALL COMMANDS AFTER ' ~ backup ~ ' ARE LOST.' if backup is defined else '' }}
           {{ 'ALL COMMANDS FROM ' ~ before ~ ' ON ARE LOST.' if cut else '' }}
           {{ 'RESULTS THAT CLIENTS HAVE RECEIVED MAY CHANGE.' if replays else '' }}
+          If a later step fails, the cluster stays stopped: see "An unfinished restore" in the book.
           Type yes to continue
       register: answer
       failed_when: answer.user_input != 'yes'
@@ -87,41 +88,35 @@
 
     - name: Choose the most up-to-date log. Without a majority, pass -e majority_lost=true or -e backup=FILE
       ansible.builtin.command:
-        cmd: >-
-          /usr/local/bin/raftctl choose-log - --json
-          {{ '--allow-minority' if backup is defined or majority_lost | default(false) | bool else '' }}
+        cmd: /usr/local/bin/raftctl choose-log - --json {{ '--allow-minority' if backup is defined or majority_lost | default(false) | bool else '' }}
         stdin: "{{ with_logs | map(attribute='log.stdout') | join }}"
       register: chosen
       run_once: true # noqa: run-once[task]
       when: with_logs | length > 0 or backup is undefined
       changed_when: false
 
-    - name: Save the old cluster
+    - name: Back up that log
+      ansible.builtin.command: "{{ ctl }} backup {{ home }}/outgoing.backup --force {{ '--base ' ~ home ~ '/' ~ base_file if base_file else '' }}"
       when: inventory_hostname == best
-      block:
-        - name: Back up that log
-          ansible.builtin.command: >-
-            {{ ctl }} backup {{ home }}/outgoing.backup --force {{ '--base ' ~ home ~ '/' ~ base_file if base_file else '' }}
-          changed_when: true
+      changed_when: true
 
+    - name: Continue from that log
+      when: backup is undefined and inventory_hostname == best
+      block:
         - name: Let the release that ran turn the commands into a snapshot. If it cannot, pass -e replay=true
           ansible.builtin.command: >-
             {{ raftctl }} compact {{ source }} {{ source }} --force --allow-replay
             --program /opt/{{ service }}/{{ choice.prevailing_program | string | basename | quote }} -- {{ replay_options }}
           when:
-            - raft_service | bool and backup is undefined and not (cut or replays)
+            - raft_service | bool and not (cut or replays)
             - "[choice.program, choice.prevailing_program] is not subset([program | basename])"
           changed_when: true
 
         - name: Prepare the new cluster from that log
           ansible.builtin.import_tasks: tasks/stage.yml
-          when: backup is undefined
 
-        - name: Fetch the log
+        - name: Fetch the log, in case this machine dies before the others have the state
           ansible.builtin.import_tasks: tasks/fetch.yml
-
-        - name: Name the saved log
-          ansible.builtin.debug: {msg: "The old cluster ran until {{ (log.stdout | from_json).time }}. Its data is in backups/{{ fetched.stdout }}."}
 
     - name: Write the configuration
       ansible.builtin.template: {src: config.json.j2, dest: "{{ etc }}/config.json", mode: "0644"}
@@ -140,3 +135,11 @@
 
     - name: Wait for the servers
       ansible.builtin.import_tasks: tasks/ready.yml
+
+    - name: Fetch the log that the given backup has replaced, now that the outage is over
+      ansible.builtin.import_tasks: tasks/fetch.yml
+      when: backup is defined and inventory_hostname == best
+
+    - name: Report that the new cluster runs. Any machine that was away needs rejoin.yml
+      ansible.builtin.debug: {msg: "The old cluster ran until {{ (log.stdout | from_json).time }}. Its data is in backups/latest.backup."}
+      when: inventory_hostname == best

@@ -70,7 +70,7 @@ fn an_interrupted_replacement_continues() {
 fn servers_that_are_started_in_the_middle_of_a_restore_lose_no_command() {
     with_work_queue("", |site| {
         let work = Work::start(&[1, 2, 3]);
-        site.interrupt("restore.yml", "Name the saved log");
+        site.interrupt("restore.yml", "Link it as backups/latest.backup");
         site.run(
             "if on 2 systemctl start $name; then exit 1; fi
             power-cycle 3

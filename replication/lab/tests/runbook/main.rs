@@ -162,7 +162,9 @@ impl<'a> Operator<'a> {
 
         let last_words = ["SET", "last", "words"];
         assert_eq!(Client::connect(1).unwrap().request(&last_words).unwrap(), "+OK");
-        self.site.follow("Restore");
+        let output = self.site.follow("Restore");
+        let (outage, _) = output.split_once("TASK [Wait until the server is ready").unwrap();
+        assert!(!outage.contains("TASK [Fetch"), "a download has prolonged the outage: {output}");
         let saved = self.site.run("raftctl log backups/latest.backup");
         assert!(saved.contains("words"), "the dropped commands were not saved");
         let _maybe_lost = self.load.take_answered();

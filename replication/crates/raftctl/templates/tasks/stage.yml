@@ -10,7 +10,6 @@
   changed_when: true
 
 - name: Prove that the release can load and apply the backup
-  ansible.builtin.command: >-
-    {{ as_service }} {{ program }} {{ replay_options }} --local 1 --from {{ source }} {{ cut }} --replay-report /dev/null
+  ansible.builtin.command: "{{ as_service }} {{ program }} {{ replay_options }} --local 1 --from {{ source }} {{ cut }} --replay-report /dev/null"
   when: raft_service | bool and '--without-state' not in extra
   changed_when: false
