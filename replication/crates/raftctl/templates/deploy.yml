@@ -20,7 +20,6 @@
     any_data: "{{ machines | selectattr('found.has_data') | length > 0 }}"
     running_releases: "{{ machines | map(attribute='found.release') | select | unique }}"
     bootstraps: "{{ bootstrap | default(false) | bool and not guide }}"
-    accepted: "{{ accept | default('') | split(',') | select }}"
   tasks:
     - name: End a run with --check, because the remaining steps depend on the files
       ansible.builtin.meta: end_play
@@ -57,9 +56,9 @@
           - holds: "{{ not guide or not found.has_data or key.stdout in listed_keys.get(pid, '') }}"
             advice: This server was removed, or has missed a restore. Run rejoin.yml -e server={{ inventory_hostname }}
           - holds: "{{ not found.is_held }}"
-            advice: A restore has stopped this server. Complete it with restore.yml, or let the server rejoin.
+            advice: A restore has stopped this server. See "An unfinished restore" in the book, or let the server rejoin.
           - holds: "{{ not found.runs_later_release or downgrade | default(false) | bool }}"
-            advice: An earlier release could change results that clients have received. Roll back with restore.yml.
+            advice: An earlier release could change results that clients have received. Roll back a minority with rejoin.yml, else use restore.yml.
           - holds: "{{ groups.servers is subset(ansible_play_hosts) if bootstraps else any_data }}"
             advice: A new cluster needs -e bootstrap=true, and all machines. If you have lost the data, use restore.yml.
 

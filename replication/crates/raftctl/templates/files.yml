@@ -5,7 +5,7 @@
     - name: Check the checkout
       ansible.builtin.import_tasks: tasks/checkout.yml
 
-    - name: Compute the hash of the release
+    - name: Require that the release exists, and compute the hash of {{ release }}
       ansible.builtin.stat: {path: "{{ release }}", follow: true, checksum_algorithm: sha256}
       delegate_to: localhost
       become: false

@@ -39,7 +39,7 @@ fn a_machine_that_misses_a_revocation_and_a_restore_must_rejoin() {
 }
 
 #[test]
-fn a_read_only_or_full_disk_hinders_neither_a_revocation_nor_a_backup() {
+fn a_read_only_or_full_disk_hinders_no_revocation_backup_or_restore() {
     with_queue(|site| {
         enqueue("kept");
         site.run(&format!(
@@ -58,6 +58,11 @@ fn a_read_only_or_full_disk_hinders_neither_a_revocation_nor_a_backup() {
         );
         site.follow_to_failure("Back up", "No space left on device");
         site.run("raftctl log backups/latest.backup | grep kept");
+
+        site.crash(1);
+        site.play("restore.yml --limit '!10.0.0.1'");
+        assert_eq!(voters(site, 2), [2, 3]);
+        assert_jobs(&["kept"]);
     });
 }
 

@@ -43,6 +43,7 @@ fn the_previous_release_can_return_until_the_version_rises() {
         site.follow("Roll out");
         client(ALL).propose(&"Raise".into()).unwrap();
         site.select_release(1);
+        assert!(site.follow("Roll back").contains("version is 1"));
         site.follow_to_failure("After a majority", "Prove that the release can load");
         site.follow("An unfinished restore");
         assert_running(site, ALL, "added-field");

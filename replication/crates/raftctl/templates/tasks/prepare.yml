@@ -1,14 +1,14 @@
 - name: Require that all machines take part, and that they run the same release
   ansible.builtin.assert:
     that: groups.servers is subset(ansible_play_hosts) and running_releases | length == 1
-    fail_msg: Repair or retire dead machines, and complete or roll back the previous upgrade, before you begin another.
+    fail_msg: An upgrade needs all machines, without --limit. Repair or retire dead ones, and complete or roll back the previous upgrade.
     quiet: true
 
 - name: Wait for the servers
   ansible.builtin.import_tasks: ready.yml
 
 # The latest scheduled backup leads to the commands before the server's snapshot, if its history reaches that far.
-- name: Rehearse the release
+- name: Rehearse the release. To accept the differences that this names, pass -e accept=NAME,...
   ansible.builtin.shell: |
     set -e
     file={{ home }}/rehearsal.backup
@@ -16,7 +16,7 @@
     for base in /var/backups/{{ service }}/{{ service }}.*.backup; do :; done
     {{ ctl }} backup $file --force --base "$base" >&2 || {{ ctl }} backup $file --force >&2
     nice {{ raftctl }} rehearse $file --old {{ link }} --new {{ program }} \
-      {% for name in accepted %} --accept {{ name | quote }} {% endfor %} -- {{ replay_options }}
+      {% for name in accept | default('') | split(',') | select %} --accept {{ name | quote }} {% endfor %} -- {{ replay_options }}
   when: raft_service | bool and pid == (machines | selectattr('found.release') | last).pid
   changed_when: false
   tags: rehearsal
