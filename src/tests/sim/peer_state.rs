@@ -261,7 +261,11 @@ impl PeerStates {
         let (pid, incarnation, next) = match *event {
             Event::Up { peer, incarnation } => (peer, incarnation, State::Up),
             Event::Down { peer, incarnation, .. } => (peer, incarnation, State::Down),
-            Event::Restarted { peer, incarnation } => (peer, incarnation, State::Restarted),
+            Event::Restarted { peer, incarnation } => {
+                // `note_process` misses a process that is accepted and replaced within one turn.
+                self.peer(peer).replaced.insert(process_id(incarnation));
+                (peer, incarnation, State::Restarted)
+            }
             Event::Left { peer, incarnation, finished } => {
                 self.peer(peer).has_finished = finished;
                 (peer, incarnation, State::Left)
