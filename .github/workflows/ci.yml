@@ -93,9 +93,9 @@ jobs:
       # The `rust-version` of Cargo.toml.
       - run: rustup toolchain install 1.85 --profile minimal
       - uses: Swatinem/rust-cache@v2
-      - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing,zmq
-      # `.ci/nightly` builds only the libraries without libzmq.
-      - run: cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls,tracing
+      - run: cargo +1.85 check --locked --workspace --lib --bins --all-features
+      # `.ci/nightly` builds only the libraries without libzmq. With `CXX=false`, any attempt to compile it fails.
+      - run: CXX=false cargo +1.85 check --locked --workspace --exclude value-tests --lib --bins --no-default-features --features prometheus,testing,tls
 
   cross:
     name: Build (${{ matrix.target }})
