@@ -1,7 +1,9 @@
-# What `.ci/run` and `.ci/nightly` share. They read this file in the root of the repository.
+# What the scripts of the CI share.
+
+repository=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 
 # All steps use one target folder and the profile of the tests, so that libzmq is compiled once.
-export CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}"
+export CARGO_INCREMENTAL=0 CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$repository/target}"
 
 # Installs a Debian package if its command or file is missing.
 need() {
@@ -26,16 +28,6 @@ need_mdbook() {
     fi
 }
 
-# Installs Ansible and its linter into the target folder if they are missing.
-need_ansible() {
-    local tools="$CARGO_TARGET_DIR/ansible"
-    PATH="$tools/bin:$PATH"
-    if [ -x "$tools/bin/ansible-lint" ]; then return; fi
-    python3 -c 'import ensurepip' 2>/dev/null || need ensurepip python3-venv
-    python3 -m venv "$tools"
-    "$tools/bin/pip" install --quiet --disable-pip-version-check 'ansible-core==2.19.*' 'ansible-lint==26.*'
-}
-
 # Prints for how long the script has been running, as minutes and seconds.
 elapsed() {
     printf '%d:%02d' $((SECONDS / 60)) $((SECONDS % 60))
@@ -45,4 +37,35 @@ elapsed() {
 step() {
     printf '\n== [%s] %s\n' "$(elapsed)" "$*"
     "$@" </dev/null
+}
+
+# Runs the parts of a nightly script that the arguments name, or else all in PARTS. A part that fails does not stop the
+# others. Each part is a function, and can use `first_seed`.
+run_parts() {
+    local part status failed=()
+    for part in "$@"; do
+        if [[ " ${PARTS[*]} " != *" $part "* ]]; then
+            echo "There is no part $part. The parts are: ${PARTS[*]}" >&2
+            exit 2
+        fi
+    done
+
+    # Only the simulations begin at this seed. The other tests keep their usual ones, so the variable must not reach them.
+    first_seed=${SIMULATION_SEED:-$((RANDOM * 32768 + RANDOM))}
+    unset SIMULATION_SEED
+
+    for part in "${@:-${PARTS[@]}}"; do
+        # Bash ignores `set -e` within a condition, so the part cannot be the subject of an `if`.
+        set +e
+        (set -e; "$part")
+        status=$?
+        set -e
+        if [ $status != 0 ]; then failed+=("$part"); fi
+    done
+
+    if [ ${#failed[@]} != 0 ]; then
+        printf '\nThese parts failed: %s. The first seed was %s.\n' "${failed[*]}" "$first_seed" >&2
+        exit 1
+    fi
+    printf '\nAll parts passed in %s. The first seed was %s.\n' "$(elapsed)" "$first_seed"
 }

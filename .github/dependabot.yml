@@ -1,7 +1,7 @@
 version: 2
 updates:
   - package-ecosystem: cargo
-    directories: [/, /fuzz, /lab, /replication/fuzz, /replication/lab]
+    directories: [/, /fuzz, /lab, /replication, /replication/fuzz, /replication/lab]
     schedule:
       interval: monthly
     groups:

@@ -36,14 +36,12 @@ pub use error::ConfigError;
 ///
 /// let config: Config = r#"{"object": {"total": 2, "cluster": "orders", "Servers": [
 ///     {"mypid": 1, "url": "127.0.0.1:34465", "info": {"clients": "db-1:8080"}},
-///     {"mypid": 2, "url": "ipc:///run/orders/2", "voter": false}]}}"#
+///     {"mypid": 2, "url": "ipc:///run/orders/2"}]}}"#
 ///     .parse()?;
 /// assert_eq!(config.pids(), [Pid::new(1), Pid::new(2)]);
 /// assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:34465"));
 /// assert_eq!(config.cluster(), Some("orders"));
 /// assert_eq!(config.info(Pid::new(1)).unwrap()["clients"], "db-1:8080");
-/// assert!(config.is_voter(Pid::new(1)));
-/// assert!(!config.is_voter(Pid::new(2)));
 /// # Ok::<(), raft_cluster::ConfigError>(())
 /// ```
 ///
@@ -58,7 +56,6 @@ pub use error::ConfigError;
 /// | `url` | where peers find the server: `host:port`, with or without `tcp://`, or `ipc:///path` |
 /// | `listen` | optional: where the server [listens](Self::listen), if not at its url |
 /// | `public_key` | optional: the server's public key, or a list of the old and the new one |
-/// | `voter` | optional: `false` makes the server a [permanent learner](Self::is_voter) |
 /// | `info` | optional: any JSON of the application |
 ///
 /// Either every server lists a `public_key`, or none does. A server lists two keys only during a
@@ -94,7 +91,6 @@ struct Member {
     url: String,
     listen: Option<SocketAddr>,
     public_keys: Vec<PublicKey>,
-    is_voter: bool,
     info: Option<Value>,
 }
 
@@ -153,7 +149,7 @@ impl Config {
         let ports = local::free_ports(servers.max(1));
         let member = |port| {
             let url = format!("tcp://127.0.0.1:{port}");
-            Member { is_voter: true, url, listen: None, public_keys: Vec::new(), info: None }
+            Member { url, listen: None, public_keys: Vec::new(), info: None }
         };
         let members: BTreeMap<_, _> =
             (1..).map(Pid::new).zip(ports.into_iter().map(member)).collect();
@@ -214,15 +210,6 @@ impl Config {
     /// The slice is empty if the pid is not listed, or if the cluster has no keys.
     pub fn public_keys(&self, pid: Pid) -> &[PublicKey] {
         self.members.get(&pid).map_or(&[], |member| &member.public_keys)
-    }
-
-    /// Returns whether a server is listed, and is not marked `"voter": false`.
-    ///
-    /// In `raft-replica`, a server with `"voter": false` is a permanent learner: it serves reads
-    /// and proposes commands, but it never votes or counts towards a quorum. This library treats
-    /// all servers alike.
-    pub fn is_voter(&self, pid: Pid) -> bool {
-        self.members.get(&pid).is_some_and(|member| member.is_voter)
     }
 
     /// Returns the field `info` of a server, if it is set. The application can store any JSON value
@@ -292,11 +279,10 @@ impl Config {
 
     /// Adds the next server of the list.
     fn add(&mut self, server: &RawValue, place: &Place) -> Result<(), ConfigError> {
-        let [pid_field, url_field, listen, key, voter, info] =
-            fields(server, &["mypid", "url", "listen", "public_key", "voter", "info"], place)?;
+        let [pid_field, url_field, listen, key, info] =
+            fields(server, &["mypid", "url", "listen", "public_key", "info"], place)?;
         let pid: Pid = pid_field.required("a whole number from 0 to 4294967295")?;
         let listed: String = url_field.required("a string, `host:port` or `ipc:///path`")?;
-        let is_voter = voter.optional("`true` or `false`")?.unwrap_or(true);
         let info: Option<Value> = info.optional("any JSON")?;
 
         if let Some(index) = self.pids.iter().position(|&other| other == pid) {
@@ -320,7 +306,7 @@ impl Config {
                  to {port}"
             ));
         }
-        self.members.insert(pid, Member { url, listen, public_keys, is_voter, info });
+        self.members.insert(pid, Member { url, listen, public_keys, info });
         Ok(())
     }
 

@@ -10,7 +10,7 @@ const FOR_TESTS: u64 = 10_240;
 ///
 /// Unauthenticated connections get a small part of them. Otherwise they could keep the application
 /// from opening its files.
-#[cfg(any(feature = "prometheus", feature = "tls"))]
+#[cfg(feature = "tls")]
 pub(crate) fn limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(limit).unwrap_or(usize::MAX)

@@ -1,10 +1,7 @@
 //! Exports the statistics of a server to Prometheus. This module needs the feature `prometheus`.
 //!
-//! [`serve`] starts a small HTTP server for them.
-//!
-//! An application that already serves metrics of its own adds a [`Collector`] to its registry of
-//! [`prometheus_client`]. Each time the registry is encoded, the collector reads the current
-//! statistics:
+//! Add a [`Collector`] to a registry of [`prometheus_client`], and serve that registry with any HTTP
+//! server. Each time the registry is encoded, the collector reads the current statistics:
 //!
 //! ```
 //! use raft_cluster::prometheus::Collector;
@@ -25,16 +22,13 @@
 //! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label
 //! `peer`, its pid, and disappear when the peer is removed from the configuration. The series of a
 //! time (`last_heard`, `rtt`) is absent until that time is known. `monitoring.md` in the
-//! book lists the metrics, along with alert rules.
+//! book lists the metrics, along with alert rules and a complete HTTP server.
 
 // The Prometheus project maintains this crate itself. Its collectors read numbers that are counted
 // elsewhere, and it needs no global registry.
 pub use prometheus_client;
 
-mod endpoint;
 mod metrics;
-
-pub use endpoint::{Endpoint, serve, serve_with_liveness};
 
 use std::fmt;
 

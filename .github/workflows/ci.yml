@@ -20,11 +20,17 @@ env:
   CARGO_TERM_COLOR: always
 
 jobs:
-  gate:
-    name: Gate (Linux)
+  checks:
+    name: ${{ matrix.name }} (Linux)
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    # As root, so that the gate can install what it needs. Some tests mount small disks in namespaces of their own.
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { name: Library, command: .ci/run library }
+          - { name: Replication, command: replication/.ci/run }
+    # As root, so that the scripts can install what they need. Some tests mount small disks in namespaces of their own.
     container:
       image: rust:1-bookworm
       options: --privileged
@@ -34,17 +40,23 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add rustfmt clippy
       - uses: Swatinem/rust-cache@v2
-      # Otherwise the gate would compile it.
+        with:
+          key: ${{ matrix.name }}
+      # Otherwise the script would compile it.
       - uses: taiki-e/install-action@v2
         with:
           tool: mdbook@0.5
-      - run: .ci/run
+      - run: ${{ matrix.command }}
 
   nightly:
-    name: Nightly (Linux)
+    name: Nightly of ${{ matrix.workspace }} (Linux)
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-latest
     timeout-minutes: 240
+    strategy:
+      fail-fast: false
+      matrix:
+        workspace: [., replication]
     container:
       image: rust:1-bookworm
       options: --privileged
@@ -52,14 +64,11 @@ jobs:
       - uses: actions/checkout@v4
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy
-      - uses: taiki-e/install-action@v2
-        with:
-          tool: mdbook@0.5
-      - run: .ci/nightly
+      - run: ${{ matrix.workspace }}/.ci/nightly
 
   book:
     name: Publish the books
-    needs: gate
+    needs: checks
     if: github.event_name == 'push'
     runs-on: ubuntu-latest
     timeout-minutes: 10
@@ -94,8 +103,12 @@ jobs:
       - run: rustup toolchain install 1.85 --profile minimal
       - uses: Swatinem/rust-cache@v2
       - run: cargo +1.85 check --locked --workspace --lib --bins --all-features
-      # `.ci/nightly` builds only the libraries without libzmq. With `CXX=false`, any attempt to compile it fails.
+      - run: cargo +1.85 check --locked --workspace --lib --bins --all-features
+        working-directory: replication
+      # With `CXX=false`, any attempt to compile libzmq fails.
+      - run: CXX=false cargo +1.85 check --locked --workspace --lib --bins --no-default-features --features prometheus,testing,tls
       - run: CXX=false cargo +1.85 check --locked --workspace --exclude value-tests --lib --bins --no-default-features --features prometheus,testing,tls
+        working-directory: replication
 
   cross:
     name: Build (${{ matrix.target }})
@@ -116,7 +129,9 @@ jobs:
           python-version: "3.x"
       # The way that docs/building.md describes. The package includes Zig.
       - run: pip install cargo-zigbuild
-      - run: cargo zigbuild --locked --workspace --exclude harness --exclude service-harness --exclude value-tests --all-features --target ${{ matrix.target }}
+      - run: cargo zigbuild --locked --workspace --exclude harness --all-features --target ${{ matrix.target }}
+      - run: cargo zigbuild --locked --workspace --exclude service-harness --exclude value-tests --all-features --target ${{ matrix.target }}
+        working-directory: replication
 
   package:
     name: Package (Linux)
@@ -125,8 +140,8 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
-      # Builds each package from its archive, against the archives of the others.
-      - run: cargo package --locked --workspace --all-features --exclude harness --exclude node --exclude raft-kv --exclude service-harness --exclude value-tests
+      # Builds the library from its archive. No other package is published.
+      - run: cargo package --locked --package raft-cluster --all-features
 
   dependencies:
     name: Advisories and licences
@@ -137,6 +152,10 @@ jobs:
       - uses: EmbarkStudios/cargo-deny-action@v2
         with:
           arguments: --locked --workspace
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          manifest-path: replication/Cargo.toml
+          arguments: --locked --workspace
 
   macos:
     name: Test (macOS)
@@ -146,6 +165,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --workspace
+      - run: cargo test --locked --workspace
+        working-directory: replication
 
   windows:
     name: Test the client (Windows)
@@ -155,6 +176,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --package raft-service-client
+        working-directory: replication
       - name: The servers refuse to build, and say why
         shell: bash
         run: |

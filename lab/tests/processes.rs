@@ -1,7 +1,7 @@
 //! The process of a server forks, or runs out of file descriptors.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::{iter, process, thread};
 
@@ -23,18 +23,16 @@ fn a_forked_child_learns_that_it_cannot_use_the_server() -> Result<()> {
     Ok(())
 }
 
-/// Otherwise libzmq would try to accept them in a busy loop.
 #[test]
-fn connections_are_closed_while_no_descriptors_are_left() -> Result<()> {
+fn a_connection_waits_until_there_are_descriptors_again() -> Result<()> {
     let servers = Servers::on_loopback(2);
     let mut two = Worker::spawn(&(&servers, Scenario::ExhaustDescriptors))?;
     two.receive::<()>()?;
     let mut connection = TcpStream::connect(servers.url(TWO))?;
     connection.set_read_timeout(Some(BOUND))?;
-    let greeting = connection.read(&mut [0]).map_err(|error| error.kind());
-    assert!(matches!(greeting, Ok(0) | Err(ErrorKind::ConnectionReset)), "{greeting:?}");
 
     two.send(&())?;
+    assert!(connection.read(&mut [0])? > 0, "libzmq sends its greeting");
     await_all_up(&servers.start(ONE)?.1);
     Ok(())
 }

@@ -36,7 +36,6 @@ pub struct ServerEntry {
     url: String,
     listen: Option<String>,
     public_keys: Vec<PublicKey>,
-    is_voter: bool,
     info: Option<Value>,
 }
 
@@ -51,14 +50,7 @@ impl ServerEntry {
     /// Creates an entry for a server. The url is `host:port`, with or without `tcp://`, or
     /// `ipc:///path`.
     pub fn new(pid: Pid, url: impl Into<String>) -> Self {
-        Self {
-            pid,
-            url: url.into(),
-            listen: None,
-            public_keys: Vec::new(),
-            is_voter: true,
-            info: None,
-        }
+        Self { pid, url: url.into(), listen: None, public_keys: Vec::new(), info: None }
     }
 
     /// Sets where the server [listens](Config::listen), such as `0.0.0.0:34465`.
@@ -74,12 +66,6 @@ impl ServerEntry {
         self
     }
 
-    /// Makes the server a [permanent learner](Config::is_voter), as `"voter": false` does.
-    pub fn learner(mut self) -> Self {
-        self.is_voter = false;
-        self
-    }
-
     /// Attaches a JSON value for the application's own use, which [`Config::info`] returns.
     pub fn info(mut self, info: impl Into<Value>) -> Self {
         self.info = Some(info.into());
@@ -88,7 +74,7 @@ impl ServerEntry {
 
     /// Returns the entry as it would be in a file.
     fn into_json(self) -> Value {
-        let mut entry = json!({"mypid": self.pid, "url": self.url, "voter": self.is_voter});
+        let mut entry = json!({"mypid": self.pid, "url": self.url});
         if let Some(listen) = self.listen {
             entry["listen"] = listen.into();
         }

@@ -29,7 +29,11 @@ pub(super) fn fields<'a, const N: usize>(
     for (name, value) in entries {
         let Some(field) = fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(&name))
         else {
-            return Err(place.error(format!("unknown field {name:?}; known here: {}", names())));
+            let mut mistake = format!("unknown field {name:?}; known here: {}", names());
+            if known.contains(&"info") {
+                mistake.push_str(". If your application reads this field, move it into `info`");
+            }
+            return Err(place.error(mistake));
         };
         if field.value.is_some() {
             return Err(field.error("appears twice; remove one of them"));

@@ -4,8 +4,6 @@
 //! carries frames in one direction only. Both ends are DEALER sockets.
 
 mod connection;
-#[cfg_attr(not(target_os = "linux"), path = "zmq/descriptors/elsewhere.rs")]
-mod descriptors;
 mod inlet;
 mod listener;
 mod monitor;

@@ -2,11 +2,10 @@
 
 mod alerts;
 
-use std::io::{self, Write};
-use std::net::TcpStream;
-
 use harness::promtool::{self, Rules};
-use raft_cluster::prometheus;
+use raft_cluster::prometheus::Collector;
+use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
+use raft_cluster::prometheus::prometheus_client::registry::Registry;
 use serde_json::json;
 
 use crate::support::Cluster;
@@ -30,12 +29,11 @@ const RESENDS: Series = (2, "peer_resent_messages_total", "peer='3'", RISING);
 fn the_metrics_are_valid() {
     let cluster = Cluster::new(2);
     let [(_mailbox, one), _two] = cluster.start_all();
-    let endpoint = prometheus::serve("127.0.0.1:0", one.monitor()).unwrap();
-    let mut connection = TcpStream::connect(endpoint.address()).unwrap();
-    connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
-    let response = io::read_to_string(connection).unwrap();
-    let (_, body) = response.split_once("\r\n\r\n").unwrap();
-    promtool::run("check metrics <body", &[("body", body)]);
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(Collector::new(one.monitor())));
+    let mut text = String::new();
+    prometheus_text::encode(&mut text, &registry).unwrap();
+    promtool::run("check metrics <text", &[("text", &text)]);
 }
 
 #[test]

@@ -176,6 +176,7 @@ fn wrong_servers() -> Vec<(String, &'static [&'static str])> {
         ("{}", &["server 2:", "field `mypid` is missing", "whole number"]),
         (r#"{"mypid": 7}"#, &["server 2 (pid 7):", "field `url` is missing", "`host:port`"]),
         (r#"{"MYPID": 7, "port": 1}"#, &["server 2 (pid 7):", "unknown field \"port\"", "`url`"]),
+        (r#"{"mypid": 7, "voter": false}"#, &["unknown field \"voter\"", "move it into `info`"]),
         (r#"{"mypid": 7, "mypid": 8}"#, &["server 2 (pid 7):", "field `mypid`", "twice"]),
         (r#"{"mypid": 7, "url": "", "Url": ""}"#, &["server 2 (pid 7):", "field `url`", "twice"]),
         (r#"{"mypid": "7", "url": "b:1"}"#, &["server 2:", "`mypid`", "number", "not \"7\""]),

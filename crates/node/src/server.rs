@@ -4,17 +4,17 @@
 //! while the shutdown blocks.
 
 mod files;
+mod metrics;
 mod printer;
 
 use std::panic;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Envelope, FinalReport, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server,
-    StartError, prometheus,
+    Envelope, FinalReport, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server, StartError,
 };
 
 use self::files::{Files, Settings};
@@ -37,11 +37,9 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
 
     let mut printer = Printer::new(args, pid);
     let (Mailbox { outbox, mut inbox, .. }, server) = start(args, pid, &settings)?;
-    let serve = |address| {
-        prometheus::serve(address, server.monitor())
-            .with_context(|| format!("cannot serve metrics on {address}"))
-    };
-    let _metrics = args.metrics.map(serve).transpose()?;
+    if let Some(address) = args.metrics {
+        metrics::serve(address, server.monitor())?;
+    }
     // This fails only if the server stopped, and its report says why.
     let _ = outbox.send(Envelope::broadcast(args.message.clone()));
     printer.listening(server.url());

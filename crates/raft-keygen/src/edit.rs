@@ -19,13 +19,25 @@ pub(super) fn field_of<'a>(text: &'a str, pid: Pid, name: &str) -> Option<&'a st
 pub(super) fn with_field(text: &str, pid: Pid, name: &str, json: &str) -> Option<String> {
     let document = Document::parse(text)?;
     let server = document.server(pid)?;
-    if let Some(old) = field(&server.fields, name) {
-        return Some(replaced(text, range(old, text), json));
+    let edited = object_with_field(server.json, name, json)?;
+    Some(replaced(text, range(server.json, text), &edited))
+}
+
+/// Gives a field of a JSON object this JSON, and keeps all other bytes. The name is
+/// case-insensitive, and a new field becomes the last one. Returns `None` if `object` is no object.
+pub fn object_with_field(object: &str, name: &str, json: &str) -> Option<String> {
+    let object = object.trim();
+    let fields: Object = serde_json::from_str(object).ok()?;
+    if let Some(old) = field(&fields, name) {
+        return Some(replaced(object, range(old, object), json));
     }
-    let without_brace = server.json.strip_suffix('}')?;
-    let end = range(without_brace.trim_end(), text).end;
+    if fields.is_empty() {
+        return Some(format!("{{\"{name}\": {json}}}"));
+    }
+    let without_brace = object.strip_suffix('}')?;
+    let end = without_brace.trim_end().len();
     let space = separator(without_brace.strip_prefix('{')?);
-    Some(replaced(text, end..end, &format!(",{space}\"{name}\": {json}")))
+    Some(replaced(object, end..end, &format!(",{space}\"{name}\": {json}")))
 }
 
 /// Adds a server whose only field is its pid, after the others.

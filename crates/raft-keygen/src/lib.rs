@@ -23,6 +23,7 @@ use thiserror::Error;
 
 pub use self::args::Keygen;
 use self::args::Task;
+pub use self::edit::object_with_field;
 pub use self::file::ConfigFile;
 
 /// The step of a key rotation that comes next. Each program tells its user how to take it.

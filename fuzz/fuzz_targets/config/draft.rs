@@ -23,7 +23,7 @@ fn cluster(input: &mut Unstructured<'_>) -> Result<Value> {
 
 fn server(input: &mut Unstructured<'_>) -> Result<Value> {
     let pid: Generator = |input| input.arbitrary::<u8>().map(Value::from);
-    let optional = [("MyPid", pid), ("public_key", keys), ("info", any), ("voter", any)];
+    let optional = [("MyPid", pid), ("public_key", keys), ("info", any)];
     object(input, &[("mypid", pid), ("url", url)], &optional)
 }
 

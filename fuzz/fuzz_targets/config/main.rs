@@ -76,7 +76,6 @@ fn check_keys(config: &Config) {
 fn to_json(config: &Config) -> String {
     let servers = config.pids().iter().map(|pid| {
         let mut server = json!({"mypid": pid, "url": config.url(*pid)});
-        server["voter"] = config.is_voter(*pid).into();
         let keys = config.public_keys(*pid);
         if !keys.is_empty() {
             server["public_key"] = keys.iter().map(PublicKey::to_string).collect();

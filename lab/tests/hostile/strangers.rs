@@ -10,75 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use harness::{BOUND, free_address};
+use lab::flood::Flood;
 use lab::servers::{ONE, Servers, THREE};
 use socket2::{Domain, SockRef, Socket, Type};
 
 use crate::victim::{Request, Victim, assert_echoes, connect, options};
 use crate::{await_close, send};
-
-/// How many connections a flood keeps open. The server has fewer slots.
-const OPEN_CONNECTIONS: usize = 2_000;
-
-/// Connections to one server, at a steady rate.
-struct Flood {
-    target: SocketAddr,
-    per_second: u32,
-    /// From how many addresses they come. None of them belongs to a peer.
-    addresses: u32,
-    /// The bytes that each connection sends.
-    bytes: Vec<u8>,
-}
-
-impl Flood {
-    /// Runs an action while the flood lasts.
-    fn during<T>(&self, action: impl FnOnce() -> Result<T>) -> Result<T> {
-        /// Ends the flood even if the action panics.
-        struct Stop<'a>(&'a AtomicBool);
-
-        impl Drop for Stop<'_> {
-            fn drop(&mut self) {
-                self.0.store(true, Ordering::Relaxed);
-            }
-        }
-
-        let is_stopped = AtomicBool::new(false);
-        thread::scope(|scope| {
-            let _stop = Stop(&is_stopped);
-            scope.spawn(|| self.run(&is_stopped).unwrap());
-            action()
-        })
-    }
-
-    fn run(&self, is_stopped: &AtomicBool) -> io::Result<()> {
-        let began = Instant::now();
-        let mut open = VecDeque::new();
-        let mut number = 0;
-        while !is_stopped.load(Ordering::Relaxed) {
-            let due = Duration::from_secs(1) * number / self.per_second;
-            thread::sleep(due.saturating_sub(began.elapsed()));
-            open.push_back(self.connect(number)?);
-            if open.len() > OPEN_CONNECTIONS {
-                open.pop_front();
-            }
-            number += 1;
-        }
-        Ok(())
-    }
-
-    fn connect(&self, number: u32) -> io::Result<Socket> {
-        let first = Ipv4Addr::new(127, 1, 0, 1).to_bits();
-        let source = Ipv4Addr::from_bits(first + number % self.addresses);
-        let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-        socket.set_linger(Some(Duration::ZERO))?;
-        socket.set_nonblocking(true)?;
-        socket.bind(&SocketAddr::from((source, 0)).into())?;
-        // On loopback, the connection is made at once, or the server's backlog is full. The flood
-        // goes on anyway.
-        let _ = socket.connect(&self.target.into());
-        let _ = socket.send(&self.bytes);
-        Ok(socket)
-    }
-}
 
 /// Returns the first record that a real server sends.
 fn client_hello() -> Result<Vec<u8>> {
@@ -210,27 +147,5 @@ fn garbage_from_the_url_of_a_peer_takes_bounded_resources() -> Result<()> {
     victim.await_report(|report| report.descriptors <= max_descriptors)?;
     victim.assert_unharmed(4)?;
     assert_echoes(&victim.start_late_peer()?.0, 0..10);
-    Ok(())
-}
-
-#[test]
-fn the_metrics_are_served_beside_thousands_of_idle_and_slow_connections() -> Result<()> {
-    let mut victim = Victim::with_keys()?;
-    let target = victim.initial.metrics;
-    for bytes in [Vec::new(), b"GET /metr".to_vec()] {
-        Flood { target, per_second: 2_000, addresses: 1, bytes }.during(|| {
-            let before = victim.initial.descriptors;
-            victim.await_report(|report| report.descriptors >= before + 60)?;
-            for _ in 0..100 {
-                let mut scrape = connect(target);
-                // A connection of the flood may last longer.
-                scrape.set_read_timeout(Some(Duration::from_secs(5)))?;
-                scrape.write_all(b"GET /metrics HTTP/1.1\r\n\r\n")?;
-                assert!(io::read_to_string(scrape)?.starts_with("HTTP/1.1 200 OK"));
-            }
-            assert!(victim.assert_unharmed(16)?.descriptors < before + 70);
-            Ok(())
-        })?;
-    }
     Ok(())
 }

@@ -13,7 +13,7 @@ use lab::waits::receive;
 use lab::worker::{self, Worker};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use parking_lot::Mutex;
-use raft_cluster::{Builder, Envelope, Mailbox, Server, Stats, prometheus};
+use raft_cluster::{Builder, Envelope, Mailbox, Server, Stats};
 use serde::{Deserialize, Serialize};
 
 pub struct Victim {
@@ -38,8 +38,6 @@ pub struct Report {
     pub rejected: u64,
     /// The rejections that blame the key of a listed server.
     pub blamed_keys: u64,
-    /// Where the victim serves `/metrics`.
-    pub metrics: SocketAddr,
     pub descriptors: usize,
     memory_bytes: usize,
 }
@@ -138,13 +136,11 @@ fn worker() -> Result<()> {
             mailbox.outbox.send(envelope.reply(envelope.msg_id.to_string())).unwrap();
         }
     });
-    let metrics = prometheus::serve("127.0.0.1:0", server.monitor())?;
     let respond = |stats: Stats| {
         let descriptors = fs::read_dir("/proc/self/fd")?.count();
         worker::respond(&Report {
             rejected: stats.rejections.total(),
             blamed_keys: stats.rejections.wrong_server_key + stats.rejections.impostor,
-            metrics: metrics.address(),
             descriptors,
             memory_bytes: peak_memory_bytes()?,
         })

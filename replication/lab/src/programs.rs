@@ -41,8 +41,8 @@ fn build_into(directory: &str, arguments: &str) -> Result<PathBuf> {
     if let Some(directory) = env::var_os("PROGRAMS") {
         return Ok(fs::canonicalize(directory)?);
     }
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let arguments = format!("build {arguments} --target-dir target");
-    run(Command::new(env!("CARGO")).args(arguments.split(' ')).current_dir(&root))?;
-    Ok(root.join("target").join(directory))
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let arguments = format!("build {arguments} --target-dir ../target");
+    run(Command::new(env!("CARGO")).args(arguments.split(' ')).current_dir(&workspace))?;
+    Ok(workspace.join("../target").join(directory))
 }

@@ -6,7 +6,6 @@ use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::descriptors::Descriptors;
 use super::monitor::SocketMonitor;
 use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
@@ -32,8 +31,6 @@ pub(super) struct Listener {
     _context: Arc<zmq::Context>,
     socket: zmq::Socket,
     monitor: SocketMonitor,
-    /// `None` unless the socket is bound.
-    descriptors: Option<Descriptors>,
     waker: ZmqWaker,
     /// Declared last, so that the path stays locked until the socket has been closed.
     _lock: Option<PathLock>,
@@ -62,18 +59,7 @@ impl Listener {
         let monitor = SocketMonitor::start(&context, &socket)?;
         let lock = PathLock::take(&endpoint)?;
         bind::when_available(&endpoint, || Ok(socket.bind(&endpoint)?))?;
-        // Construct the listener before the last fallible step. If that step fails, the listener's
-        // `drop` unbinds the socket and stops the monitor.
-        let mut listener = Self {
-            _context: context,
-            socket,
-            monitor,
-            descriptors: None,
-            waker: waker.clone(),
-            _lock: lock,
-        };
-        listener.descriptors = Some(Descriptors::new(&listener.socket, &mut listener.monitor)?);
-        Ok(listener)
+        Ok(Self { _context: context, socket, monitor, waker: waker.clone(), _lock: lock })
     }
 
     pub(super) fn socket(&self) -> &zmq::Socket {
@@ -94,16 +80,11 @@ impl Listener {
     /// the libzmq sockets takes five. The descriptors are edge-triggered, so the caller must first
     /// read all pending messages and rejections. Otherwise the wait may miss new ones.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        if let Some(descriptors) = &mut self.descriptors {
-            descriptors.check();
-        }
         let mut items = [
             self.waker.poll_item(),
             self.monitor.poll_item()?,
             zmq::PollItem::from_fd(self.socket.get_fd()?, zmq::POLLIN),
         ];
-        let next_check = self.descriptors.as_ref().and_then(Descriptors::max_wait);
-        let timeout = [timeout, next_check].into_iter().flatten().min();
         poll(&mut items, timeout)?;
         let [waker, monitor, _socket] = items;
         if waker.is_readable() {
@@ -121,9 +102,6 @@ impl Listener {
 
     /// Closes all connections, and releases the address.
     fn unbind(&mut self) -> io::Result<()> {
-        // `descriptors` holds a duplicate of the listening descriptor. Close the duplicate first,
-        // because it would keep the address in use.
-        self.descriptors = None;
         // Ask libzmq for the endpoint's name, which may differ from the one passed to `bind`. For
         // example, libzmq replaces `*` by an address.
         let name = self.socket.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;

@@ -1,7 +1,6 @@
 //! Receives the events that libzmq reports for the listening socket, such as failed handshakes.
 
 use std::io;
-use std::os::fd::RawFd;
 use std::time::{Duration, Instant};
 
 use zmq::SocketEvent;
@@ -13,13 +12,7 @@ use super::socket::{next_part, poll};
 const ENDPOINT: &str = "inproc://monitor";
 
 /// The events that libzmq reports.
-const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32
-    | SocketEvent::LISTENING as i32
-    | SocketEvent::CLOSED as i32;
-
-/// How long to wait for the `LISTENING` event after a successful `bind`. This is only a safeguard,
-/// because libzmq sends the event before `bind` returns.
-const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
+const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32 | SocketEvent::CLOSED as i32;
 
 /// Follows the events of one socket.
 pub(super) struct SocketMonitor {
@@ -54,19 +47,23 @@ impl SocketMonitor {
     /// Consumes pending events, up to and including the next failed handshake. Returns whether a
     /// failed handshake was found.
     pub(super) fn poll_failed_handshake(&mut self) -> bool {
-        self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL).is_some()
-    }
-
-    /// Waits for the `LISTENING` event that follows `bind`, and returns the file descriptor on
-    /// which libzmq listens.
-    pub(super) fn await_listening(&mut self) -> io::Result<RawFd> {
-        self.await_event(SocketEvent::LISTENING, LISTEN_TIMEOUT)
+        self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL)
     }
 
     /// Waits until the socket no longer listens, but at most for `timeout`.
     pub(super) fn await_closed(&mut self, timeout: Duration) -> io::Result<()> {
-        self.await_event(SocketEvent::CLOSED, timeout)?;
-        Ok(())
+        let deadline = Instant::now() + timeout;
+        loop {
+            self.rearm();
+            let left = deadline.saturating_duration_since(Instant::now());
+            if self.skip_to(SocketEvent::CLOSED) {
+                return Ok(());
+            }
+            if left.is_zero() {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
+            poll(&mut [self.poll_item()?], Some(left))?;
+        }
     }
 
     pub(super) fn poll_item(&self) -> io::Result<zmq::PollItem<'static>> {
@@ -77,35 +74,19 @@ impl SocketMonitor {
         self.is_ready = true;
     }
 
-    /// Blocks until an event of this kind arrives, and returns its value.
-    fn await_event(&mut self, wanted: SocketEvent, timeout: Duration) -> io::Result<i32> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            self.rearm();
-            let left = deadline.saturating_duration_since(Instant::now());
-            if let Some(value) = self.skip_to(wanted) {
-                return Ok(value);
-            }
-            if left.is_zero() {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            poll(&mut [self.poll_item()?], Some(left))?;
-        }
-    }
-
-    /// Discards pending events until it finds one of the kind `wanted`, and returns that event's
-    /// value. Returns `None` if no such event is pending.
-    fn skip_to(&mut self, wanted: SocketEvent) -> Option<i32> {
-        loop {
-            let (event, value) = self.next_event()?;
+    /// Discards pending events until it finds one of the kind `wanted`. Returns whether it has
+    /// found one.
+    fn skip_to(&mut self, wanted: SocketEvent) -> bool {
+        while let Some(event) = self.next_event() {
             if event == wanted {
-                return Some(value);
+                return true;
             }
         }
+        false
     }
 
-    /// Decodes the next event: two bytes for its kind, and four for its value.
-    fn next_event(&mut self) -> Option<(SocketEvent, i32)> {
+    /// Returns the kind of the next event, which is in its first two bytes.
+    fn next_event(&mut self) -> Option<SocketEvent> {
         if !self.is_ready {
             return None;
         }
@@ -114,8 +95,7 @@ impl SocketMonitor {
             return None;
         };
         let _endpoint = next_part(&self.events).ok()?;
-        let (kind, value) = message.split_first_chunk()?;
-        let event = SocketEvent::from_raw(u16::from_ne_bytes(*kind));
-        Some((event, i32::from_ne_bytes(*value.first_chunk()?)))
+        let kind = u16::from_ne_bytes(*message.first_chunk()?);
+        Some(SocketEvent::from_raw(kind))
     }
 }

@@ -136,11 +136,17 @@ fn metrics_are_served_while_the_server_runs() {
     let address = free_address();
     let site = Site::of(&[1]);
     let mut server = site.server(1, &["--stay", "--metrics", &address.to_string()]);
-    let mut connection = TcpStream::connect(address).unwrap();
-    connection.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
-    let response = io::read_to_string(connection).unwrap();
-    assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
-    assert!(response.contains(r#"raft_cluster_server_info{pid="1","#), "{response}");
+    let get = |path: &str| {
+        let mut connection = TcpStream::connect(address).unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+        connection.write_all(request.as_bytes()).unwrap();
+        io::read_to_string(connection).unwrap()
+    };
+    let metrics = get("/metrics");
+    assert!(metrics.starts_with("HTTP/1.1 200 "), "{metrics}");
+    assert!(metrics.contains(r#"raft_cluster_server_info{pid="1","#), "{metrics}");
+    assert!(get("/live").starts_with("HTTP/1.1 200 "));
+    assert!(get("/other").starts_with("HTTP/1.1 404 "));
     server.signal(Signal::TERM);
     assert_eq!(server.finish().code, Some(0));
 }

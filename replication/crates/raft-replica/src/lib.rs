@@ -60,7 +60,6 @@
 //! feature `tls`.
 //!
 //! The library is tested on Linux, is untested on macOS, and does not build on Windows.
-#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(
     // A panic in a thread of the library would end the server. Return an error instead.
     clippy::unwrap_used,
@@ -114,6 +113,7 @@ pub use machine::codec::strict;
 pub use machine::{
     CursorGone, Entry, EventId, Feed, InvalidEventId, Snapshot, State, StateMachine,
 };
+pub use membership::VoterFieldError;
 pub use position::LogPosition;
 pub use raft_cluster::{
     self, BusyPoll, Config, ConfigError, KeyFileError, Pid, PublicKey, SecretKey, ServerEntry,

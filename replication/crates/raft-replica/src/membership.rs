@@ -1,10 +1,13 @@
 //! The members of a cluster, as its log records them.
 
+mod voter_field;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use raft_cluster::{Config, Pid, PublicKey};
 use serde::{Deserialize, Serialize};
 
+pub use self::voter_field::{VoterFieldError, voter_field};
 use crate::RequestId;
 use crate::id::{ClusterId, Index, MemberId};
 use crate::secret::Secret;
@@ -101,13 +104,18 @@ impl From<&PublicKey> for Key {
 }
 
 /// Returns the servers that a configuration lists.
-pub(crate) fn servers_of(config: &Config) -> Servers {
-    let server = |&pid: &Pid| {
+pub(crate) fn servers_of(config: &Config) -> Result<Servers, VoterFieldError> {
+    let mut servers = Servers::new();
+    for &pid in config.pids() {
+        let Some(url) = config.url(pid) else { continue };
         let keys = config.public_keys(pid).iter().map(Key::from).collect();
-        let suffrage = if config.is_voter(pid) { Suffrage::Voter } else { Suffrage::Learner };
-        Some((pid, Address { url: config.url(pid)?.to_owned(), keys, suffrage }))
-    };
-    config.pids().iter().filter_map(server).collect()
+        let suffrage = match voter_field(pid, config.info(pid))? {
+            Some(true) | None => Suffrage::Voter,
+            Some(false) => Suffrage::Learner,
+        };
+        servers.insert(pid, Address { url: url.to_owned(), keys, suffrage });
+    }
+    Ok(servers)
 }
 
 /// Returns the servers that are not listed as permanent learners, in order.

@@ -31,6 +31,7 @@ pub struct ServerOptions {
     /// "/var/lib/NAME/data"}`. An optional `metrics` is a second address for monitoring, and an
     /// optional `leader_priority` from 0 to 255 makes the server a preferred leader. An optional
     /// `election_timeout_ms` replaces the default of 500, and should be the same on all servers.
+    /// With `"voter": false`, the server is a learner, which never votes.
     #[arg(long, value_name = "FILE")]
     pub config: PathBuf,
     /// Only join an existing cluster, and never bootstrap a new one. Use this for a server that you
@@ -170,7 +171,9 @@ impl ServerOptions {
             secret_key,
         };
         let addresses = Addresses { clients: info.clients, metrics: info.metrics };
-        let other_fields = info.other.keys().cloned().collect();
+        // The replica itself reads `voter`, of all servers.
+        let is_other = |name: &String| !name.eq_ignore_ascii_case("voter");
+        let other_fields = info.other.into_iter().map(|(name, _)| name).filter(is_other).collect();
         Ok(ServerSettings { replica, addresses, other_fields })
     }
 }

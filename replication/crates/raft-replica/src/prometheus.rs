@@ -16,6 +16,8 @@
 //! servers begin with `raft_cluster_`: see [`raft_cluster::prometheus`]. `operating/monitoring.md`
 //! in the book lists the metrics, and provides alert rules.
 
+mod endpoint;
+
 use std::collections::BTreeSet;
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
@@ -23,12 +25,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, fs, io};
 
+pub use raft_cluster::prometheus::prometheus_client;
 use raft_cluster::prometheus::prometheus_client::collector;
 use raft_cluster::prometheus::prometheus_client::encoding::DescriptorEncoder;
 use raft_cluster::prometheus::prometheus_client::metrics::MetricType;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
-pub use raft_cluster::prometheus::{Endpoint, prometheus_client};
 
+pub use self::endpoint::Endpoint;
 use crate::machine::StateMachine;
 use crate::replica::{Replica, Running};
 use crate::runtime::Shared;
@@ -42,6 +45,10 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// `http://ADDRESS/metrics`, until the returned [`Endpoint`] is dropped. The path `/live` is for
 /// liveness checks, and reports [`Replica::is_live`] at once.
 ///
+/// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A
+/// connection lasts ten seconds at most. If more than 64 are open, the endpoint closes the oldest
+/// one of the address with the most connections.
+///
 /// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
 ///
 /// # Errors
@@ -54,7 +61,7 @@ pub fn serve<M: StateMachine>(
     let mut registry = Registry::default();
     register(&mut registry, replica);
     let shared = Arc::clone(&replica.running().shared);
-    raft_cluster::prometheus::serve_with_liveness(address, registry, move || shared.is_live())
+    endpoint::serve(address, registry, move || shared.is_live())
 }
 
 /// Adds the metrics of a replica and of its connections to a registry. Add one replica per

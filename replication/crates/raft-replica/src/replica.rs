@@ -550,8 +550,8 @@ impl<M: StateMachine> Replica<M> {
     /// when the members match the configuration. Keys that the configuration no longer lists are
     /// revoked permanently.
     ///
-    /// A server with `"voter": false` is a permanent learner. Change that field to promote or
-    /// demote a member.
+    /// A server with `"info": {"voter": false}` is a permanent learner. Change that field to
+    /// promote or demote a member.
     ///
     /// At least one of the current members must stay. To replace all of them, call this twice.
     ///

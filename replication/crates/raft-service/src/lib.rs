@@ -53,7 +53,6 @@
 //! Servers without keys need the default feature `zmq`, which compiles libzmq. If your servers use
 //! keys, set `default-features = false`, and the build needs no C++ compiler. `--local` generates
 //! its own keys.
-#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(test), warn(
     // A client must not be able to cause a panic. Return an error instead.
     clippy::unwrap_used,

@@ -102,8 +102,8 @@ Examples:
     Member(Member),
     /// Print the cluster's list of servers as a configuration file
     ///
-    /// This needs a leader. The cluster does not store the fields `info` and `listen`, so they are
-    /// copied from the file of --config.
+    /// This needs a leader. The cluster does not store `listen`, and of `info` only the field
+    /// `voter`, so the rest is copied from the file of --config.
     #[command(after_help = "Example:\n  raftctl -d data/1 config --config old.json >new.json")]
     Config {
         /// Take `info` and `listen` from this file, which stays unchanged

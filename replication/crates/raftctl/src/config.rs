@@ -4,22 +4,18 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use raft_keygen::ConfigFile;
-use raft_replica::admin::{Client, ListedServer, ServerList};
+use raft_keygen::{ConfigFile, object_with_field};
+use raft_replica::admin::{Client, ListedServer, ServerList, voter_field};
 use raft_replica::{Config, Pid, PublicKey};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::change;
 use crate::output::{Outcome, servers, warn};
 
-/// The fields of a server's entry that exist only in configuration files. The cluster does not
-/// store them.
-const LOCAL_FIELDS: [&str; 2] = ["listen", "info"];
-
 pub fn print(client: &Client, path: Option<&Path>) -> Result<Outcome> {
     let file = path.map(ConfigFile::read).transpose()?;
     let list = change::server_list(client)?;
-    let text = render(&list, file.as_ref());
+    let text = render(&list, file.as_ref())?;
     text.parse::<Config>().context("the cluster's list is not a valid configuration at present")?;
     if let Some(file) = &file {
         let mut missing: Vec<Pid> = list.servers.keys().copied().collect();
@@ -33,35 +29,58 @@ pub fn print(client: &Client, path: Option<&Path>) -> Result<Outcome> {
 }
 
 /// Formats `list` as a configuration file, with one server on each line. The fields `listen` and
-/// `info`, which the list lacks, are copied from `file` if it is given.
-pub fn render(list: &ServerList, file: Option<&ConfigFile>) -> String {
+/// `info` are copied from `file` if it is given, but the list decides who is a voter.
+pub fn render(list: &ServerList, file: Option<&ConfigFile>) -> Result<String> {
     let mut head = format!(r#""total": {}"#, list.servers.len());
     if let Some(name) = &list.cluster {
         head.push_str(&format!(r#", "cluster": {}"#, json!(name)));
     }
     let mut lines = Vec::new();
     for (&pid, server) in &list.servers {
-        lines.push(render_server(pid, server, file));
+        lines.push(render_server(pid, server, file)?);
     }
     let lines = lines.join(",\n    ");
-    format!("{{\"object\": {{{head}, \"Servers\": [\n    {lines}]}}}}")
+    Ok(format!("{{\"object\": {{{head}, \"Servers\": [\n    {lines}]}}}}"))
 }
 
-fn render_server(pid: Pid, server: &ListedServer, file: Option<&ConfigFile>) -> String {
+fn render_server(pid: Pid, server: &ListedServer, file: Option<&ConfigFile>) -> Result<String> {
     let mut fields = vec![format!(r#""mypid": {pid}"#), format!(r#""url": {}"#, json!(server.url))];
     if !server.keys.is_empty() {
         let earlier = file.map(|file| file.config().public_keys(pid)).unwrap_or_default();
         fields.push(format!(r#""public_key": {}"#, render_keys(&server.keys, earlier)));
     }
-    if !server.voter {
-        fields.push(r#""voter": false"#.to_owned());
+    if let Some(listen) = file.and_then(|file| file.field(pid, "listen")) {
+        fields.push(format!(r#""listen": {listen}"#));
     }
-    for name in LOCAL_FIELDS {
-        if let Some(json) = file.and_then(|file| file.field(pid, name)) {
-            fields.push(format!(r#""{name}": {json}"#));
-        }
+    let info = file.and_then(|file| file.field(pid, "info"));
+    if let Some(info) = info_with_role(pid, info, server)? {
+        fields.push(format!(r#""info": {info}"#));
     }
-    format!("{{{}}}", fields.join(", "))
+    Ok(format!("{{{}}}", fields.join(", ")))
+}
+
+/// Returns the JSON of an `info` whose field `voter` gives a server its listed role. An `info` that
+/// already does so stays as it is. A voter needs no such field, and therefore no `info`.
+pub fn info_with_role(
+    pid: Pid,
+    info: Option<&str>,
+    server: &ListedServer,
+) -> Result<Option<String>> {
+    let is_voter = stated_role(pid, info)?.unwrap_or(true);
+    if is_voter == server.voter {
+        return Ok(info.map(str::to_owned));
+    }
+    let edited = object_with_field(info.unwrap_or("{}"), "voter", &server.voter.to_string());
+    let edited = edited.with_context(|| {
+        format!(r#"server {pid} is a learner, so its `info` must be an object that can hold `"voter": false`"#)
+    })?;
+    Ok(Some(edited))
+}
+
+/// Returns the field `voter` in the JSON of an `info`, if there is one.
+pub fn stated_role(pid: Pid, info: Option<&str>) -> Result<Option<bool>> {
+    let info: Option<Value> = info.map(serde_json::from_str).transpose()?;
+    Ok(voter_field(pid, info.as_ref())?)
 }
 
 /// Formats `keys` as the JSON value of the field `public_key`. `earlier` holds the keys that the

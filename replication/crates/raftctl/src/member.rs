@@ -26,7 +26,7 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
     let client = args.client()?;
     let base = change::server_list(&client)?;
     let list = changed(&base, change)?;
-    let text = config::render(&list, None);
+    let text = config::render(&list, None)?;
     if let Some(path) = path {
         edited_file(path, change, &list)?.edited_config()?;
     } else if change.info().is_some() {
@@ -62,7 +62,7 @@ pub fn run(args: &Args, member: &Member) -> Result<Outcome> {
 }
 
 fn change_file_only(change: &Change, path: &Path) -> Result<Outcome> {
-    let base = ServerList::from(&Config::load(path)?);
+    let base = ServerList::try_from(&Config::load(path)?)?;
     let list = changed(&base, change)?;
     edited_file(path, change, &list)?.save()?;
     let text = describe(&path.display().to_string(), change.pid(), &list);
@@ -97,11 +97,18 @@ fn changed(base: &ServerList, change: &Change) -> Result<ServerList> {
             }
         }
     }
+    if let Some(is_voter) = config::stated_role(pid, change.info())? {
+        ensure!(
+            is_voter == listed(&mut list, pid)?.voter,
+            "--info cannot change the role of server {pid}; use `member add --learner`, `member \
+             promote` or `reconfigure`"
+        );
+    }
     // Render the list and parse it again. This validates the list, and normalizes its urls for the
     // comparison below.
-    let config = config::render(&list, None).parse::<Config>();
+    let config = config::render(&list, None)?.parse::<Config>();
     let config = config.context("the new list of servers would be invalid")?;
-    let list = ServerList::from(&config);
+    let list = ServerList::try_from(&config)?;
     if matches!(change, Change::Add { .. }) && base.servers.contains_key(&pid) && list != *base {
         bail!(
             "server {pid} is listed already, with another url, key or role; choose another pid, or use \
@@ -124,7 +131,7 @@ fn save_file(member: &Member, list: &ServerList) -> Result<()> {
     let file = edited_file(path, &member.change, list).context(advice)?;
     let config = file.edited_config().context(advice)?;
     file.save().context(advice)?;
-    if ServerList::from(&config) != *list {
+    if ServerList::try_from(&config)? != *list {
         warn(format_args!(
             "{0} differs from the cluster's list for other servers; `raftctl config --config {0}` prints a current file",
             path.display()
@@ -139,7 +146,7 @@ fn save_file(member: &Member, list: &ServerList) -> Result<()> {
 fn edited_file<'a>(path: &'a Path, change: &Change, list: &ServerList) -> Result<ConfigFile<'a>> {
     let pid = change.pid();
     let mut file = ConfigFile::read(path)?;
-    let in_file = ServerList::from(file.config());
+    let in_file = ServerList::try_from(file.config())?;
     ensure!(
         in_file.cluster == list.cluster,
         "{} has another cluster name than the running cluster; check --config and -d",
@@ -164,12 +171,9 @@ fn edited_file<'a>(path: &'a Path, change: &Change, list: &ServerList) -> Result
         let keys = config::render_keys(&new.keys, file.config().public_keys(pid));
         file.set_field(pid, "public_key", &keys)?;
     }
-    let was_voter = old.is_none_or(|old| old.voter);
-    if was_voter != new.voter {
-        file.set_field(pid, "voter", &new.voter.to_string())?;
-    }
-    if let Some(info) = change.info() {
-        file.set_field(pid, "info", info)?;
+    let info = change.info().or(file.field(pid, "info"));
+    if let Some(info) = config::info_with_role(pid, info, new)? {
+        file.set_field(pid, "info", &info)?;
     }
     Ok(file)
 }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use raft_keygen::ConfigFile;
-use raft_replica::admin::Client;
+use raft_replica::admin::{Client, ServerList};
 use serde_json::json;
 
 use crate::args::Args;
@@ -49,6 +49,7 @@ pub fn run(args: &Args, path: &Path, consent: Consent) -> Result<Outcome> {
 /// configuration too, but it gets only the text, so its errors could not name the file.
 fn read(path: &Path) -> Result<ConfigFile<'_>> {
     let file = ConfigFile::read(path)?;
+    ServerList::try_from(file.config()).with_context(|| path.display().to_string())?;
     for warning in file.config().warnings() {
         warn(warning);
     }

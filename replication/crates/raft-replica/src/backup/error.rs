@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raft_cluster::Pid;
 
+use crate::membership::VoterFieldError;
 use crate::position::LogPosition;
 use crate::storage::OpenError;
 
@@ -116,6 +117,9 @@ pub enum BackupError {
     /// The first server of a new cluster must be a voter.
     #[error("the configuration does not list server {0} as a voter; restore on a voter")]
     NotAVoter(Pid),
+    /// The configuration does not say clearly whether a server is a voter.
+    #[error(transparent)]
+    VoterField(#[from] VoterFieldError),
     /// The old cluster revoked a key of this server.
     #[error("the old cluster has revoked a key of server {0}; generate a new one")]
     KeyRevoked(Pid),

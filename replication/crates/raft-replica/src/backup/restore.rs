@@ -115,7 +115,7 @@ impl RestoreOptions {
                 new_member: MemberId(random()?),
                 listed_servers: config.pids().len(),
             },
-            target: servers_of(config),
+            target: servers_of(config)?,
             wall_clock: Timestamp::wall_clock(),
             time: self.time,
             extent: self.extent,

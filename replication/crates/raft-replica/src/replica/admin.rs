@@ -24,3 +24,4 @@ pub use self::client::{AdminError, Client};
 pub use self::list::{ListedServer, ServerList};
 pub(super) use self::listener::serve;
 pub use crate::engine::ReconfigureUntil;
+pub use crate::membership::voter_field;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use raft_cluster::Pid;
 
 use crate::machine::Unreadable;
+use crate::membership::VoterFieldError;
 
 /// The error returned when a server cannot start.
 #[derive(thiserror::Error)]
@@ -38,8 +39,13 @@ pub enum StartError {
         reason: String,
     },
     /// The configuration gives all servers `"voter": false`.
-    #[error("the configuration has no voter; remove `\"voter\": false` from a server")]
+    #[error(
+        "the configuration has no voter; remove `\"voter\": false` from the `info` of a server"
+    )]
     NoVoters,
+    /// The configuration does not say clearly whether a server is a voter.
+    #[error(transparent)]
+    VoterField(#[from] VoterFieldError),
     /// The operating system failed to start a thread or to provide a random number.
     #[error("cannot start the threads of the server")]
     #[non_exhaustive]

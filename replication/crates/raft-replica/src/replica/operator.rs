@@ -77,6 +77,6 @@ impl Operator<'_> {
         if config.cluster() != self.config.cluster() || has_keys(config) != has_keys(self.config) {
             return Err(ReconfigureError::OtherCluster);
         }
-        Ok(servers_of(config))
+        Ok(servers_of(config)?)
     }
 }

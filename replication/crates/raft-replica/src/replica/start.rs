@@ -16,7 +16,7 @@ use crate::engine::output::JobResult;
 use crate::engine::{Settings, Setup};
 use crate::id::{Index, MemberId};
 use crate::machine::{DynMachine, Rehearsal, SharedMachine};
-use crate::membership::{Key, servers_of};
+use crate::membership::{Key, listed_voters, servers_of};
 use crate::program::ProgramHash;
 use crate::runtime::memory::Memory;
 use crate::runtime::workers::{CheckPolicy, ProcessParts};
@@ -98,7 +98,8 @@ impl StartOptions {
             let listed = self.config.pids().to_vec();
             StartError::Network { pid, source: raft_cluster::StartError::NotListed { pid, listed } }
         })?;
-        if !self.config.pids().iter().any(|&pid| self.config.is_voter(pid)) {
+        let listed = servers_of(&self.config)?;
+        if listed_voters(&listed).next().is_none() {
             return Err(StartError::NoVoters);
         }
 
@@ -114,7 +115,7 @@ impl StartOptions {
             pid,
             key: self.secret_key.as_ref().map(|key| Key::from(&key.public_key())),
             version: self.version,
-            listed: servers_of(&self.config),
+            listed,
             is_join_only: self.is_join_only,
             leader_priority: self.leader_priority,
             settings: self.settings.clone(),

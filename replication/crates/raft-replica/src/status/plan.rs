@@ -6,6 +6,7 @@ use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
 
 use super::Condition;
+use crate::membership::VoterFieldError;
 
 /// The steps that a membership change would take. [`Replica::plan`](crate::Replica::plan) returns
 /// it.
@@ -70,8 +71,13 @@ pub enum ReconfigureError {
     )]
     NoMemberStays,
     /// The configuration gives all servers `"voter": false`. Nothing was changed.
-    #[error("the new configuration has no voter; remove `\"voter\": false` from a server")]
+    #[error(
+        "the new configuration has no voter; remove `\"voter\": false` from the `info` of a server"
+    )]
     NoVoters,
+    /// The configuration does not say clearly whether a server is a voter. Nothing was changed.
+    #[error(transparent)]
+    VoterField(#[from] VoterFieldError),
     /// The configuration drops the key that this member uses, so it would be locked out. Nothing
     /// was changed.
     #[error(

@@ -3,6 +3,7 @@
 use harness::Site;
 use raft_cluster::ServerEntry;
 use raft_replica::{ConditionKind, Config, Pid, ProposeError, StartError};
+use serde_json::json;
 
 use crate::support::{Cluster, Sum, config, wait_for_condition, wait_for_stop};
 
@@ -49,7 +50,7 @@ fn a_removed_server_can_be_added_again() {
 fn the_configuration_demotes_and_promotes() {
     let cluster = Cluster::new(2);
     let entry = |pid| ServerEntry::new(Pid::new(pid), cluster.config.url(Pid::new(pid)).unwrap());
-    let with_learner = Config::builder().entry(entry(1).learner());
+    let with_learner = Config::builder().entry(entry(1).info(json!({"voter": false})));
     let no_voter = with_learner.clone().build().unwrap();
     assert!(matches!(cluster.start_with(&no_voter, 1), Err(StartError::NoVoters)));
     let servers = cluster.start_all();
@@ -60,6 +61,19 @@ fn the_configuration_demotes_and_promotes() {
         servers[0].propose(&vec![1]).unwrap();
         assert_eq!(servers[0].status().members[0].voter, is_voter);
     }
+}
+
+#[test]
+fn a_voter_field_that_is_no_boolean_is_refused_on_all_servers() {
+    let cluster = Cluster::new(2);
+    let entry = |pid| ServerEntry::new(Pid::new(pid), cluster.config.url(Pid::new(pid)).unwrap());
+    let quoted = entry(2).info(json!({"voter": "false"}));
+    let config = Config::builder().entry(entry(1)).entry(quoted).build().unwrap();
+    assert!(matches!(cluster.start_with(&config, 1), Err(StartError::VoterField(_))));
+
+    let one = cluster.start(1).unwrap();
+    let error = one.reconfigure(&config).unwrap_err().to_string();
+    assert!(error.contains("`voter` in the `info` of server 2"), "{error}");
 }
 
 #[test]

@@ -63,7 +63,7 @@ fn the_default_health_checks_of_load_balancers_pass() {
 #[test]
 fn a_server_that_is_cut_off_ends_its_watches_and_sends_its_clients_away() {
     let site = Site::with_clients(4);
-    site.edit_entries(|pid, entry| entry["voter"] = json!(pid != 4));
+    site.set_info("voter", |pid| json!(pid != 4));
     let [voter, two, three, learner] = start(&site, [1, 2, 3, 4]);
     let all = json!("All");
     let current = query(&all).send(&voter.url);

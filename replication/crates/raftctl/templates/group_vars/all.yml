@@ -13,7 +13,7 @@ replay_options: ""
 
 # The playbooks, the units and the book rely on the rest.
 service: __NAME__
-voter: true
+voter: "{{ info.voter | default(true) }}"
 etc: /etc/{{ service }}
 home: /var/lib/{{ service }}
 link: /usr/local/bin/{{ service }}

@@ -24,13 +24,12 @@ fn a_server_is_added_promoted_and_removed_and_each_command_can_be_repeated() {
     expect_end(adding, 0, "lists server 2 as a learner");
     site.expect(&add, 0, "No step is needed");
     assert!(!one.status().members[1].voter);
-    assert!(!site.config().is_voter(TWO));
-    assert_eq!(site.config().info(TWO), Some(&json!({"a": 1})));
+    assert_eq!(site.config().info(TWO), Some(&json!({"a": 1, "voter": false})));
 
     for _ in 0..2 {
         site.expect("-d 1 member promote 2 --config config.json", 0, "server 2 as a voter");
         assert!(one.status().members[1].voter);
-        assert!(site.config().is_voter(TWO));
+        assert_eq!(site.config().info(TWO), Some(&json!({"a": 1, "voter": true})));
     }
     for _ in 0..2 {
         site.expect("-d 1 member remove 2 --config config.json", 0, "does not list server 2");
@@ -144,6 +143,18 @@ fn file_only_needs_no_server_and_keeps_all_other_bytes() {
 }
 
 #[test]
+fn a_new_info_keeps_the_role_of_its_server() {
+    let site = Site::of(&[1]);
+    let member = |change: &str| format!("member {change} --file-only --config config.json");
+    site.stdout(&member("add 2 b:2 --learner"));
+    site.stdout(&member(r#"update 2 --info {"rack":7}"#));
+    site.expect(&member(r#"update 2 --info {"voter":true}"#), 1, "cannot change the role");
+    site.expect(&member(r#"update 2 --info {"voter":"no"}"#), 1, "must be `true` or `false`");
+    site.expect(&member("update 2 --info [7]"), 1, "must be an object");
+    assert_eq!(site.config().info(TWO), Some(&json!({"rack": 7, "voter": false})));
+}
+
+#[test]
 fn config_prints_the_list_of_the_cluster_with_the_local_fields_of_a_file() {
     let site = Site::of(&[1]);
     let named = site.read("config.json").replace(r#""total""#, r#""cluster":"c","total""#);
@@ -158,7 +169,7 @@ fn config_prints_the_list_of_the_cluster_with_the_local_fields_of_a_file() {
     assert_eq!(config.cluster(), Some("c"));
     assert_eq!(config.pids(), [ONE, TWO]);
     assert_eq!(config.url(ONE), Some(site.url(1).as_str()));
-    assert!(!config.is_voter(TWO));
+    assert_eq!(config.info(TWO), Some(&json!({"voter": false})));
     assert_eq!(config.listen(ONE), Some("0.0.0.0:1".parse().unwrap()));
     assert_eq!(config.info(ONE), Some(&json!(7)));
     assert_eq!(site.read("old.json"), old);

@@ -26,7 +26,8 @@ fn reconfigure_shows_its_steps_and_what_it_waits_for() {
 fn without_a_terminal_only_the_loss_of_a_vote_needs_yes() {
     let site = Site::of(&[1, 2]);
     let servers = site.start_all();
-    let demoting = site.read("config.json").replace(r#""mypid":2"#, r#""mypid":2,"voter":false"#);
+    let demoting =
+        site.read("config.json").replace(r#""mypid":2"#, r#""mypid":2,"info":{"voter":false}"#);
     site.write("demoting.json", &demoting);
     site.list(&[1]);
     site.expect("-d 1 reconfigure config.json", 1, "needs --yes");

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use raft_cluster::{Config, Pid};
 use serde::{Deserialize, Serialize};
 
-use crate::membership::{Address, Key, Servers, Suffrage, servers_of};
+use crate::membership::{Address, Key, Servers, Suffrage, VoterFieldError, servers_of};
 
 /// The servers that a cluster or a configuration lists. During a membership change, the actual
 /// members can differ from this list.
 ///
-/// The log records neither `info` nor `listen`, so the list lacks these fields of a configuration.
+/// The log does not record `listen`, and of `info` only the field `voter`, so the list lacks the
+/// rest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ServerList {
@@ -53,8 +54,10 @@ impl ServerList {
     }
 }
 
-impl From<&Config> for ServerList {
-    fn from(config: &Config) -> Self {
-        Self::new(config.cluster(), servers_of(config))
+impl TryFrom<&Config> for ServerList {
+    type Error = VoterFieldError;
+
+    fn try_from(config: &Config) -> Result<Self, Self::Error> {
+        Ok(Self::new(config.cluster(), servers_of(config)?))
     }
 }

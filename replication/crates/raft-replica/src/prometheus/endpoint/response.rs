@@ -3,8 +3,9 @@
 use std::fmt;
 
 use bytes::Bytes;
-use prometheus_client::encoding::prometheus_text::{self, CONTENT_TYPE};
-use prometheus_client::registry::Registry;
+
+use crate::prometheus::prometheus_client::encoding::prometheus_text::{self, CONTENT_TYPE};
+use crate::prometheus::prometheus_client::registry::Registry;
 
 /// The methods that the endpoint allows.
 #[derive(Clone, Copy)]

@@ -17,19 +17,15 @@ use std::os::unix::net::UnixStream;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use prometheus_client::registry::Registry;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
+use rustix::process::{Resource, getrlimit};
 use socket2::SockRef;
 
 use self::connection::HttpConnection;
 use self::response::Response;
 use self::worker::Worker;
-use super::Collector;
-use crate::open_files;
-use crate::server::Monitor;
-use crate::spawn::spawn;
-use crate::trace::log;
+use super::prometheus_client::registry::Registry;
 
 /// How many connections may be open. They take a sixteenth of the file descriptors at most.
 const MAX_CONNECTIONS: usize = 64;
@@ -40,48 +36,10 @@ const LISTEN_BACKLOG: i32 = 1_024;
 /// How long to wait after an error of the system, such as for want of file descriptors.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Serves the statistics of a server to Prometheus, at `http://ADDRESS/metrics`, until the returned
-/// [`Endpoint`] is dropped.
+/// Serves the metrics of a registry. `/live` responds with 503 while `is_live` returns false.
 ///
-/// A dedicated thread answers the requests, even after the server ends. With port 0 the system
-/// picks a free port, which [`Endpoint::address`] returns.
-///
-/// The path `/live` is for liveness checks. It responds with 200 at once, without collecting any
-/// metrics.
-///
-/// Slow and idle clients do not delay a scrape, and concurrent scrapes share one collection. A
-/// connection lasts ten seconds at most. If more than 64 are open, the endpoint closes the oldest
-/// one of the address with the most connections.
-///
-/// There is no encryption and no authentication: bind to an address that only Prometheus can reach.
-///
-/// # Errors
-///
-/// If the address is invalid or in use, or if a thread cannot be started.
-///
-/// ```
-/// use raft_cluster::{Config, Pid, Server, prometheus};
-///
-/// let config = Config::local(1);
-/// let (mailbox, server) = Server::start(&config, Pid::new(1))?;
-/// let metrics = prometheus::serve("127.0.0.1:0", server.monitor())?;
-/// println!("metrics are at http://{}/metrics", metrics.address());
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-pub fn serve(address: impl ToSocketAddrs, monitor: Monitor) -> io::Result<Endpoint> {
-    let mut registry = Registry::default();
-    registry.register_collector(Box::new(Collector::new(monitor)));
-    serve_with_liveness(address, registry, || true)
-}
-
-/// Serves all metrics of a registry, like [`serve`]. `/live` responds with 503 while `is_live`
-/// returns false.
 /// `is_live` must not block, because it runs on the thread that serves all connections.
-///
-/// # Errors
-///
-/// If the address is invalid or in use, or if a thread cannot be started.
-pub fn serve_with_liveness(
+pub(super) fn serve(
     address: impl ToSocketAddrs,
     registry: Registry,
     is_live: impl Fn() -> bool + Send + 'static,
@@ -93,7 +51,9 @@ pub fn serve_with_liveness(
     SockRef::from(&listener).listen(LISTEN_BACKLOG)?;
     let address = listener.local_addr()?;
     let (stop, stopped) = UnixStream::pair()?;
-    let max_connections = (open_files::limit() / 16).clamp(1, MAX_CONNECTIONS);
+    let max_files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let max_connections = usize::try_from(max_files / 16).unwrap_or(usize::MAX);
+    let max_connections = max_connections.clamp(1, MAX_CONNECTIONS);
     let worker = Worker::start(registry)?;
     let is_live = Box::new(is_live);
     let service =
@@ -102,14 +62,21 @@ pub fn serve_with_liveness(
     Ok(Endpoint { address, stop: Some(stop), thread: Some(thread) })
 }
 
-/// Serves `/metrics` and `/live` for as long as it exists. [`serve`] returns it.
+/// Starts a thread with a name. The error names the operation that failed, because the system
+/// reports only "Resource temporarily unavailable".
+fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
+    let started = thread::Builder::new().name(name.to_owned()).spawn(run);
+    started.map_err(|error| io::Error::new(error.kind(), format!("cannot start a thread: {error}")))
+}
+
+/// Serves `/metrics` and `/live` for as long as it exists. [`serve`](super::serve) returns it.
 ///
 /// Dropping it closes the port and all connections.
 #[derive(Debug)]
 #[must_use = "dropping it ends the service"]
 pub struct Endpoint {
     address: SocketAddr,
-    /// ReturnCounts to end the thread.
+    /// Dropped to end the thread.
     stop: Option<UnixStream>,
     thread: Option<JoinHandle<()>>,
 }
@@ -140,7 +107,7 @@ struct Service {
     connections: Vec<HttpConnection>,
     max_connections: usize,
     is_live: Box<dyn Fn() -> bool + Send>,
-    /// ReturnCounts last, so that a slow collection does not keep the port open.
+    /// Dropped last, so that a slow collection does not keep the port open.
     worker: Worker,
 }
 
@@ -169,8 +136,9 @@ impl Service {
                 }
                 Err(error) => Err(error),
             };
-            if let Err(error) = served {
-                log!(debug, "server", "the metrics endpoint cannot accept", cause = %error);
+            if let Err(_error) = served {
+                #[cfg(feature = "tracing")]
+                tracing::debug!(cause = %_error, "the metrics endpoint cannot accept");
                 thread::sleep(RETRY_INTERVAL);
             }
         }
@@ -264,21 +232,18 @@ mod tests {
     use std::net::{IpAddr, TcpStream};
 
     use crossbeam_channel::{Receiver, Sender, unbounded};
-    use prometheus_client::collector;
-    use prometheus_client::encoding::DescriptorEncoder;
-    use prometheus_client::metrics::counter::Counter;
 
     use super::connection::MAX_REQUEST;
     use super::*;
-    use crate::{Config, Pid, Server};
+    use crate::prometheus::prometheus_client::collector;
+    use crate::prometheus::prometheus_client::encoding::DescriptorEncoder;
+    use crate::prometheus::prometheus_client::metrics::counter::Counter;
 
-    /// Starts a server without peers and its endpoint.
+    /// Starts an endpoint with one counter.
     fn endpoint() -> Endpoint {
-        let folder = tempfile::tempdir().unwrap();
-        let url = format!("ipc://{}/1", folder.path().display());
-        let config = Config::builder().server(Pid::new(1), url).build().unwrap();
-        let (_mailbox, server) = Server::start(&config, Pid::new(1)).unwrap();
-        serve("127.0.0.1:0", server.monitor()).unwrap()
+        let mut registry = Registry::default();
+        registry.register("visits", "", Counter::<u64>::default());
+        serve("127.0.0.1:0", registry, || true).unwrap()
     }
 
     fn send(address: SocketAddr, request: &str) -> TcpStream {
@@ -308,12 +273,12 @@ mod tests {
         let (permits, gate) = unbounded();
         let mut registry = Registry::default();
         registry.register_collector(Box::new(Gate(gate)));
-        (serve_with_liveness("127.0.0.1:0", registry, || true).unwrap(), permits)
+        (serve("127.0.0.1:0", registry, || true).unwrap(), permits)
     }
 
     #[test]
     fn a_liveness_check_fails_if_the_application_says_so() {
-        let endpoint = serve_with_liveness("127.0.0.1:0", Registry::default(), || false).unwrap();
+        let endpoint = serve("127.0.0.1:0", Registry::default(), || false).unwrap();
         let response = respond(endpoint.address(), "GET /live HTTP/1.1\r\n\r\n");
         assert!(response.starts_with("HTTP/1.1 503 "), "{response}");
     }
@@ -360,7 +325,7 @@ mod tests {
             "{head}"
         );
         let length = format!("\r\nContent-Length: {}\r\n", body.len());
-        assert!(head.contains(&length) && body.contains("raft_cluster_server_info"), "{response}");
+        assert!(head.contains(&length) && body.contains("visits_total"), "{response}");
 
         let endless = format!("GET /metrics HTTP/1.1\r\nX: {}", "x".repeat(MAX_REQUEST - 26));
         for (request, status) in [
@@ -399,7 +364,7 @@ mod tests {
         // the connection could time out.
         let name = "x".repeat(4 << 20);
         registry.register(name, "", Counter::<u64>::default());
-        let endpoint = serve_with_liveness("127.0.0.1:0", registry, || true).unwrap();
+        let endpoint = serve("127.0.0.1:0", registry, || true).unwrap();
         let mut slow = TcpStream::connect(endpoint.address()).unwrap();
         slow.write_all(b"GET /metrics HTTP/1.1\r\n\r\n").unwrap();
         slow.read_exact(&mut [0]).unwrap();

@@ -5,15 +5,15 @@ use std::os::unix::net::UnixStream;
 use std::thread::JoinHandle;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use prometheus_client::registry::Registry;
 use rustix::event::{PollFd, PollFlags};
 
 use super::response::Response;
-use crate::spawn::spawn;
+use super::spawn;
+use crate::prometheus::prometheus_client::registry::Registry;
 
 /// The thread that owns the registry. It runs one collection at a time.
 pub(super) struct Worker {
-    /// ReturnCounts to end the thread.
+    /// Dropped to end the thread.
     requests: Option<Sender<()>>,
     responses: Receiver<Response>,
     /// Receives a byte after each response, since `poll` cannot wait for a channel.

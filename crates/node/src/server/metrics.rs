@@ -1,0 +1,53 @@
+//! `--metrics`: serves `/metrics` and `/live` over HTTP.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use oxhttp::model::header::CONTENT_TYPE;
+use oxhttp::model::{Body, HeaderValue, Response, StatusCode};
+use raft_cluster::Monitor;
+use raft_cluster::prometheus::Collector;
+use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
+use raft_cluster::prometheus::prometheus_client::registry::Registry;
+
+/// How many connections are served at once. Each takes a thread, and further ones wait.
+const MAX_CONNECTIONS: usize = 16;
+
+/// How long a connection may be idle. By default, Prometheus waits as long for a scrape.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Starts an HTTP server, which runs until the process ends.
+pub fn serve(address: SocketAddr, monitor: Monitor) -> Result<()> {
+    let mut registry = Registry::default();
+    registry.register_collector(Box::new(Collector::new(monitor)));
+
+    let http = oxhttp::Server::new(move |request| match request.uri().path() {
+        "/metrics" => scrape(&registry),
+        "/live" => empty_response(StatusCode::OK),
+        _ => empty_response(StatusCode::NOT_FOUND),
+    });
+    http.with_max_concurrent_connections(MAX_CONNECTIONS)
+        .with_global_timeout(TIMEOUT)
+        .bind(address)
+        .spawn()
+        .with_context(|| format!("cannot serve metrics on {address}"))?;
+    Ok(())
+}
+
+fn scrape(registry: &Registry) -> Response<Body> {
+    let mut text = String::new();
+    if prometheus_text::encode(&mut text, registry).is_err() {
+        return empty_response(StatusCode::INTERNAL_SERVER_ERROR);
+    }
+    let mut response = Response::new(Body::from(text));
+    let content_type = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}
+
+fn empty_response(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
+}
