@@ -1,6 +1,7 @@
 //! Explains why a server cannot talk to a peer.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::id::Pid;
 use crate::rejection::Rejection;
@@ -46,10 +47,17 @@ pub(crate) struct Clues {
     pub(crate) rejection: Option<Rejection>,
     /// How the last attempt to connect has ended.
     attempt: Option<Result<(), ConnectionFailure>>,
+    /// If that attempt was refused, the time since the first refusal of an unbroken series.
+    refused_for: Option<Duration>,
 }
 
 impl Clues {
-    pub(crate) fn note_attempt(&mut self, result: Result<(), ConnectionFailure>) {
+    pub(crate) fn note_attempt(
+        &mut self,
+        result: Result<(), ConnectionFailure>,
+        refused_for: Option<Duration>,
+    ) {
+        self.refused_for = refused_for;
         // A peer with the wrong keys soon gives up too. That its port is then closed is no news.
         let is_about_keys = |result| matches!(result, Err(ConnectionFailure::Keys(_)));
         let hides_cause = self.attempt.is_some_and(is_about_keys) && !is_about_keys(result);
@@ -74,6 +82,17 @@ impl Diagnosis {
     /// Returns the peer.
     pub fn peer(&self) -> Pid {
         self.peer
+    }
+
+    /// Returns for how long the peer has been refusing connections, or `None` if the last attempt
+    /// to connect was not refused. A peer that was up and keeps refusing has most likely crashed.
+    ///
+    /// This is the time from the first to the last refusal of an unbroken series, so it grows with
+    /// each attempt, about once a second. Any other result ends the series, as does a suspension of
+    /// this process. A proxy that accepts a connection and closes it counts as
+    /// [refusing](crate::Builder::reconnect_grace).
+    pub fn refused_for(&self) -> Option<Duration> {
+        self.clues.refused_for
     }
 
     fn write_cause(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -114,9 +114,9 @@ impl Protocol {
         self.roster.away().collect()
     }
 
-    /// Records that the port of a peer that is away has refused a connection.
-    pub(super) fn handle_refusal(&mut self, peer: Pid, now: Duration) {
-        self.roster.handle_refusal(peer, now);
+    /// Records for how long a peer that is away has been refusing connections.
+    pub(super) fn handle_refusals(&mut self, peer: Pid, refused_for: Duration) {
+        self.roster.handle_refusals(peer, refused_for);
     }
 
     /// Records a goodbye. Pass in the peer's last status before the next `advance`.

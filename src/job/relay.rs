@@ -38,8 +38,6 @@ pub(super) struct Relay {
     network: Mailbox,
     /// Each has a stream of its own, so a status never waits behind messages.
     status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
-    /// For each peer that is away, how many connections it had refused at the last look.
-    refusals: BTreeMap<Pid, u64>,
 
     // The ends of the channels to the closure. Each is `None` once its channel has ended.
     beginning: Option<Sender<()>>,
@@ -101,7 +99,6 @@ impl Relay {
             server,
             network,
             status_outboxes,
-            refusals: BTreeMap::new(),
             beginning: Some(beginning_sender),
             result: Some(result_receiver),
             outbox: Some(outbox),
@@ -143,7 +140,6 @@ impl Relay {
             self.handle_event(&event, now);
         }
         self.update_causes(now);
-        self.count_refusals(now);
         let received = self.network.inbox.len();
         for _ in 0..received {
             if let Ok(envelope) = self.network.inbox.try_recv() {
@@ -171,12 +167,8 @@ impl Relay {
 
     fn handle_event(&mut self, event: &Event, now: Duration) {
         match *event {
-            Event::Up { peer, incarnation, .. } => {
-                self.refusals.remove(&peer);
-                self.protocol.handle_up(peer, incarnation);
-            }
+            Event::Up { peer, incarnation, .. } => self.protocol.handle_up(peer, incarnation),
             Event::Down { peer, .. } | Event::OneWay { peer, .. } => {
-                self.refusals.insert(peer, refused_by(&self.server, peer));
                 self.protocol.handle_away(peer, event.to_string(), now);
             }
             Event::Left { peer, .. } => self.protocol.handle_left(peer, event.to_string()),
@@ -190,18 +182,10 @@ impl Relay {
     /// The server learns more about a peer while that is away, but reports it only once.
     fn update_causes(&mut self, now: Duration) {
         for peer in self.protocol.away() {
-            if let Some(diagnosis) = self.server.diagnose(peer) {
-                self.protocol.handle_away(peer, diagnosis.to_string(), now);
-            }
-        }
-    }
-
-    fn count_refusals(&mut self, now: Duration) {
-        for (&peer, known) in &mut self.refusals {
-            let count = refused_by(&self.server, peer);
-            if count > *known {
-                *known = count;
-                self.protocol.handle_refusal(peer, now);
+            let Some(diagnosis) = self.server.diagnose(peer) else { continue };
+            self.protocol.handle_away(peer, diagnosis.to_string(), now);
+            if let Some(refused_for) = diagnosis.refused_for() {
+                self.protocol.handle_refusals(peer, refused_for);
             }
         }
     }
@@ -354,9 +338,4 @@ impl Relay {
         }
         Ok(())
     }
-}
-
-/// Returns how many connections the peer's port has refused.
-fn refused_by(server: &Server, peer: Pid) -> u64 {
-    server.stats_of(peer).map_or(0, |stats| stats.connection_failures.refused)
 }

@@ -38,7 +38,6 @@ enum Presence {
     Away {
         cause: String,
         since: Duration,
-        refuses_since: Option<Duration>,
     },
     /// The process in the view will not return.
     Gone {
@@ -51,7 +50,7 @@ impl Roster {
         let mut peers = BTreeMap::new();
         for &peer in servers.iter().filter(|&&server| server != pid) {
             let cause = format!("peer {peer} has not been heard yet");
-            let presence = Presence::Away { cause, since: Duration::ZERO, refuses_since: None };
+            let presence = Presence::Away { cause, since: Duration::ZERO };
             peers.insert(peer, Peer { presence, status: None });
         }
         Self { pid, view: View::from([(pid, incarnation)]), is_final: false, peers }
@@ -101,17 +100,18 @@ impl Roster {
         let Some(Peer { presence, .. }) = self.peers.get_mut(&pid) else { return };
         match presence {
             Presence::Up => {
-                *presence = Presence::Away { cause: new_cause, since: now, refuses_since: None };
+                *presence = Presence::Away { cause: new_cause, since: now };
             }
             Presence::Away { cause, .. } => *cause = new_cause,
             Presence::Gone { .. } => {}
         }
     }
 
-    pub(super) fn handle_refusal(&mut self, pid: Pid, now: Duration) {
+    pub(super) fn handle_refusals(&mut self, pid: Pid, refused_for: Duration) {
         let Some(Peer { presence, .. }) = self.peers.get_mut(&pid) else { return };
-        let Presence::Away { cause, refuses_since, .. } = presence else { return };
-        if now - *refuses_since.get_or_insert(now) >= REFUSAL_TIMEOUT {
+        let Presence::Away { cause, .. } = presence else { return };
+        // Until the view is final, a closed port only means that the peer has yet to start.
+        if self.is_final && refused_for >= REFUSAL_TIMEOUT {
             *presence = Presence::Gone { cause: mem::take(cause) };
         }
     }
@@ -207,7 +207,7 @@ impl Roster {
     pub(super) fn loss(&self, now: Duration, timeout: Duration) -> Option<Failure> {
         self.peers.iter().find_map(|(&pid, peer)| match &peer.presence {
             Presence::Gone { cause } => Some(Failure::new(pid, format!("is gone: {cause}"))),
-            Presence::Away { cause, since, .. } if now - *since >= timeout => {
+            Presence::Away { cause, since } if now - *since >= timeout => {
                 let own = self.pid;
                 let reason = format!("was out of reach of server {own} for {timeout:?}: {cause}");
                 Some(Failure::new(pid, reason))

@@ -54,8 +54,7 @@ pub(crate) struct Connector {
     /// Whether the other side closed the last connection. A closed connection followed by refused
     /// attempts indicates that the peer has crashed. Refused attempts alone do not.
     was_closed: bool,
-    /// The start of the first attempt in an unbroken series of refused ones. This is tracked only
-    /// after the other side has closed a connection (see `was_closed`).
+    /// The time of the first refusal in an unbroken series of refused attempts.
     refuses_since: Option<Duration>,
     /// The state of the random number generator that adds jitter to the backoff.
     random: u64,
@@ -200,15 +199,16 @@ impl Connector {
             self.timeouts = self.timeouts.doubled();
         }
         // Only an unbroken series of refusals indicates a crash. Any other failure, such as a
-        // timeout, does not show whether the peer is running, so restart the measurement.
+        // timeout, does not show whether the peer is running, so restart the measurement. It
+        // begins with the answer, because the attempt may have met silence for seconds before.
         let is_attempt = matches!(self.state, State::Trying { .. });
-        if self.was_closed && is_attempt && cause.is_refusal() {
-            self.refuses_since.get_or_insert(since);
+        if is_attempt && cause.is_refusal() {
+            self.refuses_since.get_or_insert(now);
         } else {
             self.refuses_since = None;
         }
         let mut until = since + self.next_backoff();
-        if let Some(refuses_since) = self.refuses_since {
+        if let Some(refuses_since) = self.refuses_since.filter(|_| self.was_closed) {
             let grace_over = refuses_since + self.reconnect_grace;
             if grace_over > now {
                 until = until.min(grace_over);
@@ -239,11 +239,15 @@ impl Connector {
             + self.silence_timeout * (1 << self.silent.min(MAX_DOUBLINGS))
     }
 
-    /// Returns how long the peer has been refusing connections, or `None` unless the peer closed
-    /// the last connection. The failure detector uses this to recognize a crash without waiting for
-    /// the peer timeout.
+    /// Returns how long the peer has been refusing connections without interruption.
     pub(crate) fn refuses_for(&self, now: Duration) -> Option<Duration> {
         Some(now.saturating_sub(self.refuses_since?))
+    }
+
+    /// Returns whether the peer has closed the last connection. If it also refuses new ones, the
+    /// failure detector recognizes a crash without waiting for the peer timeout.
+    pub(crate) fn was_closed(&self) -> bool {
+        self.was_closed
     }
 
     /// Returns the time at which the caller must call [`poll`](Self::poll) again, at the latest.

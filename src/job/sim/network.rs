@@ -29,7 +29,8 @@ pub(super) enum Packet {
 pub(super) enum Event {
     Up(Pid, Incarnation),
     Away(Pid),
-    Refusal(Pid),
+    /// The peer has been refusing connections for this long.
+    Refusals(Pid, Duration),
     Left(Pid),
     TooLarge,
 }
@@ -69,6 +70,7 @@ struct Detector {
     /// When the peer last heard this server.
     confirmed_at: Duration,
     refused_at: Duration,
+    refuses_since: Option<Duration>,
 }
 
 impl<'a> Network<'a> {
@@ -183,9 +185,12 @@ impl Server {
             detector.is_up = false;
             self.events.push_back(Event::Away(peer));
         }
-        if !detector.is_up && refuses && now >= detector.refused_at + RECONNECT_INTERVAL {
+        if !refuses {
+            detector.refuses_since = None;
+        } else if now >= detector.refused_at + RECONNECT_INTERVAL {
             detector.refused_at = now;
-            self.events.push_back(Event::Refusal(peer));
+            let since = *detector.refuses_since.get_or_insert(now);
+            self.events.push_back(Event::Refusals(peer, now - since));
         }
     }
 }

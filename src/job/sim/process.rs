@@ -140,7 +140,7 @@ impl<'a> Process<'a> {
         match event {
             Event::Up(peer, incarnation) => self.protocol.handle_up(peer, incarnation),
             Event::Away(peer) => self.protocol.handle_away(peer, "down".to_owned(), age),
-            Event::Refusal(peer) => self.protocol.handle_refusal(peer, age),
+            Event::Refusals(peer, time) => self.protocol.handle_refusals(peer, time),
             Event::Left(peer) => self.protocol.handle_left(peer, "stopped".to_owned()),
             Event::TooLarge => self.protocol.fail(Failure::new(self.pid, "too large"), age),
         }

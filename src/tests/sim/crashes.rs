@@ -58,6 +58,25 @@ fn killed_process_is_down_after_the_grace_period() {
 }
 
 #[test]
+fn diagnosis_measures_only_an_unbroken_series_of_refusals() {
+    let refused_for = |world: &World| world.processes[0].diagnose(TWO).unwrap().refused_for();
+    with_two_servers(|world| {
+        let second = Duration::from_secs(1);
+        world.run_for(HEARTBEAT * 2);
+        world.kill(TWO, NEVER);
+        world.run_for(second * 4);
+        assert!(refused_for(world) > Some(second * 2));
+
+        world.network.cut(ONE_TO_TWO, world.now + second * 10);
+        world.run_for(second * 9);
+        assert_eq!(refused_for(world), None);
+
+        world.run_for(second * 9);
+        assert!(refused_for(world).is_some_and(|time| time <= second * 8));
+    });
+}
+
+#[test]
 fn process_that_restarts_within_the_grace_period_is_never_down() {
     with_connected_servers(|world| {
         world.kill(TWO, world.now + RECONNECT_GRACE - ATTEMPT);

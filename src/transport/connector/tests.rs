@@ -120,7 +120,7 @@ impl Bench {
         self.owner.report(ConnectionEvent::Lost);
     }
 
-    /// Runs for this time. Returns for how long the peer refused connections, after each attempt.
+    /// Runs for this time. Returns what the failure detector learns after each refused attempt.
     fn refusals(&mut self, time: Duration) -> Vec<Duration> {
         let end = self.now + time;
         let mut refusals = Vec::new();
@@ -128,7 +128,7 @@ impl Bench {
             let is_refusal =
                 |event| matches!(event, ConnectionEvent::Failed(cause) if cause.is_refusal());
             let events = self.run(at(1)).events;
-            if !events.into_iter().any(is_refusal) {
+            if !events.into_iter().any(is_refusal) || !self.connector.was_closed() {
                 continue;
             }
             if let Some(time) = self.connector.refuses_for(self.now) {
@@ -251,6 +251,17 @@ fn refusals_count_only_if_the_peer_has_closed_the_last_connection() {
     // This server replaces the new connection, because it stays silent.
     bench.remote = Remote::Closed;
     assert_eq!(bench.refusals(at(10_000)), []);
+    assert!(bench.connector.refuses_for(bench.now) > Some(at(5_000)), "a diagnosis has them");
+}
+
+/// A firewall drops the first SYN of an attempt, and rejects its retransmission.
+#[test]
+fn silence_before_a_refusal_does_not_count_as_refusing() {
+    let mut bench = Bench::new(Remote::Blackhole, 7);
+    bench.run(at(900));
+    bench.fail(ConnectionFailure::Refused);
+    bench.run(at(1));
+    assert_eq!(bench.connector.refuses_for(bench.now), Some(at(1)));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crossbeam_channel::{Receiver, Sender, never};
 
 use super::application::Application;
 use super::feedback::FeedbackTap;
+use crate::diagnosis::Diagnosis;
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::Limits;
@@ -158,6 +159,10 @@ impl Process {
 
     pub(crate) fn stats(&self) -> Stats {
         self.shared.counters.snapshot(self.ran_at)
+    }
+
+    pub(crate) fn diagnose(&self, peer: Pid) -> Option<Diagnosis> {
+        self.shared.counters.diagnose(peer, self.ran_at)
     }
 
     pub(crate) fn peers(&self) -> impl Iterator<Item = Pid> + '_ {
