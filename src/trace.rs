@@ -9,7 +9,10 @@
 //! | `raft_cluster::connection` | connections are made or fail, messages are resent |
 //! | `raft_cluster::refusal` | a frame or a connection was rejected |
 
-use std::io::{self, Write};
+use std::io;
+use std::os::fd::AsFd;
+
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::id::{Incarnation, Pid};
 
@@ -35,15 +38,35 @@ macro_rules! log {
 pub(crate) use log;
 
 /// Logs a warning of the server that must not go unnoticed. If no subscriber takes it, the warning
-/// goes to standard error instead.
+/// goes to standard error instead, unless that would block.
 pub(crate) fn warn_loudly(warning: &str) {
     #[cfg(feature = "tracing")]
     if tracing::enabled!(target: "raft_cluster::server", tracing::Level::WARN) {
         tracing::warn!(target: "raft_cluster::server", "{warning}");
         return;
     }
-    // `eprintln!` would panic if standard error is closed, and there is no other place to report.
-    let _ = io::stderr().write_all(format!("raft-cluster: {warning}\n").as_bytes());
+    // If this fails, there is no other place to report.
+    let _ = write_without_waiting(io::stderr(), format!("raft-cluster: {warning}\n").as_bytes());
+}
+
+/// Writes as much as the file takes at once.
+///
+/// This bypasses the lock of [`io::Stderr`], which the application may hold while it waits for the
+/// calling thread. It polls instead of setting `O_NONBLOCK`, because that flag would also affect
+/// all other writers. So it can still block if one of them fills the file just after the poll.
+fn write_without_waiting(file: impl AsFd, mut bytes: &[u8]) -> io::Result<()> {
+    /// A pipe that is ready takes this many bytes on every system: see `PIPE_BUF` in POSIX.
+    const PIECE: usize = 512;
+
+    while !bytes.is_empty() {
+        let mut files = [PollFd::new(&file, PollFlags::OUT)];
+        if poll(&mut files, Some(&Timespec::default()))? == 0 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let written = rustix::io::write(&file, &bytes[..bytes.len().min(PIECE)])?;
+        bytes = &bytes[written..];
+    }
+    Ok(())
 }
 
 /// Returns a field that is displayed, or left out if it is `None`.
@@ -107,5 +130,30 @@ impl Scope {
 
     pub(crate) fn within<R>(&self, act: impl FnOnce() -> R) -> R {
         act()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+
+    use harness::within_bound;
+
+    use super::*;
+
+    #[test]
+    fn a_warning_does_not_wait_for_the_lock_of_stderr() {
+        let _lock = io::stderr().lock();
+        within_bound("the warning is written", || warn_loudly("this is only a test"));
+    }
+
+    #[test]
+    fn a_file_that_nobody_reads_gets_only_what_fits() {
+        let (writer, mut reader) = UnixStream::pair().unwrap();
+        let write = move || write_without_waiting(writer, &vec![7; 16 << 20]);
+        let error = within_bound("the write ends", write).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::WouldBlock);
+        assert!(reader.read_to_end(&mut Vec::new()).unwrap() > 512);
     }
 }
