@@ -47,7 +47,7 @@ fn a_panic_in_apply_goes_to_stderr() {
     let _client = command(&json!("a defect")).begin(&server.url);
     let errors = server.process.finish().stderr.join("\n");
     assert!(
-        errors.contains("panicked at replication/crates/raft-service/tests/programs/panics.rs"),
+        errors.contains("panicked at crates/raft-service/tests/programs/panics.rs"),
         "{errors}"
     );
     assert!(errors.contains("a defect"), "{errors}");
