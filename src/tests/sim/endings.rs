@@ -9,6 +9,7 @@ use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
 use super::process::Change;
 use super::runner::{run_seeds, seeds};
 use super::world::World;
+use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::report::Loss;
 use crate::threads::ending::Ending;
@@ -153,5 +154,32 @@ fn a_peer_that_is_removed_and_added_again_has_still_finished() {
         world.end_within(HEARTBEAT);
         let losses = &world.audit.endings.ended[&id].losses;
         assert!(!losses.contains(&Loss::PeerLost { peer: ONE }));
+    });
+}
+
+/// Server 1 rejects the frames in which server 2 revokes its removal, and sends before the next one.
+#[test]
+fn servers_that_have_removed_and_added_each_other_deliver_again() {
+    with_quiet_servers(|world| {
+        let start = world.now;
+        world.process(TWO).change(ONE, Change::Remove(start + HEARTBEAT), start);
+        world.run_for(HEARTBEAT / 2);
+        let now = world.now;
+        world.process(ONE).change(TWO, Change::Remove(start + HEARTBEAT * 3), now);
+        world.run_for(HEARTBEAT * 2);
+        let now = world.now;
+        world.process(TWO).pause(now + HEARTBEAT * 2, now);
+        world.run_for(HEARTBEAT);
+        assert!(world.process(ONE).lists(TWO) && world.process(TWO).lists(ONE));
+
+        let id = world.process(ONE).id;
+        world.process(ONE).app.extra_writes = 5;
+        world.run_for(HEARTBEAT / 10);
+        end(world, ONE, Ending::Finish);
+        world.expect_within(PEER_TIMEOUT, |world| has_ended(world, ONE));
+        let losses = &world.audit.endings.ended[&id].losses;
+        let blames_removal =
+            |loss: &Loss| matches!(loss, Loss::Returned { reason: ReturnReason::InboxClosed, .. });
+        assert!(!losses.iter().any(blames_removal), "{losses:?}");
     });
 }
