@@ -1,11 +1,16 @@
-//! Explains why a server cannot talk to a peer.
+//! Explains why a server cannot talk to a peer. This file has the words, and [`clues`] decides
+//! which of them are true.
+
+mod clues;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use self::clues::{Clues, Contact, RejectedFrames};
 use crate::id::Pid;
 use crate::rejection::Rejection;
-use crate::stats::ConnectionFailure;
+use crate::stats::{ConnectionFailure, KeyMismatch};
 
 /// Why this server cannot talk to a peer, as far as it knows.
 ///
@@ -14,16 +19,21 @@ use crate::stats::ConnectionFailure;
 ///
 /// ```text
 /// peer 2 at db-2:4001 never answered: the host name cannot be resolved
-/// peer 3 at 10.0.0.3:4001 is down: connections are refused, so nothing listens there
+/// peer 3 at 10.0.0.3:4001 is down: attempts to connect time out
 /// ```
+///
+/// A diagnosis names only a cause that this server has found during the peer's current absence,
+/// and at its current url. Otherwise it names none.
 ///
 /// The url comes from this server's configuration. A diagnosis contains no text from the network,
 /// so it is safe to print. Programs can read the same causes from [`Stats`](crate::Stats).
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Diagnosis {
     peer: Pid,
+    url: Arc<str>,
     condition: Condition,
-    clues: Box<Clues>,
+    cause: Option<Cause>,
+    refused_for: Option<Duration>,
     /// A recent rejection that cannot be traced to a particular peer.
     untraced: Option<Rejection>,
 }
@@ -34,51 +44,39 @@ pub(crate) enum Condition {
     NeverAnswered,
     Down,
     OneWay,
+    /// The peer runs and may still send, but has closed its inbox.
+    InboxClosed,
     Stopped,
     /// The peer has finished, and has closed its inbox.
     Finished,
+    /// The peer has removed this server from its configuration.
+    Removed,
 }
 
-/// What the two threads have found out about a peer.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Clues {
-    pub(crate) url: String,
-    /// Why the peer's frames were rejected, unless one was accepted since.
-    pub(crate) rejection: Option<Rejection>,
-    /// How the last attempt to connect has ended.
-    attempt: Option<Result<(), ConnectionFailure>>,
-    /// If that attempt was refused, the time since the first refusal of an unbroken series.
-    refused_for: Option<Duration>,
+/// What this server has found at the url of a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Cause {
+    /// The first attempt to connect has not ended yet.
+    Connecting,
+    Failure(ConnectionFailure),
+    /// The address accepts connections, and nothing else is known.
+    Accepts,
+    Mistake(Mistake),
+    /// The server with this mistake no longer listens.
+    GaveUp(Mistake),
 }
 
-impl Clues {
-    pub(crate) fn note_attempt(
-        &mut self,
-        result: Result<(), ConnectionFailure>,
-        refused_for: Option<Duration>,
-    ) {
-        self.refused_for = refused_for;
-        // A peer with the wrong keys soon gives up too. That its port is then closed is no news.
-        let is_about_keys = |result| matches!(result, Err(ConnectionFailure::Keys(_)));
-        let hides_cause = self.attempt.is_some_and(is_about_keys) && !is_about_keys(result);
-        if result.is_ok() || !hides_cause {
-            self.attempt = Some(result);
-        }
-    }
+/// A mistake in the configuration of either server, which shows only while both of them run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Mistake {
+    Keys(KeyMismatch),
+    /// Frames for the peer arrive at this server.
+    LeadsBack,
+    /// This server rejects the frames that have the peer's pid.
+    Frames(Rejection),
 }
 
 impl Diagnosis {
-    pub(crate) fn new(
-        peer: Pid,
-        condition: Condition,
-        clues: Clues,
-        untraced: Option<Rejection>,
-    ) -> Self {
-        // A peer that goes down has worked before, so a stranger's mistake cannot explain that.
-        let untraced = untraced.filter(|_| condition != Condition::Down);
-        Self { peer, condition, clues: Box::new(clues), untraced }
-    }
-
     /// Returns the peer.
     pub fn peer(&self) -> Pid {
         self.peer
@@ -92,57 +90,37 @@ impl Diagnosis {
     /// this process. A proxy that accepts a connection and closes it counts as
     /// [refusing](crate::Builder::reconnect_grace).
     pub fn refused_for(&self) -> Option<Duration> {
-        self.clues.refused_for
+        self.refused_for
     }
 
-    fn write_cause(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(rejection) = self.clues.rejection {
-            return self.write_rejection(rejection, f);
-        }
-        match self.clues.attempt {
-            None => f.write_str("the first attempt to connect has not ended yet")?,
-            Some(Ok(()) | Err(ConnectionFailure::Silent)) => f.write_str(self.explain_silence())?,
-            Some(Err(ConnectionFailure::Refused)) if self.condition == Condition::OneWay => {
-                f.write_str(
+    fn write_cause(&self, cause: Cause, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match cause {
+            Cause::Connecting => f.write_str("the first attempt to connect has not ended yet"),
+            Cause::Failure(ConnectionFailure::Refused) if self.condition == Condition::OneWay => f
+                .write_str(
                     "it runs, but connections are refused, so it listens on another port or \
                      address, such as 127.0.0.1, or a firewall rejects them",
-                )?;
-            }
-            Some(Err(failure)) => write!(f, "{failure}")?,
-        }
-        match self.untraced {
-            Some(rejection) => write!(f, ". This server has rejected {rejection}"),
-            None => Ok(()),
-        }
-    }
-
-    fn write_rejection(&self, rejection: Rejection, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match rejection {
-            Rejection::OtherCluster => f.write_str("its configuration has another cluster name"),
-            Rejection::OtherRecipient(pid) if pid == self.peer => {
-                f.write_str("that address leads back to this server")
-            }
-            Rejection::OtherRecipient(pid) => write!(
-                f,
-                "it takes this server for server {pid}, so this server has the wrong pid, or the \
-                 peer has the wrong url for server {pid}"
-            ),
-            _ => write!(f, "it sends {rejection}"),
+                ),
+            Cause::Failure(failure) => write!(f, "{failure}"),
+            Cause::Accepts => f.write_str(self.explain_silence()),
+            Cause::Mistake(mistake) => write!(f, "{mistake}"),
+            Cause::GaveUp(mistake) => write!(f, "{mistake}. Now connections are refused"),
         }
     }
 
     /// Explains a peer whose address accepts connections. This guesses only without a better clue.
     fn explain_silence(&self) -> &'static str {
         match self.condition {
-            Condition::Down => "it has fallen silent",
             _ if self.untraced.is_some() => "its address accepts connections",
+            Condition::Down => "it has fallen silent",
             Condition::OneWay => {
                 "its address accepts connections, so another server may listen there, or the \
                  network may lose large packets (MTU)"
             }
             _ => {
                 "its address accepts connections, but nothing comes back, so its configuration \
-                 may not list this server, or may have the wrong url for it"
+                 may not list this server or may have the wrong url for it, or a firewall may \
+                 block the way back"
             }
         }
     }
@@ -150,21 +128,65 @@ impl Diagnosis {
 
 impl fmt::Display for Diagnosis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let url = &self.clues.url;
-        write!(f, "peer {} at {} ", self.peer, url.strip_prefix("tcp://").unwrap_or(url))?;
-        match self.condition {
-            Condition::NeverAnswered => f.write_str("never answered: ")?,
-            Condition::Down => f.write_str("is down: ")?,
-            Condition::OneWay => f.write_str("does not hear this server: ")?,
-            Condition::Stopped => return f.write_str("has stopped"),
-            Condition::Finished => return f.write_str("has finished, and has closed its inbox"),
+        let url = self.url.strip_prefix("tcp://").unwrap_or(&self.url);
+        write!(f, "peer {} at {url} {}", self.peer, self.condition)?;
+        match self.cause {
+            Some(cause) => {
+                f.write_str(if self.condition.has_ended() { ". Since then, " } else { ": " })?;
+                self.write_cause(cause, f)?;
+            }
+            None if self.condition == Condition::Down => f.write_str(": it has fallen silent")?,
+            None => {}
         }
-        self.write_cause(f)
+        match self.untraced {
+            Some(rejection) => write!(f, ". This server has rejected {rejection}"),
+            None => Ok(()),
+        }
     }
 }
 
 impl fmt::Debug for Diagnosis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Diagnosis").field(&self.to_string()).finish()
+    }
+}
+
+impl Condition {
+    /// Returns whether the peer has said that it ends. A cause then concerns its next process.
+    fn has_ended(self) -> bool {
+        matches!(self, Self::Stopped | Self::Finished)
+    }
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NeverAnswered => "never answered",
+            Self::Down => "is down",
+            Self::OneWay => "does not hear this server",
+            Self::InboxClosed => "has closed its inbox",
+            Self::Stopped => "has stopped",
+            Self::Finished => "has finished, and has closed its inbox",
+            Self::Removed => "has removed this server from its configuration",
+        })
+    }
+}
+
+impl fmt::Display for Mistake {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Keys(mismatch) => ConnectionFailure::Keys(mismatch).fmt(f),
+            Self::LeadsBack => f.write_str("that address leads back to this server"),
+            // Without keys, nothing proves that this is the server at the peer's url.
+            Self::Frames(Rejection::OtherCluster) => {
+                f.write_str("a server with its pid has another cluster name")
+            }
+            Self::Frames(Rejection::OtherRecipient(pid)) => write!(
+                f,
+                "it takes this server for server {pid}, so this server has the wrong pid, or the \
+                 peer has the wrong url for server {pid}"
+            ),
+            Self::Frames(rejection) => write!(f, "this server rejects its frames ({rejection})"),
+        }
     }
 }

@@ -7,6 +7,7 @@
 //!   Connections stall, break or get stuck.
 //! - Processes are killed, paused or replaced. They stop cleanly and restart, and remove their
 //!   peers for a while.
+//! - Servers restart with [`mistakes`] in their configuration, and strangers use their pids.
 //! - The input thread reports to the output thread in the middle of that thread's turn.
 //! - Applications stop reading, flood their outboxes, drop their inboxes, and end their servers in
 //!   any way. Some ask each other questions. Others are finite [`programs`].
@@ -18,12 +19,14 @@
 //! runs a single seed, and `SIMULATION_TRACE=1` prints all its frames.
 
 mod audit;
+mod causes;
 mod context;
 mod crashes;
 mod endings;
 mod faults;
 mod id;
 mod message;
+mod mistakes;
 mod network;
 mod outages;
 mod peer_state;

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use harness::mistakes::{self, Mistake, Setup};
 use harness::poll;
-use raft_cluster::{Builder, Config, Envelope, Job, Mailbox, SecretKey, Server};
+use raft_cluster::{
+    Builder, Config, Envelope, Event, Job, Mailbox, Pid, SecretKey, Server, ServerEntry,
+};
 
-use crate::support::{fail_to_finish, start};
+use crate::support::{Cluster, ONE, TWO, await_event, config, fail_to_finish, shut_down, start};
 
 fn for_each_mistake(check: fn(&Mistake)) {
     thread::scope(|scope| {
@@ -56,4 +58,30 @@ fn a_job_names_each_mistake() {
         let error = job.timeout(Duration::from_secs(8)).run(|_| Ok(())).unwrap_err().to_string();
         assert!(error.contains(&mistake.diagnosis), "{error}");
     });
+}
+
+fn await_diagnosis(server: &Server, peer: Pid, wanted: &str) {
+    let diagnose = || server.diagnose(peer).map(|diagnosis| diagnosis.to_string());
+    poll(wanted, diagnose, |text| text.as_ref().is_some_and(|text| text.contains(wanted)));
+}
+
+#[test]
+fn a_new_key_is_named_after_a_clean_stop_until_it_is_listed() {
+    let cluster = Cluster::new(2).with_keys();
+    let [(_one, server_one), (_two, server_two)] = cluster.start_all();
+    shut_down(server_two);
+    await_event(&server_one, |event| matches!(event, Event::Left { .. }));
+
+    let new_key = SecretKey::generate().unwrap();
+    let entry =
+        |pid, key: &SecretKey| ServerEntry::new(pid, cluster.url(pid)).public_key(key.public_key());
+    let new_config = config([entry(ONE, cluster.secret_key(ONE)), entry(TWO, &new_key)]);
+    let (_two, server_two) = start(cluster.builder_with(&new_config, TWO).secret_key(new_key));
+    await_diagnosis(&server_one, TWO, "its key differs");
+    await_diagnosis(&server_two, ONE, "does not list the key of this server");
+
+    server_two.abort();
+    server_one.reconfigure(&new_config).unwrap();
+    let diagnosis = server_one.diagnose(TWO).unwrap().to_string();
+    assert!(!diagnosis.contains("key differs"), "{diagnosis}");
 }

@@ -126,7 +126,7 @@ fn another_cluster_name() -> Mistake {
     renamed["cluster"] = json!("Prod");
     let witness = draft.server("a", 1, &draft.config(2));
     let other = draft.server("b", 2, &renamed);
-    draft.never_answers(witness, vec![other], "its configuration has another cluster name")
+    draft.never_answers(witness, vec![other], "a server with its pid has another cluster name")
 }
 
 fn typo_in_a_host_name() -> Mistake {

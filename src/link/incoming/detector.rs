@@ -89,6 +89,10 @@ impl FailureDetector {
         self.heard_at
     }
 
+    pub(super) fn confirmed_at(&self) -> Duration {
+        self.confirmed_at
+    }
+
     /// Returns whether no frame has arrived from the peer for a whole peer timeout.
     pub(super) fn is_silent(&self, now: Duration) -> bool {
         now >= self.heard_at + self.peer_timeout
@@ -99,9 +103,14 @@ impl FailureDetector {
         self.absent
     }
 
-    /// Returns whether the peer is up, but was reported not to hear this server.
-    pub(super) fn is_one_way(&self) -> bool {
-        self.one_way && self.presence == Presence::Up
+    /// Returns whether the peer did not hear this server when it sent its last frame.
+    ///
+    /// Half a peer timeout is enough for that. A peer with a closed inbox can be lost before a
+    /// whole one has passed, and the error must then name the cause.
+    pub(super) fn lacks_confirmation(&self) -> bool {
+        let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
+        let is_reported = self.one_way && self.presence == Presence::Up;
+        is_reported || self.heard_at >= self.confirmed_at + patience
     }
 
     /// Records the arrival of a frame from the current process.

@@ -137,8 +137,8 @@ impl PeerView {
     ///
     /// A report that the peer has ended or has removed this server counts only if it is addressed
     /// to this server's current process. Any other such report may be a late frame that was meant
-    /// for a previous process, so the peer is treated as open. If both servers obeyed late reports,
-    /// both would stop sending, and neither would ever learn that the other is running.
+    /// for a previous process, so the peer is treated as open. If both servers obeyed late reports
+    /// of a removal, both would stop sending, and neither would learn that the other is running.
     pub(super) fn inbox(&self) -> InboxState {
         let ack = &self.status.received_ack;
         match ack.inbox {

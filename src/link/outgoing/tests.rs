@@ -241,19 +241,6 @@ fn peer_that_is_down_is_asked_for_an_acknowledgement() {
 }
 
 #[test]
-fn link_is_over_once_both_servers_have_left_and_know_it() {
-    let mut outgoing = connected();
-    outgoing.say_goodbye(Phase::Finished);
-    assert_eq!(sent(&mut outgoing, 2), [1]);
-    let mut is_over = |presence, settled| {
-        outgoing.handle_status(&PeerStatus { presence, settled, ..ack(3, 2) }).unwrap();
-        outgoing.is_over()
-    };
-    assert!(!is_over(Presence::Up, true) && !is_over(Presence::Left, false));
-    assert!(is_over(Presence::Left, true));
-}
-
-#[test]
 fn late_frame_does_not_revoke_the_confirmation_of_a_closed_inbox() {
     let mut outgoing = connected();
     assert!(outgoing.lacks_confirmation_of_last_ack());
@@ -275,7 +262,7 @@ fn stopped(inbox: InboxState, entered: u32) -> PeerStatus {
 }
 
 #[test]
-fn ended_peer_gets_no_frames_and_its_next_process_gets_the_rest_of_a_batch() {
+fn ended_peer_gets_only_heartbeats_and_its_next_process_gets_the_rest_of_a_batch() {
     let mut outgoing = connected();
     outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 1), [1]);
@@ -284,8 +271,8 @@ fn ended_peer_gets_no_frames_and_its_next_process_gets_the_rest_of_a_batch() {
     outgoing.handle_status(&stopped(InboxState::Ended, 1)).unwrap();
     assert_eq!(outgoing.stats(at(3)).acknowledged, 1);
     assert_eq!(dropped(&mut outgoing), []);
+    assert_eq!(outgoing.poll_transmit(at(10_000)).unwrap().payload, Payload::HEARTBEAT);
     assert_eq!(outgoing.poll_transmit(at(10_000)), None);
-    assert_eq!(outgoing.poll_timeout(at(10_000)), None);
 
     outgoing.handle_status(&restarted(ack(10_001, 1))).unwrap();
     let resent = data_frames(&mut outgoing, 10_002).map(|frame| frame.payload.envelopes());
@@ -354,7 +341,7 @@ fn peer_that_left_and_came_back_between_two_statuses_can_receive() {
 fn last_frame_for_the_previous_process_is_ignored() {
     let mut outgoing = outgoing();
     let mut final_frame = ack(1, 1);
-    final_frame.received_ack.inbox = InboxState::Ended;
+    final_frame.received_ack.inbox = InboxState::Removed;
     final_frame.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
     outgoing.handle_status(&final_frame).unwrap();
     assert!(!outgoing.is_peer_inbox_closed());

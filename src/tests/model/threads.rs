@@ -147,7 +147,7 @@ impl Threads {
                 let output = self.output.take().expect("the output thread runs");
                 let ending = output.ending();
                 let is_peer_half_back = output.link().is_peer_half_back();
-                let output::OutputReport { peers, losses } = output.end(now);
+                let output::OutputReport { peers, losses, .. } = output.end(now);
                 let undelivered = peers[0].undelivered.len() as u64;
                 effects.report = Some(Report { ending, is_peer_half_back, undelivered, losses });
             }

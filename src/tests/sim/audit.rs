@@ -121,6 +121,11 @@ impl Audit {
         self.links.get(&(from, to)).map_or(0, |link| link.pending.len())
     }
 
+    /// Whether a process has ever removed this peer, or was removed by it.
+    pub(super) fn has_removed(&self, process: ProcessId, peer: Pid) -> bool {
+        self.links.get(&(process, peer)).is_some_and(Link::has_had_removal)
+    }
+
     /// Checks that a process received everything that it acknowledged. This holds after it reads
     /// its whole inbox, or dies.
     pub(super) fn check_acknowledged(&self, by: ProcessId) {

@@ -59,7 +59,8 @@ fn killed_process_is_down_after_the_grace_period() {
 
 #[test]
 fn diagnosis_measures_only_an_unbroken_series_of_refusals() {
-    let refused_for = |world: &World| world.processes[0].diagnose(TWO).unwrap().refused_for();
+    let refused_for =
+        |world: &World| world.processes[0].diagnose(TWO, &world.audit).unwrap().refused_for();
     with_two_servers(|world| {
         let second = Duration::from_secs(1);
         world.run_for(HEARTBEAT * 2);
@@ -85,8 +86,8 @@ fn process_that_restarts_within_the_grace_period_is_never_down() {
     });
 }
 
-/// Resets are no sign of a crash. But in rare seeds, such as 4293, they destroy every frame for
-/// five seconds, and then the peer is rightly down because of its silence.
+/// Resets are no sign of a crash. But in rare seeds they destroy every frame for five seconds,
+/// and then the peer is rightly down because of its silence.
 #[test]
 fn connection_resets_never_cause_down_before_the_peer_timeout() {
     with_connected_servers(|world| {

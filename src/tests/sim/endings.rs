@@ -21,7 +21,7 @@ const TWO: Pid = Pid::new(2);
 const CLOSING_ENDINGS: [Ending; 3] = [Ending::Finish, Ending::Drop, Ending::Shutdown];
 
 /// Runs the scenario with two servers that have exchanged messages, and now send nothing more.
-fn with_quiet_servers(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
+pub(super) fn with_quiet_servers(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
     run_seeds(seeds() / 5, |seed| {
         let mut world = World::new(seed, Plan::with_small_inboxes);
         world.run_for(HEARTBEAT);
@@ -31,17 +31,17 @@ fn with_quiet_servers(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
     });
 }
 
-fn end(world: &mut World, pid: Pid, ending: Ending) {
+pub(super) fn end(world: &mut World, pid: Pid, ending: Ending) {
     let now = world.now;
     world.process(pid).end_server(ending, now);
 }
 
-fn has_ended(world: &World, pid: Pid) -> bool {
+pub(super) fn has_ended(world: &World, pid: Pid) -> bool {
     world.newest(pid).is_none()
 }
 
 /// Replaces both servers with new processes, of which only `running` starts now.
-fn start_anew(world: &mut World, running: Pid) {
+pub(super) fn start_anew(world: &mut World, running: Pid) {
     for pid in [ONE, TWO] {
         world.kill(pid, NEVER);
     }

@@ -38,9 +38,13 @@ pub(super) enum Fault {
     RemovePeer,
     /// A server gets another address for a peer.
     Reroute,
+    /// The server is killed or shut down, and its next process has a mistake in its configuration.
+    Misconfigure,
+    /// A server of another cluster sends heartbeats for a while, with a pid of this cluster.
+    Stranger,
 }
 
-pub(super) const FAULTS: [Fault; 18] = [
+pub(super) const FAULTS: [Fault; 20] = [
     Fault::PartitionOneWay,
     Fault::Partition,
     Fault::Isolate,
@@ -59,4 +63,6 @@ pub(super) const FAULTS: [Fault; 18] = [
     Fault::Flood,
     Fault::RemovePeer,
     Fault::Reroute,
+    Fault::Misconfigure,
+    Fault::Stranger,
 ];

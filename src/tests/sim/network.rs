@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::id::Pid;
 use crate::link::frame::{Frame, Header, Kind, Payload};
+use crate::tests::sim::mistakes::Mistake;
 use crate::tests::sim::plan::{Plan, RECONNECT_GRACE};
 use crate::tests::sim::runner::trace;
 use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
@@ -17,10 +18,22 @@ pub(super) struct SimNetwork {
     pub(super) network: Network,
     servers: u32,
     pub(super) traffic: Traffic,
+    /// Whether a server or a stranger has ever had a wrong configuration.
+    pub(super) has_had_mistakes: bool,
     /// When the last frame arrived.
     arrivals: BTreeMap<Route, Duration>,
     /// The last period without a server at each address.
     outages: BTreeMap<Pid, Outage>,
+    /// The servers that listen, each with the mistake in its configuration, if any.
+    listeners: BTreeMap<Pid, Option<Mistake>>,
+}
+
+/// What an attempt to connect meets.
+#[derive(Clone, Copy)]
+pub(super) enum Answer {
+    Listener(Option<Mistake>),
+    Refusal,
+    Silence,
 }
 
 /// A period in which no server listens at an address.
@@ -47,8 +60,10 @@ impl SimNetwork {
             network: Network::new(seed),
             servers: plan.servers,
             traffic: Traffic::default(),
+            has_had_mistakes: false,
             arrivals: BTreeMap::new(),
             outages: BTreeMap::new(),
+            listeners: BTreeMap::new(),
         };
         for route in network.routes() {
             let faults = &mut network.network.line(route).faults;
@@ -76,19 +91,47 @@ impl SimNetwork {
         self.network.connect(id, now);
     }
 
+    /// Returns what an attempt to connect would meet now.
+    pub(super) fn answer(&mut self, route: Route, now: Duration) -> Answer {
+        let faults = &self.network.line(route).faults;
+        match self.listeners.get(&route.to) {
+            _ if faults.refuses => Answer::Refusal,
+            _ if now < faults.cut_until => Answer::Silence,
+            Some(mistake) => Answer::Listener(*mistake),
+            None => Answer::Refusal,
+        }
+    }
+
     /// Gives the address of a server to its newest process.
-    pub(super) fn listen(&mut self, pid: Pid, listener: Arrivals, now: Duration) {
+    pub(super) fn listen(
+        &mut self,
+        pid: Pid,
+        listener: Arrivals,
+        mistake: Option<Mistake>,
+        now: Duration,
+    ) {
+        self.listeners.insert(pid, mistake);
+        self.has_had_mistakes |= mistake.is_some();
         self.network.stop_listening(&pid.to_string());
         self.network.listen(pid.to_string().into(), listener).unwrap();
-        if let Some(outage) = self.outages.get_mut(&pid) {
+        if mistake == Some(Mistake::Key) {
+            // A failed handshake counts as a refusal.
+            self.begin_outage(pid, now);
+        } else if let Some(outage) = self.outages.get_mut(&pid) {
             outage.until.get_or_insert(now);
         }
     }
 
     pub(super) fn stop_listening(&mut self, pid: Pid, now: Duration) {
+        self.listeners.remove(&pid);
         self.network.stop_listening(&pid.to_string());
-        // If a process listened for less than `RETRY`, its peers may not have noticed it.
+        self.begin_outage(pid, now);
+    }
+
+    fn begin_outage(&mut self, pid: Pid, now: Duration) {
         let since = match self.outages.get(&pid) {
+            Some(&Outage { since, until: None }) => since,
+            // If a process listened for less than `RETRY`, its peers may not have noticed it.
             Some(&Outage { since, until: Some(until) }) if now - until <= RETRY => since,
             _ => now,
         };

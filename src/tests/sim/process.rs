@@ -5,6 +5,7 @@ mod answers;
 mod application;
 mod asking;
 mod checks;
+mod diagnoses;
 mod ending;
 mod feedback;
 mod membership;
@@ -29,6 +30,7 @@ use crate::link::frame::{ClusterId, Header};
 use crate::server::assembly::{ServerParts, Transport};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::mistakes::Mistake;
 use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::peer_state::PeerStates;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, NEVER, Plan, up_to};
@@ -46,6 +48,7 @@ impl Process {
         pid: Pid,
         id: ProcessId,
         limits: Limits,
+        mistake: Option<Mistake>,
         plan: &Plan,
         network: &mut SimNetwork,
         now: Duration,
@@ -62,10 +65,11 @@ impl Process {
             links.push(link);
         }
         let (feedback, feedback_ends) = FeedbackTap::new(plan.feedback);
+        let name = (mistake == Some(Mistake::ClusterName)).then(|| format!("typo of {id}"));
         let server_plan = ServerPlan {
             own: pid,
             peers: peers.clone(),
-            cluster: ClusterId::new(None),
+            cluster: ClusterId::new(name.as_deref()),
             incarnation: IncarnationNumber::from_wire(id).unwrap(),
             limits,
             outbox_capacity: plan.outbox,
@@ -77,11 +81,12 @@ impl Process {
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
         let parts = ServerParts::new(server_plan, transport, now);
-        network.listen(pid, arrivals.clone(), now);
+        network.listen(pid, arrivals.clone(), mistake, now);
         Self {
             pid,
             id,
             limits,
+            mistake,
             has_predecessor: false,
             output: Thread::new(parts.output, now),
             input: Thread::new(parts.input, now),
@@ -197,13 +202,8 @@ impl Process {
         for link in input.links() {
             self.peer_states.note_process(link);
         }
-        for header in self.unread.drain(..before - self.arrivals.len()) {
-            // A late frame from before a restart or a removal does not show that the peer is alive.
-            if input.links().any(|link| link.is_current(&header)) {
-                self.peer_states.note_frame(&header, self.id);
-            }
-        }
         let has_closed = was_open && !input.is_inbox_open();
+        self.note_frames(before - self.arrivals.len(), now);
         match next {
             input::Next::Again => self.input.due = now + up_to(world.rng, WAKES_WITHIN),
             input::Next::Wait(wait) => {
@@ -234,6 +234,21 @@ impl Process {
         }
         if self.app.entered() > entered || self.app.has_outbox() {
             self.peer_states.note_activity();
+        }
+    }
+
+    /// Records that the input thread has read this many frames.
+    fn note_frames(&mut self, count: usize, now: Duration) {
+        let headers: Vec<_> = self.unread.drain(..count).collect();
+        for header in headers {
+            // A late frame from before a restart or a removal does not show that the peer is alive.
+            let input = self.input.logic.as_ref().expect("the input thread runs");
+            if input.links().any(|link| link.is_current(&header)) {
+                self.peer_states.note_frame(&header, self.id);
+                self.note_contact(&header, now);
+            } else {
+                self.note_foreign_frame(&header, now);
+            }
         }
     }
 
@@ -285,6 +300,9 @@ impl Process {
         let pause = until.saturating_sub(now.max(self.paused_until));
         self.paused_until = self.paused_until.max(until);
         self.end_by = self.end_by.map(|end_by| end_by + pause + HEARTBEAT);
+        for link in &mut self.links {
+            link.history.note_pause(until, now);
+        }
     }
 
     pub(super) fn describe(&self) -> String {

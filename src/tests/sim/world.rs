@@ -13,8 +13,9 @@ use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::faults::Fault;
 use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::mistakes::{Mistake, Stranger, Url};
 use crate::tests::sim::network::SimNetwork;
-use crate::tests::sim::plan::{NEVER, Plan, up_to};
+use crate::tests::sim::plan::{NEVER, Plan, pick, up_to};
 use crate::tests::sim::process::{Change, Process, Program};
 use crate::tests::sim::runner::trace;
 use crate::threads::ending::Ending;
@@ -37,6 +38,9 @@ pub(super) struct World {
     pub(super) processes: Vec<Process>,
     /// The finite program that the next process of each server runs, if any.
     pub(super) programs: BTreeMap<Pid, Program>,
+    /// The mistake in the configuration of each server's next process, if any.
+    pub(super) mistakes: BTreeMap<Pid, Mistake>,
+    strangers: Vec<Stranger>,
     /// When to start each server that is not running.
     starts: Vec<(Pid, Duration)>,
     /// The servers that started at least once.
@@ -74,6 +78,8 @@ impl World {
             audit: Audit::default(),
             processes: Vec::new(),
             programs: BTreeMap::new(),
+            mistakes: BTreeMap::new(),
+            strangers: Vec::new(),
             started: BTreeSet::new(),
             smallest_id: 1_000,
             largest_id: 1_000,
@@ -119,7 +125,8 @@ impl World {
         let applications = self.processes.iter().map(Process::application_due);
         let starts = self.starts.iter().map(|(_, at)| *at);
         let arrival = self.network.network.poll_timeout().unwrap_or(NEVER);
-        let others = threads.chain(applications).chain(starts);
+        let strangers = self.strangers.iter().map(|stranger| stranger.due);
+        let others = threads.chain(applications).chain(starts).chain(strangers);
         others.fold(self.next_fault.min(arrival), Duration::min)
     }
 
@@ -132,6 +139,7 @@ impl World {
             let at = self.newest(header.to).expect("it listens");
             self.processes[at].note_arrival(&header);
         }
+        self.run_strangers();
         if self.now >= self.next_fault {
             self.inject_fault();
         }
@@ -140,6 +148,23 @@ impl World {
         if self.healed {
             self.release_outboxes();
         }
+    }
+
+    fn run_strangers(&mut self) {
+        for stranger in &mut self.strangers {
+            let Some(frame) = stranger.poll_transmit(self.now) else { continue };
+            if let Some(victim) = self.processes.iter_mut().rfind(|it| it.pid == stranger.victim) {
+                victim.receive(frame);
+            }
+        }
+    }
+
+    /// Starts a stranger that sends to the victim, with the pid of the peer or of the victim itself.
+    pub(super) fn start_stranger(&mut self, victim: Pid, peer: Pid, until: Duration) {
+        self.largest_id += 1;
+        let pids = pick(&mut self.rng, &[[peer, victim], [peer, victim], [victim, peer]]);
+        self.strangers.push(Stranger::new(self.largest_id, pids, victim, self.now, until));
+        self.network.has_had_mistakes = true;
     }
 
     /// After the faults, no server restarts, so an outbox that waits for one would wait for ever.
@@ -183,6 +208,7 @@ impl World {
                 let loss = if self.rng.bool() { 1.0 } else { 0.5 };
                 self.reset(a, b, loss);
             }
+            Fault::Stranger => self.start_stranger(a, b, until),
             _ => self.inject_process_fault(fault, a, b, until),
         }
     }
@@ -216,7 +242,16 @@ impl World {
             Fault::Finish => process.end_server(Ending::Finish, self.now),
             Fault::DropServer => process.end_server(Ending::Drop, self.now),
             Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
-            Fault::Reroute => process.change(peer, Change::Reroute, self.now),
+            Fault::Reroute => process.change(peer, Change::Reroute(Url::Right), self.now),
+            Fault::Misconfigure => {
+                self.mistakes
+                    .insert(pid, pick(&mut self.rng, &[Mistake::ClusterName, Mistake::Key]));
+                if self.rng.bool() {
+                    process.end_server(Ending::Shutdown, self.now);
+                } else {
+                    self.kill(pid, until);
+                }
+            }
             Fault::ShutDown => {
                 process.end_server(Ending::Shutdown, self.now);
                 if self.rng.bool() {
@@ -299,8 +334,9 @@ impl World {
             limits.heartbeat *= 15;
             limits.peer_timeout *= 12;
         }
+        let mistake = self.mistakes.remove(&pid);
         let network = &mut self.network;
-        let mut process = Process::start(pid, id, limits, &self.plan, network, self.now);
+        let mut process = Process::start(pid, id, limits, mistake, &self.plan, network, self.now);
         process.has_predecessor = !self.started.insert(pid);
         process.app.program = self.programs.get(&pid).copied();
         if self.healed {
@@ -326,6 +362,15 @@ impl World {
         let newest = self.plan.pids().filter_map(|pid| self.newest(pid));
         let newest: Vec<_> = newest.map(|at| self.processes[at].id).collect();
         self.remove(|process| !newest.contains(&process.id));
+    }
+
+    /// Kills each process with a mistake in its configuration, and starts a correct one.
+    fn correct_mistakes(&mut self) {
+        self.mistakes.clear();
+        let mistaken = self.processes.iter().filter(|process| process.mistake.is_some());
+        for pid in mistaken.map(|process| process.pid).collect::<Vec<_>>() {
+            self.kill(pid, self.now);
+        }
     }
 
     /// Returns each process together with each process that it sends to.

@@ -1,6 +1,6 @@
 //! Accepts only the frames that are meant for this server.
 
-use crate::id::Pid;
+use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{ClusterId, Frame};
 use crate::link::wire::DecodeError;
 use crate::rejection::Rejection;
@@ -30,13 +30,26 @@ pub(super) fn validate(
     Ok(frame)
 }
 
-/// Returns the peer whose link is probably misconfigured if [`validate`] rejects this frame.
-#[inline]
-pub(super) fn suspect(received: &Received, own: Pid) -> Option<Pid> {
-    match &received.frame {
-        // The url of that peer leads back to this server.
-        Ok(frame) if frame.header.from == own => Some(frame.header.to),
-        Ok(frame) => received.authenticated.or(Some(frame.header.from)),
-        Err(_) => received.authenticated,
+/// Who seems to have sent a frame.
+#[derive(Clone, Copy)]
+pub(super) struct Origin {
+    /// The peer that the frame is a clue about: its sender, or its recipient if this process has
+    /// sent it.
+    pub(super) peer: Option<Pid>,
+    /// `None` if the frame cannot be decoded.
+    pub(super) process: Option<IncarnationNumber>,
+    pub(super) is_own: bool,
+}
+
+impl Origin {
+    #[inline]
+    pub(super) fn of(received: &Received, own: Pid, incarnation: IncarnationNumber) -> Self {
+        let Ok(Frame { header, .. }) = &received.frame else {
+            return Self { peer: received.authenticated, process: None, is_own: false };
+        };
+        let is_own = header.from == own && header.incarnation == incarnation;
+        let sender = received.authenticated.unwrap_or(header.from);
+        let peer = if is_own { header.to } else { sender };
+        Self { peer: Some(peer), process: Some(header.incarnation), is_own }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
+use crate::diagnosis::Diagnosis;
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
@@ -54,6 +55,8 @@ pub(crate) struct Dispatcher {
 pub(crate) struct OutputReport {
     pub(crate) peers: Vec<PeerReport>,
     pub(crate) losses: Vec<Loss>,
+    /// Why the peers that lack messages are unavailable.
+    pub(crate) diagnoses: Vec<Diagnosis>,
 }
 
 /// The result of dispatching an envelope.
@@ -151,12 +154,12 @@ impl Dispatcher {
         }
         for (pid, outlet) in change.rerouted.drain(..) {
             if let Some(peer) = peers.get_mut(pid) {
-                peer.connector.reroute(outlet, now);
+                peer.reroute(outlet, now);
             }
         }
         if let Some(keys) = &change.keys {
             for peer in peers.iter_mut() {
-                peer.connector.handle_keys(keys, now);
+                peer.handle_keys(keys, now);
             }
         }
         for peer in change.senders.drain(..) {
@@ -207,11 +210,13 @@ impl Dispatcher {
         let mut outcome = OutputReport::default();
         for sender in self.peers.take_all() {
             let peer = sender.pid();
-            let report = sender.end(now, &mut self.returns);
+            let mut report = sender.end(now, &mut self.returns);
+            report.diagnosis = self.counters.diagnose(peer, now);
             let is_ordinary = |envelope: &&Envelope| !envelope.delivery.is_for_one_process();
             let count = report.undelivered.iter().filter(is_ordinary).count() as u64;
             if count > 0 {
                 outcome.losses.push(Loss::Unacknowledged { peer, count });
+                outcome.diagnoses.extend(report.diagnosis.clone());
             }
             outcome.peers.push(report);
         }

@@ -1,11 +1,11 @@
 //! Looks up the current addresses of peers.
 //!
 //! Handshakes from the known addresses of peers get priority, so the server needs to keep those
-//! addresses up to date. Outgoing connection attempts resolve a peer's url too, but that is not
-//! enough, because the server stops connecting to a peer that has shut down. If that peer restarts
-//! at a new address, its handshakes have no priority, and a flood of other connections could lock
-//! it out. The acceptor therefore requests a lookup when a connection arrives from an unknown
-//! address.
+//! addresses up to date. Outgoing connection attempts resolve a peer's url too, but only after its
+//! last address has failed, and not at all for a peer that has removed this server. If a peer
+//! restarts at a new address, its handshakes have no priority until then, and a flood of other
+//! connections could lock it out. The acceptor therefore requests a lookup when a connection
+//! arrives from an unknown address.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};

@@ -27,6 +27,8 @@ pub(crate) struct Ended {
     pub(crate) pid: Pid,
     pub(crate) ending: Ending,
     pub(crate) losses: Vec<Loss>,
+    /// The causes that the error of `finish` names.
+    pub(crate) diagnoses: Vec<String>,
     /// The last process of each peer that it knew.
     pub(crate) receivers: BTreeMap<Pid, ProcessId>,
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::state::Process;
+use super::state::{PeerRoute, Process};
 use crate::id::Pid;
 use crate::link::{Availability, FRAME_OVERHEAD, OnOutage};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId, Record};
+use crate::tests::sim::mistakes::Url;
 use crate::tests::sim::plan::{HEARTBEAT, PEER_TIMEOUT};
 use crate::threads::output::{Acknowledged, Blocked};
 use crate::transport::memory::Sent;
@@ -28,6 +29,7 @@ impl Process {
                 world.audit.questions.acknowledge(QuestionId::of(&envelope), by);
             }
         }
+        self.switch_url();
         self.transmit(world);
         self.read_events(world);
         self.check_answers(world);
@@ -50,16 +52,16 @@ impl Process {
 
     /// Passes the frames that were sent to the network.
     fn transmit(&mut self, world: &mut Context<'_>) {
-        for link in &mut self.links {
-            for (count, sent) in link.departures.try_iter().enumerate() {
-                assert!(count < 1_000, "{} to {}: sends endlessly", self.id, link.peer);
+        for at in 0..self.links.len() {
+            let departures: Vec<_> = self.links[at].departures.try_iter().collect();
+            let PeerRoute { peer, connection, url, .. } = self.links[at];
+            assert!(departures.len() <= 1_000, "{} to {peer}: sends endlessly", self.id);
+            for sent in departures {
                 match sent {
-                    Sent::Connect => {
-                        link.stuck = false;
-                        world.network.connect(link.connection, world.now);
-                    }
-                    Sent::Frame(_) if link.stuck => {}
-                    Sent::Frame(frame) => world.network.send(link.connection, &frame, world.now),
+                    Sent::Connect => self.connect(peer, world),
+                    Sent::Frame(_) if self.links[at].stuck => {}
+                    Sent::Frame(frame) if url == Url::OwnAddress => self.receive(frame),
+                    Sent::Frame(frame) => world.network.send(connection, &frame, world.now),
                 }
             }
         }

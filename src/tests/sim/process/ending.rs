@@ -116,6 +116,11 @@ impl Process {
             assert!(missed <= given_up, "{} misses {missed} of {peer}, not {given_up}", self.id);
 
             let is_lost = outcome.losses.contains(&Loss::PeerLost { peer });
+            let diagnosis = outcome.diagnoses.iter().find(|diagnosis| diagnosis.peer() == peer);
+            assert_eq!(is_lost, diagnosis.is_some(), "{}: {outcome:?}", self.id);
+            if let Some(diagnosis) = diagnosis {
+                self.check_diagnosis(diagnosis, world.audit);
+            }
             let has_finished = self.peer_states.has_finished(peer);
             assert!(!(is_lost && has_finished), "{} forgets the goodbye of {peer}", self.id);
             if outcome.cause == EndCause::PeersLeft && !is_lost && !self.link(peer).was_removed {
@@ -147,7 +152,7 @@ impl Process {
         let ending = output.ending().expect("the server was ending");
         let acknowledged = output.take_acknowledged();
         let links: Vec<Outgoing> = output.links().cloned().collect();
-        let OutputReport { peers, mut losses } = output.end(world.now);
+        let OutputReport { peers, mut losses, mut diagnoses } = output.end(world.now);
         self.output.due = NEVER;
         self.check_output(acknowledged, world);
         for link in &links {
@@ -155,14 +160,17 @@ impl Process {
         }
         for report in &peers {
             self.check_report(report, &losses, world.audit);
+            self.check_cause(report, ending, world.audit);
         }
         self.check_returned(&losses, world.audit);
 
         let input = self.input.logic.as_ref().expect("the input thread outlives the other one");
         assert!(!input.is_inbox_open() || peers.is_empty(), "{} ends before its inbox", self.id);
         losses.extend(&input.outcome().losses);
+        diagnoses.extend_from_slice(&input.outcome().diagnoses);
+        let diagnoses = diagnoses.iter().map(ToString::to_string).collect();
         let receivers = self.receivers.clone();
-        let ended = Ended { pid: self.pid, ending, losses, receivers };
+        let ended = Ended { pid: self.pid, ending, losses, diagnoses, receivers };
         world.audit.endings.ended.insert(self.id, ended);
         self.kill(world.audit);
     }
@@ -204,6 +212,17 @@ impl Process {
         let count = link.ordinary_pending();
         let is_reported = losses.contains(&Loss::Unacknowledged { peer, count });
         assert_eq!(is_reported, count > 0, "no silent loss: {count} for {peer}, but {losses:?}");
+    }
+
+    /// Checks the diagnosis of a peer. `finish` gives up ordinary messages only if the peer is lost,
+    /// so it must say in which way.
+    fn check_cause(&self, report: &PeerReport, ending: Ending, audit: &mut Audit) {
+        if let Some(diagnosis) = &report.diagnosis {
+            self.check_diagnosis(diagnosis, audit);
+        } else if matches!(ending, Ending::Leave | Ending::Finish) {
+            let count = audit.link(self.id, report.pid).ordinary_pending();
+            assert_eq!(count, 0, "{} gives up on {} without a cause", self.id, report.pid);
+        }
     }
 
     /// Checks that the losses count exactly the ordinary messages that have returned.

@@ -54,7 +54,7 @@ impl Process {
                 let outlet = self.link_mut(peer).open_outlet();
                 change.senders.push(output::PeerSender::new(&self.shared, peer, outlet, now));
             }
-            Change::Reroute => change.rerouted.push((peer, self.link_mut(peer).open_outlet())),
+            Change::Reroute(_) => change.rerouted.push((peer, self.link_mut(peer).open_outlet())),
         }
         self.changes.send(change).unwrap();
         self.pending_change = Some(PendingChange { kind, peer, output_done: false, done: is_done });
@@ -73,6 +73,18 @@ impl Process {
     pub(super) fn is_adding_peer(&self) -> bool {
         let adds = |it: &PendingChange| it.kind == Change::Add && !it.output_done;
         self.pending_change.as_ref().is_some_and(adds)
+    }
+
+    /// Uses a new url from the turn on in which the output thread applies it.
+    pub(super) fn switch_url(&mut self) {
+        let Some(change) = self.pending_change.as_ref().filter(|it| !it.output_done) else {
+            return;
+        };
+        if let Change::Reroute(url) = change.kind {
+            let link = self.link_mut(change.peer);
+            link.url = url;
+            link.history.note_new_url();
+        }
     }
 
     /// Records that the output thread applied the change. Call this after each of its turns.
@@ -98,7 +110,7 @@ impl Process {
                 link.added_at = world.now;
                 world.audit.link(self.id, peer).add_peer();
             }
-            Change::Reroute => {}
+            Change::Reroute(_) => {}
         }
     }
 
@@ -118,7 +130,7 @@ impl Process {
         if change.done.try_recv().is_err() {
             return;
         }
-        if change.kind != Change::Reroute {
+        if !matches!(change.kind, Change::Reroute(_)) {
             self.peer_states.forget(change.peer);
         }
         self.pending_change = None;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, never};
 
 use super::application::Application;
+use super::diagnoses::History;
 use super::feedback::FeedbackTap;
-use crate::diagnosis::Diagnosis;
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::Limits;
@@ -17,6 +17,7 @@ use crate::server::outboxes::Outboxes;
 use crate::stats::Stats;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::mistakes::{Mistake, Url};
 use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::peer_state::PeerStates;
 use crate::threads::change::Change as ThreadChange;
@@ -32,6 +33,7 @@ pub(crate) struct Process {
     pub(crate) pid: Pid,
     pub(crate) id: ProcessId,
     pub(crate) limits: Limits,
+    pub(crate) mistake: Option<Mistake>,
     /// Whether the server had an earlier process.
     pub(crate) has_predecessor: bool,
     pub(super) output: Thread<Output, output::Wait>,
@@ -83,7 +85,10 @@ pub(crate) struct PeerRoute {
     pub(crate) peer: Pid,
     pub(super) departures: Departures,
     pub(crate) connection: ConnectionId,
+    pub(super) owner: Owner,
     pub(super) events: Receiver<ConnectionEvent>,
+    pub(super) url: Url,
+    pub(super) history: History,
     /// Whether the connection accepts everything and sends nothing.
     pub(crate) stuck: bool,
     /// When a removed peer may be added again at the earliest.
@@ -105,8 +110,11 @@ impl PeerRoute {
         Self {
             peer: route.to,
             departures: never(),
-            connection: network.add(route, owner),
+            connection: network.add(route, owner.clone()),
+            owner,
             events,
+            url: Url::Right,
+            history: History::default(),
             stuck: false,
             removed_until: None,
             was_removed: false,
@@ -139,7 +147,7 @@ pub(crate) enum Change {
     /// Adds the peer again.
     Add,
     /// Connects to another address of the peer.
-    Reroute,
+    Reroute(Url),
 }
 
 impl Process {
@@ -159,10 +167,6 @@ impl Process {
 
     pub(crate) fn stats(&self) -> Stats {
         self.shared.counters.snapshot(self.ran_at)
-    }
-
-    pub(crate) fn diagnose(&self, peer: Pid) -> Option<Diagnosis> {
-        self.shared.counters.diagnose(peer, self.ran_at)
     }
 
     pub(crate) fn peers(&self) -> impl Iterator<Item = Pid> + '_ {

@@ -27,6 +27,12 @@ impl Process {
             if let Event::Left { incarnation, finished, .. } = event {
                 world.audit.endings.check_goodbye(process_id(incarnation), finished);
             }
+            if let Event::Absent { diagnosis, .. }
+            | Event::Down { diagnosis, .. }
+            | Event::OneWay { diagnosis, .. } = &event
+            {
+                self.check_diagnosis(diagnosis, world.audit);
+            }
             match event {
                 Event::Missed { peer, incarnation, count } => {
                     let sender = process_id(incarnation);
@@ -50,6 +56,13 @@ impl Process {
                     }
                 }
                 Event::Rejected { reason: Rejection::Conflict(_), .. } => {}
+                Event::Rejected {
+                    reason:
+                        Rejection::OtherCluster
+                        | Rejection::OtherRecipient(_)
+                        | Rejection::WrongServerKey,
+                    ..
+                } if world.network.has_had_mistakes => {}
                 Event::Rejected { reason: Rejection::UnknownSender(peer), .. } => {
                     assert!(self.link(peer).was_removed, "{peer} was never removed");
                 }

@@ -45,9 +45,10 @@ impl World {
 
     /// Ends all faults, and starts the servers that are not running.
     pub(crate) fn end_faults(&mut self) {
+        self.remove_replaced();
+        self.correct_mistakes();
         self.healed = true;
         self.next_fault = NEVER;
-        self.remove_replaced();
         self.network.heal(self.now);
         for (_, at) in &mut self.starts {
             *at = self.now;

@@ -134,8 +134,8 @@ impl Faults {
         let of_peers = self.of_peers(membership);
         // A listed peer might be using a key that this server does not know in two cases. Either
         // the handshake with the peer fails, or the peer has announced its shutdown and may since
-        // have restarted with a new key. The second case causes no failed handshake, because the
-        // transport stops connecting to a peer that has left.
+        // have restarted with a new key. In the second case no failed handshake is recorded,
+        // because it would replace the peer's goodbye.
         let may_have_other_keys = |fault: &ConnectivityFault| {
             matches!(fault, ConnectivityFault::Peer(_, PeerFault::Handshake | PeerFault::Left))
         };

@@ -1,0 +1,224 @@
+//! Decides which cause a diagnosis names. The two threads only report what they observe.
+//!
+//! **A cause belongs to one absence of one peer at one url.** An absence begins when the link last
+//! worked. Each clue has a time, and counts only if it is from the current absence, so nothing
+//! needs to be cleared when the peer returns.
+//!
+//! **Our own attempts to connect outrank the frames that arrive.** An attempt goes to the peer's
+//! url, whereas any stranger can send a frame with the peer's pid. Rejected frames therefore only
+//! explain why a peer is silent although its address accepts connections, and only if they have
+//! begun during the absence.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Cause, Condition, Diagnosis, Mistake};
+use crate::id::{IncarnationNumber, Pid};
+use crate::rejection::Rejection;
+use crate::stats::ConnectionFailure;
+
+/// For how long a diagnosis mentions a rejection that cannot be traced to a peer.
+const UNTRACED_LIFETIME: Duration = Duration::from_secs(60);
+
+/// What the two threads have observed of one peer.
+#[derive(Debug)]
+pub(crate) struct Clues {
+    url: Arc<str>,
+    contact: Contact,
+    findings: Findings,
+}
+
+/// The state of the link, according to the frames that this server has accepted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Contact {
+    /// `None` while the peer is available.
+    pub(crate) condition: Option<Condition>,
+    /// When the last frame of the peer arrived.
+    pub(crate) heard_at: Duration,
+    /// When the peer last heard this server, or came up.
+    pub(crate) confirmed_at: Duration,
+}
+
+/// A series of frames from one process that this server has rejected.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RejectedFrames {
+    reason: Rejection,
+    /// `None` if the frames cannot be decoded.
+    sender: Option<IncarnationNumber>,
+    first_at: Duration,
+    last_at: Duration,
+}
+
+/// What this server has found with its current url and keys for the peer.
+#[derive(Debug, Default)]
+struct Findings {
+    /// When this server began to use them.
+    since: Duration,
+    attempt: Option<Attempt>,
+    /// The last frames with the peer's pid that were rejected.
+    rejected: Option<RejectedFrames>,
+    /// When a frame for the peer last arrived at this server itself.
+    looped_at: Option<Duration>,
+    /// The mistake of the last listener, while connections have been refused ever since.
+    last_mistake: Option<Mistake>,
+}
+
+/// The last attempt to connect that has ended.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    result: Result<(), ConnectionFailure>,
+    /// If it was refused, the time since the first refusal of an unbroken series.
+    refused_for: Option<Duration>,
+    at: Duration,
+    /// When the attempt before it ended. Frames from before then may be those of an earlier
+    /// listener. A mistake that persists shows again on each connection.
+    previous_at: Duration,
+}
+
+impl RejectedFrames {
+    /// Returns a series that consists of one frame.
+    pub(crate) fn new(reason: Rejection, sender: Option<IncarnationNumber>, now: Duration) -> Self {
+        Self { reason, sender, first_at: now, last_at: now }
+    }
+
+    /// Continues the earlier series, if that has the same sender.
+    pub(crate) fn after(self, earlier: Option<Self>) -> Self {
+        match earlier {
+            Some(Self { sender, first_at, .. }) if sender.is_some() && sender == self.sender => {
+                Self { first_at, ..self }
+            }
+            _ => self,
+        }
+    }
+}
+
+impl Clues {
+    pub(crate) fn new() -> Self {
+        let contact = Contact {
+            condition: Some(Condition::NeverAnswered),
+            heard_at: Duration::ZERO,
+            confirmed_at: Duration::ZERO,
+        };
+        Self { url: Arc::default(), contact, findings: Findings::default() }
+    }
+
+    pub(crate) fn set_url(&mut self, url: &str) {
+        self.url = url.into();
+    }
+
+    /// Forgets all findings, because the attempts to connect use a new url or new keys from now on.
+    pub(crate) fn start_over(&mut self, now: Duration) {
+        self.findings = Findings { since: now, ..Findings::default() };
+    }
+
+    pub(crate) fn condition(&self) -> Option<Condition> {
+        self.contact.condition
+    }
+
+    pub(crate) fn note_contact(&mut self, contact: Contact) {
+        self.contact = contact;
+    }
+
+    pub(crate) fn note_attempt(
+        &mut self,
+        result: Result<(), ConnectionFailure>,
+        refused_for: Option<Duration>,
+        now: Duration,
+    ) {
+        // A server that cannot join soon gives up. Its mistake is still why it never answered.
+        self.findings.last_mistake = match self.cause(Condition::NeverAnswered) {
+            _ if result != Err(ConnectionFailure::Refused) => None,
+            Some(Cause::Mistake(mistake) | Cause::GaveUp(mistake)) => Some(mistake),
+            _ => None,
+        };
+        let previous_at = self.findings.attempt.map_or(self.findings.since, |attempt| attempt.at);
+        self.findings.attempt = Some(Attempt { result, refused_for, at: now, previous_at });
+    }
+
+    /// Records that this server has received its own frame for the peer.
+    pub(crate) fn note_loop(&mut self, now: Duration) {
+        self.findings.looped_at = Some(now);
+    }
+
+    /// Records that this server has rejected a frame with the peer's pid.
+    pub(crate) fn note_rejection(&mut self, frame: RejectedFrames) {
+        let findings = &mut self.findings;
+        findings.rejected = Some(frame.after(findings.rejected));
+        // The sender has outlived the listener, so it was a stranger.
+        if matches!(findings.last_mistake, Some(Mistake::Frames(_))) {
+            findings.last_mistake = None;
+        }
+    }
+
+    /// Explains why the peer is in this condition. `untraced` are the last rejected frames that
+    /// point to a mistake, but not to a peer.
+    pub(crate) fn diagnose(
+        &self,
+        peer: Pid,
+        condition: Condition,
+        untraced: Option<RejectedFrames>,
+        now: Duration,
+    ) -> Diagnosis {
+        let cause = self.cause(condition);
+        // A peer that never answered may be running with another pid, and so at another url.
+        let may_explain = condition == Condition::NeverAnswered || cause == Some(Cause::Accepts);
+        let is_current = |frames: &RejectedFrames| {
+            frames.first_at >= self.absent_since(condition)
+                && now < frames.last_at + UNTRACED_LIFETIME
+        };
+        let untraced = untraced.filter(|untraced| may_explain && is_current(untraced));
+        let untraced = untraced.map(|untraced| untraced.reason);
+        let refused_for = self.attempt(condition).and_then(|attempt| attempt.refused_for);
+        Diagnosis { peer, url: Arc::clone(&self.url), condition, cause, refused_for, untraced }
+    }
+
+    /// Returns when the absence began.
+    fn absent_since(&self, condition: Condition) -> Duration {
+        let worked_at = match condition {
+            Condition::NeverAnswered => Duration::ZERO,
+            Condition::OneWay => self.contact.confirmed_at,
+            _ => self.contact.heard_at,
+        };
+        worked_at.max(self.findings.since)
+    }
+
+    /// Returns the last attempt to connect, if it has ended during the absence.
+    fn attempt(&self, condition: Condition) -> Option<Attempt> {
+        self.findings.attempt.filter(|attempt| attempt.at >= self.absent_since(condition))
+    }
+
+    fn cause(&self, condition: Condition) -> Option<Cause> {
+        // These peers have said themselves why they receive nothing.
+        if matches!(condition, Condition::InboxClosed | Condition::Removed) {
+            return None;
+        }
+        if self.findings.attempt.is_none() {
+            return Some(Cause::Connecting);
+        }
+        let attempt = self.attempt(condition)?;
+        let Err(failure) = attempt.result else {
+            return Some(self.mistake(condition, attempt).map_or(Cause::Accepts, Cause::Mistake));
+        };
+        match (failure, self.findings.last_mistake) {
+            (ConnectionFailure::Keys(mismatch), _) => Some(Cause::Mistake(Mistake::Keys(mismatch))),
+            (ConnectionFailure::Refused, _) if condition.has_ended() => None,
+            (_, Some(mistake)) if condition == Condition::NeverAnswered => {
+                Some(Cause::GaveUp(mistake))
+            }
+            _ => Some(Cause::Failure(failure)),
+        }
+    }
+
+    /// Returns what the frames say about an address that has accepted this attempt.
+    fn mistake(&self, condition: Condition, attempt: Attempt) -> Option<Mistake> {
+        if self.findings.looped_at.is_some_and(|at| at >= attempt.previous_at) {
+            return Some(Mistake::LeadsBack);
+        }
+        let rejected = self.findings.rejected?;
+        // Frames that arrive beside those of the peer are not the reason for its absence.
+        let is_beside_peer =
+            condition == Condition::OneWay || rejected.first_at < self.absent_since(condition);
+        let is_current = rejected.last_at >= attempt.previous_at;
+        (is_current && !is_beside_peer).then_some(Mistake::Frames(rejected.reason))
+    }
+}

@@ -1,0 +1,291 @@
+//! Tests that a diagnosis names the fault that was injected, whatever happened before.
+//!
+//! Only the tests themselves cause faults here, one at a time. Under random faults, each process
+//! checks for itself that its diagnoses claim nothing false.
+
+use std::time::Duration;
+
+use super::endings::{end, has_ended, start_anew, with_quiet_servers};
+use super::mistakes::{Mistake, Url};
+use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, pick, up_to};
+use super::process::Change;
+use super::runner::trace;
+use super::world::World;
+use crate::event::ReturnReason;
+use crate::id::Pid;
+use crate::link::OnOutage;
+use crate::report::Loss;
+use crate::threads::ending::Ending;
+use crate::transport::memory::network::Route;
+
+const ONE: Pid = Pid::new(1);
+const TWO: Pid = Pid::new(2);
+const ONE_TO_TWO: Route = Route { from: ONE, to: TWO };
+
+/// The longest time for which a server keeps a connection that confirms nothing, and a bit more.
+const SILENT_CONNECTION: Duration = PEER_TIMEOUT.saturating_mul(3);
+
+/// Why server 1 cannot talk to server 2.
+#[derive(Clone, Copy, Debug)]
+enum Trouble {
+    NotRunning,
+    Restarted(Mistake),
+    Suspended,
+    Partition,
+    /// A firewall drops the packets to server 2.
+    Drops,
+    /// A firewall rejects the connections to server 2.
+    Rejects,
+    WrongUrl(Url),
+}
+
+const TROUBLES: [Trouble; 9] = [
+    Trouble::NotRunning,
+    Trouble::Restarted(Mistake::ClusterName),
+    Trouble::Restarted(Mistake::Key),
+    Trouble::Suspended,
+    Trouble::Partition,
+    Trouble::Drops,
+    Trouble::Rejects,
+    Trouble::WrongUrl(Url::ClosedPort),
+    Trouble::WrongUrl(Url::OwnAddress),
+];
+
+/// The troubles with which server 1 still hears server 2.
+const ONE_WAY: [Trouble; 4] = [
+    Trouble::Drops,
+    Trouble::Rejects,
+    Trouble::WrongUrl(Url::ClosedPort),
+    Trouble::WrongUrl(Url::OwnAddress),
+];
+
+impl Trouble {
+    fn begin(self, world: &mut World) {
+        let now = world.now;
+        trace(now, format_args!("{self:?} begins"));
+        match self {
+            Self::NotRunning => stop_in_any_way(world),
+            Self::Restarted(mistake) => {
+                stop_in_any_way(world);
+                world.mistakes.insert(TWO, mistake);
+                world.start(TWO);
+            }
+            Self::Suspended => world.process(TWO).pause(now + SILENT_CONNECTION * 2, now),
+            Self::Partition => world.isolate(TWO, NEVER),
+            Self::Drops => world.network.cut(ONE_TO_TWO, NEVER),
+            Self::Rejects => {
+                world.network.set_firewall(ONE_TO_TWO, true);
+                world.network.network.reset(ONE_TO_TWO, 1.0);
+            }
+            Self::WrongUrl(url) => reroute(world, url),
+        }
+    }
+
+    fn cure(self, world: &mut World) {
+        match self {
+            Self::NotRunning => world.start(TWO),
+            Self::Restarted(_) => {
+                world.kill(TWO, NEVER);
+                world.run_for(HEARTBEAT / 10);
+                world.start(TWO);
+            }
+            Self::Suspended => {
+                let rest = world.process(TWO).paused_until.saturating_sub(world.now);
+                world.run_for(rest);
+            }
+            Self::Partition | Self::Drops | Self::Rejects => world.network.heal(world.now),
+            Self::WrongUrl(_) => reroute(world, Url::Right),
+        }
+    }
+
+    /// Checks what server 1 says about server 2.
+    fn check(self, diagnosis: &str) {
+        let causes: &[&str] = match self {
+            Self::NotRunning => &["down: connections are refused", "has stopped", "has finished"],
+            Self::Restarted(Mistake::ClusterName) => &["another cluster name"],
+            Self::Restarted(Mistake::Key) => &["its key differs"],
+            Self::Suspended => &["it has fallen silent", "but nothing comes back"],
+            Self::Partition => &["attempts to connect time out"],
+            Self::Drops => &["does not hear this server: attempts to connect time out"],
+            Self::Rejects | Self::WrongUrl(Url::ClosedPort) => {
+                &["does not hear this server: it runs, but connections are refused"]
+            }
+            Self::WrongUrl(_) => &["does not hear this server: that address leads back"],
+        };
+        let is_named = causes.iter().any(|cause| diagnosis.contains(cause));
+        assert!(is_named, "{self:?}: {diagnosis}");
+        if matches!(self, Self::NotRunning) {
+            assert!(!diagnosis.contains("Since then"), "{self:?}: {diagnosis}");
+        }
+    }
+
+    /// Returns the words with which server 2 must explain the absence of server 1, if it can.
+    fn cause_at_server_two(self) -> Option<&'static str> {
+        match self {
+            Self::Restarted(Mistake::ClusterName) => Some("another cluster name"),
+            Self::Restarted(Mistake::Key) => Some("does not list the key of this server"),
+            _ => None,
+        }
+    }
+}
+
+fn stop_in_any_way(world: &mut World) {
+    match pick(&mut world.rng, &[None, Some(Ending::Shutdown), Some(Ending::Finish)]) {
+        Some(ending) => end(world, TWO, ending),
+        None => world.kill(TWO, NEVER),
+    }
+    world.expect_within(PEER_TIMEOUT + LINGER * 2, |world| has_ended(world, TWO));
+    let downtime = up_to(&mut world.rng, HEARTBEAT);
+    world.run_for(downtime);
+}
+
+fn reroute(world: &mut World, url: Url) {
+    let now = world.now;
+    world.process(ONE).change(TWO, Change::Reroute(url), now);
+    world.run_for(HEARTBEAT / 1_000);
+}
+
+fn diagnose(world: &World, pid: Pid, peer: Pid) -> Option<String> {
+    let at = world.newest(pid).expect("the server runs");
+    let diagnosis = world.processes[at].diagnose(peer, &world.audit)?;
+    Some(diagnosis.to_string())
+}
+
+/// Lets the trouble last, and checks both servers again and again.
+fn suffer(world: &mut World, trouble: Trouble) {
+    trouble.begin(world);
+    world.run_for(SILENT_CONNECTION);
+    for _ in 0..10 {
+        trouble.check(&diagnose(world, ONE, TWO).unwrap_or_default());
+        if let Some(cause) = trouble.cause_at_server_two() {
+            let diagnosis = diagnose(world, TWO, ONE).unwrap_or_default();
+            assert!(diagnosis.contains(cause), "{trouble:?} at server 2: {diagnosis}");
+        }
+        let interval = up_to(&mut world.rng, HEARTBEAT);
+        world.run_for(interval);
+    }
+}
+
+fn await_recovery(world: &mut World) {
+    world.run_for(SILENT_CONNECTION);
+    assert_eq!(diagnose(world, ONE, TWO), None);
+    assert_eq!(diagnose(world, TWO, ONE), None);
+}
+
+/// Finishes server 1, and returns the diagnoses in its error.
+fn finish(world: &mut World) -> Vec<String> {
+    let id = world.process(ONE).id;
+    end(world, ONE, Ending::Finish);
+    world.expect_within(PEER_TIMEOUT + LINGER * 2, |world| has_ended(world, ONE));
+    world.audit.endings.ended[&id].diagnoses.clone()
+}
+
+/// Lets a server send until it has a message for the peer that is not acknowledged.
+fn send(world: &mut World, pid: Pid, peer: Pid) {
+    while world.process(pid).stats().peer(peer).is_some_and(|it| it.queued + it.in_flight == 0) {
+        world.process(pid).app.extra_writes = 1;
+        world.run_for(HEARTBEAT / 1_000);
+    }
+}
+
+#[test]
+fn each_trouble_is_named_although_a_stranger_uses_a_pid() {
+    with_quiet_servers(|world| {
+        world.start_stranger(ONE, TWO, NEVER);
+        for trouble in TROUBLES {
+            await_recovery(world);
+            suffer(world, trouble);
+            trouble.cure(world);
+        }
+    });
+}
+
+#[test]
+fn a_cured_trouble_is_not_named_for_the_next_one() {
+    with_quiet_servers(|world| {
+        for _ in 0..10 {
+            let trouble = pick(&mut world.rng, &TROUBLES);
+            suffer(world, trouble);
+            trouble.cure(world);
+            if world.rng.bool() {
+                await_recovery(world);
+            }
+        }
+    });
+}
+
+#[test]
+fn a_peer_that_never_answered_and_gave_up_is_explained_until_its_url_changes() {
+    with_quiet_servers(|world| {
+        let trouble =
+            Trouble::Restarted(pick(&mut world.rng, &[Mistake::ClusterName, Mistake::Key]));
+        start_anew(world, ONE);
+        if let Trouble::Restarted(mistake) = trouble {
+            world.mistakes.insert(TWO, mistake);
+        }
+        world.start(TWO);
+        world.run_for(PEER_TIMEOUT);
+        world.kill(TWO, NEVER);
+        world.run_for(PEER_TIMEOUT);
+        let diagnosis = diagnose(world, ONE, TWO).unwrap();
+        trouble.check(&diagnosis);
+        assert!(diagnosis.ends_with("Now connections are refused"), "{diagnosis}");
+
+        reroute(world, Url::ClosedPort);
+        let diagnosis = diagnose(world, ONE, TWO).unwrap();
+        assert!(diagnosis.contains("never answered: connections are refused"), "{diagnosis}");
+    });
+}
+
+#[test]
+fn finish_names_the_trouble_although_the_peer_finishes_too() {
+    with_quiet_servers(|world| {
+        let trouble = pick(&mut world.rng, &ONE_WAY);
+        let is_from_the_start = world.rng.bool();
+        if is_from_the_start {
+            start_anew(world, ONE);
+        }
+        trouble.begin(world);
+        if is_from_the_start {
+            world.start(TWO);
+        }
+        send(world, ONE, TWO);
+        send(world, TWO, ONE);
+        end(world, TWO, Ending::Finish);
+        trouble.check(&finish(world).concat());
+    });
+}
+
+#[test]
+fn finish_names_the_trouble_of_a_sink_that_gives_up() {
+    with_quiet_servers(|world| {
+        world.leave_one(TWO);
+        world.run_for(HEARTBEAT * 2);
+        let trouble = pick(&mut world.rng, &ONE_WAY);
+        trouble.begin(world);
+        send(world, ONE, TWO);
+        trouble.check(&finish(world).concat());
+    });
+}
+
+#[test]
+fn messages_that_returned_in_an_earlier_outage_get_no_later_cause() {
+    with_quiet_servers(|world| {
+        let id = world.process(ONE).id;
+        if world.process(ONE).limits.on_outage == OnOutage::Wait {
+            return;
+        }
+        world.kill(TWO, NEVER);
+        while world.process(ONE).stats().peers[0].returned.peer_down == 0 {
+            world.process(ONE).app.extra_writes = 8;
+            world.run_for(HEARTBEAT / 10);
+        }
+        world.start(TWO);
+        world.leave_one(TWO);
+        world.run_for(PEER_TIMEOUT);
+        assert_eq!(finish(world), [""; 0]);
+        let is_for_outage =
+            |loss: &Loss| matches!(loss, Loss::Returned { reason: ReturnReason::PeerDown, .. });
+        assert!(world.audit.endings.ended[&id].losses.iter().any(is_for_outage));
+    });
+}

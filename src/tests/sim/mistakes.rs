@@ -1,0 +1,62 @@
+//! Mistakes in the configuration of a server, or in that of a stranger.
+
+use std::time::Duration;
+
+use crate::id::Pid;
+use crate::link::frame::{ClusterId, Frame, Header, Payload};
+use crate::tests::fixtures;
+use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::plan::{HEARTBEAT, NEVER};
+
+/// A mistake that keeps a process from talking to any of its peers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mistake {
+    ClusterName,
+    /// The peers do not list its key, so each handshake with it fails.
+    Key,
+}
+
+/// Where the url that a process has for a peer leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Url {
+    Right,
+    ClosedPort,
+    OwnAddress,
+}
+
+/// A server of another cluster that has the address of one of ours, and sends heartbeats there.
+pub(super) struct Stranger {
+    pub(super) victim: Pid,
+    header: Header,
+    pub(super) due: Duration,
+    until: Duration,
+}
+
+impl Stranger {
+    /// Creates a stranger that runs as `from`, and takes the victim for its peer `to`.
+    pub(super) fn new(
+        id: ProcessId,
+        [from, to]: [Pid; 2],
+        victim: Pid,
+        now: Duration,
+        until: Duration,
+    ) -> Self {
+        let header = Header {
+            cluster: ClusterId::new(Some("staging")),
+            from,
+            to,
+            incarnation: fixtures::process(id),
+            ..fixtures::header(1)
+        };
+        Self { victim, header, due: now, until }
+    }
+
+    /// Returns the next heartbeat, if it is due.
+    pub(super) fn poll_transmit(&mut self, now: Duration) -> Option<Frame> {
+        if now < self.due {
+            return None;
+        }
+        self.due = if now < self.until { now + HEARTBEAT } else { NEVER };
+        Some(Frame { header: self.header, payload: Payload::HEARTBEAT })
+    }
+}
