@@ -39,6 +39,11 @@ impl Streams {
         self.queues.used().all(SendQueue::holds_only_goodbye)
     }
 
+    /// Whether the goodbye is queued or in flight.
+    pub(super) fn hold_goodbye(&self) -> bool {
+        !self.is_empty() && self.hold_only_goodbye()
+    }
+
     /// Whether any stream has something to send.
     pub(super) fn have_unsent(&self) -> bool {
         self.queues.used().any(SendQueue::has_unsent)

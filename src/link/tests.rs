@@ -1,0 +1,123 @@
+//! Shows the end of a link frame by frame, with both halves of two servers.
+
+use std::time::Duration;
+
+use super::frame::{Frame, InboxState, Kind, Phase, StreamId};
+use super::{Ends, Incoming, Limits, Outgoing};
+use crate::tests::fixtures::{OWN, PEER, at, ends, process, single};
+
+/// The two halves of one server, without threads.
+struct Server {
+    name: &'static str,
+    outgoing: Outgoing,
+    incoming: Incoming,
+}
+
+impl Server {
+    fn new(name: &'static str, ends: Ends) -> Self {
+        let outgoing = Outgoing::new(ends, Limits::TEST, at(0));
+        let incoming = Incoming::new(ends, Limits::TEST, at(0));
+        Self { name, outgoing, incoming }
+    }
+
+    /// Does what the two threads do in a turn, and returns the next frame to send.
+    fn turn(&mut self, now: Duration) -> Option<Frame> {
+        while let Some(stream) = self.incoming.next_stream() {
+            self.incoming.pop(stream, now);
+        }
+        self.incoming.handle_timeout(now);
+        if let Some(status) = self.incoming.poll_status() {
+            self.outgoing.handle_status(&status).unwrap();
+        }
+        self.outgoing.poll_transmit(now)
+    }
+}
+
+struct Pair {
+    a: Server,
+    b: Server,
+    now: Duration,
+}
+
+impl Pair {
+    fn connected() -> Self {
+        let a = Server::new("A", ends());
+        let b = Server::new("B", Ends { own: PEER, peer: OWN, incarnation: process(8), ..ends() });
+        let mut pair = Self { a, b, now: at(0) };
+        pair.exchange();
+        pair
+    }
+
+    /// Lets the servers talk for 100 ms, which is too short for a periodic heartbeat. Returns a
+    /// description of each frame.
+    fn exchange(&mut self) -> Vec<String> {
+        let mut transcript = Vec::new();
+        for _ in 0..100 {
+            self.now += at(1);
+            while let Some(frame) = self.a.turn(self.now) {
+                transcript.push(describe(self.a.name, &frame));
+                self.b.incoming.handle_frame(frame, self.now).unwrap();
+            }
+            while let Some(frame) = self.b.turn(self.now) {
+                transcript.push(describe(self.b.name, &frame));
+                self.a.incoming.handle_frame(frame, self.now).unwrap();
+            }
+        }
+        transcript
+    }
+}
+
+fn describe(sender: &str, frame: &Frame) -> String {
+    let kind = match frame.payload.kind {
+        Kind::Heartbeat => "heartbeat",
+        Kind::Goodbye => "goodbye",
+        _ => "message",
+    };
+    let ack = &frame.header.acknowledgement;
+    let acknowledged = ack.streams[StreamId::MAILBOX].next.sequence.to_wire() - 1;
+    let mut line = format!("{sender}: {kind}, acknowledges {acknowledged}");
+    for (is_set, flag) in [
+        (frame.header.phase == Phase::Finished, "finished"),
+        (ack.inbox == InboxState::Closed, "my inbox is closed"),
+        (ack.inbox == InboxState::Ended, "my process has ended"),
+        (ack.knows_closed, "your inbox is closed"),
+        (frame.header.settled, "settled"),
+    ] {
+        if is_set {
+            line = format!("{line}, {flag}");
+        }
+    }
+    line
+}
+
+#[test]
+fn the_goodbye_follows_the_acknowledgement_of_the_last_message() {
+    let mut pair = Pair::connected();
+
+    // A sends a message and calls `finish`, which closes its inbox.
+    pair.a.outgoing.push(single(b"bye"), StreamId::MAILBOX, None, pair.now);
+    pair.a.incoming.close();
+    pair.a.outgoing.say_goodbye(Phase::Finished);
+    assert_eq!(pair.exchange(), [""]);
+    assert!(pair.b.incoming.has_finished());
+
+    // Nothing keeps A any longer, so it exits.
+    assert!(pair.a.outgoing.is_settled());
+    assert!(!pair.a.outgoing.lacks_confirmation_of_last_ack());
+    let last = pair.a.outgoing.final_frame(pair.now);
+    assert_eq!(
+        describe("A", &last),
+        "A: heartbeat, acknowledges 0, finished, my process has ended, settled"
+    );
+}
+
+#[test]
+fn a_flag_replaces_the_goodbye_if_the_inbox_of_the_peer_is_closed() {
+    let mut pair = Pair::connected();
+    pair.b.incoming.close();
+    assert_eq!(pair.exchange(), [""]);
+
+    pair.a.outgoing.say_goodbye(Phase::Finished);
+    assert_eq!(pair.exchange(), [""]);
+    assert!(pair.b.incoming.has_finished());
+}
