@@ -18,8 +18,13 @@ pub(crate) struct PeerStatus {
     pub(crate) came_up: bool,
     /// Whether the peer has restarted or started late, and has not heard this server yet.
     pub(crate) is_half_back: bool,
+    /// Whether the peer is up, but has not heard this server for the peer timeout.
+    pub(crate) is_one_way: bool,
     /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
+    /// The latest time at which the peer is known to have received a frame from this server. A peer
+    /// that has just come up is assumed to do so.
+    pub(crate) confirmed_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
     /// The acknowledgement to send to the peer. Its field `silence` is left unset, because the
@@ -43,7 +48,9 @@ impl PeerStatus {
             presence: Presence::Awaited,
             came_up: false,
             is_half_back: false,
+            is_one_way: false,
             heard_at: now,
+            confirmed_at: now,
             received_ack: Acknowledgement::NONE,
             ack_to_send: Acknowledgement::NONE,
             ack_timing: AckTiming::Immediate,

@@ -1,9 +1,10 @@
-//! Shows the end of a link frame by frame, with both halves of two servers.
+//! Tests both halves of two servers together. The tests of endings show each frame.
 
 use std::time::Duration;
 
 use super::frame::{Frame, InboxState, Kind, Phase, StreamId};
 use super::{Ends, Incoming, Limits, Outgoing};
+use crate::stats::PeerState;
 use crate::tests::fixtures::{OWN, PEER, at, ends, process, single};
 
 /// The two halves of one server, without threads.
@@ -98,7 +99,16 @@ fn the_goodbye_follows_the_acknowledgement_of_the_last_message() {
     pair.a.outgoing.push(single(b"bye"), StreamId::MAILBOX, None, pair.now);
     pair.a.incoming.close();
     pair.a.outgoing.say_goodbye(Phase::Finished);
-    assert_eq!(pair.exchange(), [""]);
+    assert_eq!(
+        pair.exchange(),
+        [
+            "A: message, acknowledges 0, finished, my inbox is closed",
+            "B: heartbeat, acknowledges 1, your inbox is closed",
+            "A: goodbye, acknowledges 0, finished, my inbox is closed",
+            "B: heartbeat, acknowledges 2, your inbox is closed",
+            "A: heartbeat, acknowledges 0, finished, my inbox is closed, settled",
+        ]
+    );
     assert!(pair.b.incoming.has_finished());
 
     // Nothing keeps A any longer, so it exits.
@@ -115,9 +125,36 @@ fn the_goodbye_follows_the_acknowledgement_of_the_last_message() {
 fn a_flag_replaces_the_goodbye_if_the_inbox_of_the_peer_is_closed() {
     let mut pair = Pair::connected();
     pair.b.incoming.close();
-    assert_eq!(pair.exchange(), [""]);
+    assert_eq!(
+        pair.exchange(),
+        [
+            "B: heartbeat, acknowledges 0, my inbox is closed",
+            "A: heartbeat, acknowledges 0, your inbox is closed",
+        ]
+    );
 
     pair.a.outgoing.say_goodbye(Phase::Finished);
-    assert_eq!(pair.exchange(), [""]);
+    assert_eq!(
+        pair.exchange(),
+        ["A: heartbeat, acknowledges 0, finished, your inbox is closed, settled"]
+    );
     assert!(pair.b.incoming.has_finished());
+}
+
+#[test]
+fn the_sending_half_learns_when_the_peer_stops_hearing_it_and_when_that_ends() {
+    let mut pair = Pair::connected();
+    // B's frames arrive, and A's are lost.
+    for _second in 0..7 {
+        pair.now += at(1_000);
+        while let Some(frame) = pair.b.turn(pair.now) {
+            pair.a.incoming.handle_frame(frame, pair.now).unwrap();
+        }
+        while pair.a.turn(pair.now).is_some() {}
+    }
+    assert_eq!(pair.a.outgoing.stats(pair.now).state, PeerState::OneWay);
+
+    pair.now += at(1_000);
+    pair.exchange();
+    assert_eq!(pair.a.outgoing.stats(pair.now).state, PeerState::Up);
 }

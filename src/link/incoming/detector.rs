@@ -29,15 +29,15 @@ pub(super) struct FailureDetector {
     events: VecDeque<PeerEvent>,
 }
 
-/// A change of the [`Presence`] that the sending half must be told about.
+/// A change of the peer's state that the sending half must be told about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Transition {
     None,
     /// The peer came up.
     Up,
-    /// The peer stopped responding, or it changed from `Gone` back to `Left` because its frames are
-    /// arriving again.
+    /// Any other change. For example, the peer has stopped responding, or no longer hears this
+    /// server.
     Other,
 }
 
@@ -103,14 +103,18 @@ impl FailureDetector {
         self.absent
     }
 
+    /// Returns whether the peer is up, but was reported not to hear this server.
+    pub(super) fn is_one_way(&self) -> bool {
+        self.one_way && self.presence == Presence::Up
+    }
+
     /// Returns whether the peer did not hear this server when it sent its last frame.
     ///
     /// Half a peer timeout is enough for that. A peer with a closed inbox can be lost before a
     /// whole one has passed, and the error must then name the cause.
     pub(super) fn lacks_confirmation(&self) -> bool {
         let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
-        let is_reported = self.one_way && self.presence == Presence::Up;
-        is_reported || self.heard_at >= self.confirmed_at + patience
+        self.is_one_way() || self.heard_at >= self.confirmed_at + patience
     }
 
     /// Records the arrival of a frame from the current process.
@@ -120,6 +124,7 @@ impl FailureDetector {
             Presence::Awaited | Presence::Down => self.mark_up(now),
             Presence::Gone => {
                 self.presence = Presence::Left;
+                self.confirmed_at = now;
                 Transition::Other
             }
             Presence::Up | Presence::Left => Transition::None,
@@ -161,13 +166,14 @@ impl FailureDetector {
 
     /// Records the peer's report that it last received a frame from this server `silence` ago. If
     /// the link was one-way and works in both directions again, the peer is reported as up.
-    pub(super) fn note_confirmation(&mut self, silence: Duration, now: Duration) {
+    pub(super) fn note_confirmation(&mut self, silence: Duration, now: Duration) -> Transition {
         self.confirmed_at = self.confirmed_at.max(now.saturating_sub(silence));
-        let is_up = self.presence == Presence::Up;
-        if is_up && self.one_way && now < self.confirmed_at + self.peer_timeout {
-            self.one_way = false;
-            self.report(ProcessChange::Up);
+        if !self.is_one_way() || now >= self.confirmed_at + self.peer_timeout {
+            return Transition::None;
         }
+        self.one_way = false;
+        self.report(ProcessChange::Up);
+        Transition::Other
     }
 
     pub(super) fn handle_pause(&mut self, pause: Duration) {
@@ -187,6 +193,7 @@ impl FailureDetector {
         if self.one_way_at().is_some_and(|due| now >= due) {
             self.one_way = true;
             self.report(ProcessChange::OneWay);
+            transition = Transition::Other;
         }
         transition
     }

@@ -8,20 +8,14 @@ use crate::link::frame::{Acknowledgement, InboxState, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
 use crate::stats::PeerState;
 
-/// The state of the peer, as reported by the receiving half, and whether the peer hears this
-/// server.
+/// The state of the peer, as reported by the receiving half.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PeerView {
     /// The incarnation number of this server's own process.
     own: IncarnationNumber,
-    heartbeat: Duration,
     peer_timeout: Duration,
     /// The last status from the receiving half.
     status: PeerStatus,
-    /// The latest time at which the peer is known to have received a frame from this server.
-    confirmed: Duration,
-    /// When the peer came up.
-    up_since: Duration,
     /// Whether the peer has said that it needs no further acknowledgement. A late frame does not
     /// revoke that.
     has_last_ack: bool,
@@ -44,11 +38,8 @@ impl PeerView {
     pub(super) fn new(own: IncarnationNumber, limits: &Limits, now: Duration) -> Self {
         Self {
             own,
-            heartbeat: limits.heartbeat,
             peer_timeout: limits.peer_timeout,
             status: PeerStatus::awaited(now),
-            confirmed: now,
-            up_since: now,
             has_last_ack: false,
         }
     }
@@ -67,9 +58,10 @@ impl PeerView {
         };
         // An urgent acknowledgement stays urgent until a frame carries it.
         let ack_timing = before.ack_timing.max(status.ack_timing);
-        self.status = PeerStatus { ack_timing, ..*status };
+        // A status from before a pause of this process must not undo `handle_pause`.
+        let confirmed_at = before.confirmed_at.max(status.confirmed_at);
+        self.status = PeerStatus { ack_timing, confirmed_at, ..*status };
         if change.restarted || change.returned {
-            self.up_since = status.heard_at;
             self.has_last_ack = false;
         }
         let ack = &status.received_ack;
@@ -78,22 +70,13 @@ impl PeerView {
         change
     }
 
-    /// Records the time at which the peer last received a frame from this server. The peer's
-    /// acknowledgement, which arrived at `received_at`, says how long ago that was (`silence`).
-    pub(super) fn note_confirmation(&mut self, silence: Silence, received_at: Duration) {
-        if let Some(silence) = silence.duration() {
-            self.confirmed = self.confirmed.max(received_at.saturating_sub(silence));
-        }
-    }
-
     pub(super) fn handle_pause(&mut self, pause: Duration) {
-        self.confirmed += pause;
-        self.up_since += pause;
+        self.status.confirmed_at += pause;
     }
 
     /// The latest time at which the connection to the peer was known to work.
     pub(super) fn confirmed_at(&self) -> Duration {
-        self.confirmed.max(self.up_since)
+        self.status.confirmed_at
     }
 
     pub(super) fn availability(&self, now: Duration) -> Availability {
@@ -162,21 +145,14 @@ impl PeerView {
         self.listens() && !self.has_last_ack && !self.is_disconnected()
     }
 
-    pub(super) fn state(&self, now: Duration) -> PeerState {
+    pub(super) fn state(&self) -> PeerState {
         match self.status.presence {
             Presence::Awaited => PeerState::Awaited,
-            Presence::Up if !self.is_reachable(now) && self.is_one_way() => PeerState::OneWay,
+            Presence::Up if self.status.is_one_way => PeerState::OneWay,
             Presence::Up => PeerState::Up,
             Presence::Down => PeerState::Down,
             Presence::Left | Presence::Gone => PeerState::Left,
         }
-    }
-
-    /// Returns whether the peer's frames kept arriving for at least two heartbeat intervals after
-    /// this server's frames stopped reaching the peer. This distinguishes a one-way failure from a
-    /// link that is cut in both directions.
-    fn is_one_way(&self) -> bool {
-        self.status.heard_at >= self.confirmed_at() + self.heartbeat * 2
     }
 
     /// The acknowledgement for a frame that is sent now.
@@ -200,7 +176,6 @@ impl PeerView {
             Acknowledgement { of: Some(self.own), inbox: self.inbox(), ..Acknowledgement::NONE };
         self.status.came_up = false;
         self.status.heard_at = now;
-        self.confirmed = now;
-        self.up_since = now;
+        self.status.confirmed_at = now;
     }
 }

@@ -326,13 +326,12 @@ fn peer_that_comes_up_late_can_receive_before_it_has_heard_this_server() {
 }
 
 #[test]
-fn peer_that_left_and_came_back_between_two_statuses_can_receive() {
+fn peer_that_left_and_came_back_between_two_statuses_gets_its_payloads_again() {
     let mut outgoing = connected();
-    let unconfirmed = PeerStatus { received_ack: Acknowledgement::NONE, ..ack(60_000, 1) };
-    outgoing.handle_status(&unconfirmed).unwrap();
-    assert_eq!(outgoing.availability(at(60_000)), Availability::Away);
-    outgoing.handle_status(&PeerStatus { came_up: true, ..unconfirmed }).unwrap();
-    assert_eq!(outgoing.availability(at(60_000)), Availability::Receiving);
+    outgoing.push(pair(), MAILBOX, None, at(1));
+    assert_eq!(sent(&mut outgoing, 1), [1]);
+    outgoing.handle_status(&PeerStatus { came_up: true, ..ack(2, 1) }).unwrap();
+    assert_eq!(sent(&mut outgoing, 2), [1]);
 }
 
 /// If two servers restart at the same time, each may receive the last frame that was meant for the

@@ -135,7 +135,7 @@ impl Server {
         self.inbox.extend(&effects.delivered);
         let without_times = |Feedback { status, .. }| {
             let ack_to_send = Acknowledgement { delay: Stamp::ZERO, ..status.ack_to_send };
-            PeerStatus { heard_at: NOW, ack_to_send, ..status }
+            PeerStatus { heard_at: NOW, confirmed_at: NOW, ack_to_send, ..status }
         };
         self.feedback = threads.feedback.try_iter().map(without_times).collect();
         self.control.clear();

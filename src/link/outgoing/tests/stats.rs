@@ -4,7 +4,6 @@
 use super::fragments::single;
 use super::*;
 use crate::id::Incarnation;
-use crate::stats::PeerState;
 
 fn ack_requests(outgoing: &mut Outgoing, millis: u64) -> Vec<bool> {
     outgoing.push(pair(), MAILBOX, None, at(millis));
@@ -121,19 +120,4 @@ fn incarnation_is_that_of_the_process_that_was_heard_last() {
     assert_eq!(incarnation(&outgoing), IncarnationNumber::from_wire(PEER).map(Incarnation::of));
     outgoing.handle_status(&PeerStatus { presence: Presence::Down, ..ack(2, 1) }).unwrap();
     assert_eq!(incarnation(&outgoing), IncarnationNumber::from_wire(PEER).map(Incarnation::of));
-}
-
-#[test]
-fn peer_that_does_not_hear_this_server_is_one_way() {
-    let mut outgoing = outgoing();
-    let state = |outgoing: &Outgoing, millis| outgoing.stats(at(millis)).state;
-    assert_eq!(state(&outgoing, 0), PeerState::Awaited);
-    outgoing.handle_status(&ack(1, 1)).unwrap();
-    assert_eq!(state(&outgoing, 5_000), PeerState::Up);
-    assert_eq!(state(&outgoing, 5_001), PeerState::Up, "both directions may be cut");
-    let mut one_way = ack(3_000, 1);
-    one_way.received_ack.silence = Silence::new(at(2_999));
-    outgoing.handle_status(&one_way).unwrap();
-    assert_eq!(state(&outgoing, 5_000), PeerState::Up);
-    assert_eq!(state(&outgoing, 5_001), PeerState::OneWay);
 }
