@@ -28,9 +28,14 @@ fn export(stats: Stats) -> Vec<String> {
 
 /// Returns statistics in which each number is different.
 fn stats_of_different_numbers() -> Stats {
-    let returned =
-        ReturnCounts { too_large: 11, peer_down: 12, window_full: 13, ..ReturnCounts::default() };
-    let returned = ReturnCounts { restarted: 14, inbox_closed: 15, removed: 16, ..returned };
+    let returned = ReturnCounts {
+        too_large: 11,
+        peer_down: 12,
+        window_full: 13,
+        restarted: 14,
+        inbox_closed: 15,
+        removed: 16,
+    };
     let connection_failures = ConnectionFailures {
         name: 51,
         refused: 52,
@@ -79,19 +84,37 @@ fn stats_of_different_numbers() -> Stats {
     }
 }
 
+/// Returns the name and the value of each field that holds a number or a duration. They come from
+/// the output of `Debug`, so a new field is included without a change of this test.
+fn numbers(stats: &Stats) -> Vec<(String, f64)> {
+    let mut numbers = Vec::new();
+    let text = format!("{stats:?}").replace("Some(", "");
+    for field in text.split([',', '{']) {
+        let Some((name, value)) = field.trim().split_once(": ") else { continue };
+        let digits: String = value.chars().take_while(char::is_ascii_digit).collect();
+        if let Ok(number) = digits.parse() {
+            numbers.push((name.to_owned(), number));
+        }
+    }
+    numbers
+}
+
 #[test]
 fn each_number_of_the_statistics_has_one_series() {
     let stats = stats_of_different_numbers();
     assert_eq!(stats.rejections.total(), (61..=73).sum::<u64>());
+    let mut numbers = numbers(&stats);
+    // Prometheus computes these sums from the series of the peers.
+    numbers.retain(|(name, _)| name != "messages_sent" && name != "messages_received");
+    assert!(numbers.len() >= 50, "{numbers:?}");
+
     let samples = export(stats);
-    let values: Vec<_> =
-        samples.iter().map(|line| line.rsplit(' ').next().unwrap().to_owned()).collect();
-    let server = (3..=5).chain(7..=10).chain(61..=73);
-    let peer = (11..=16).chain(21..=28).chain(31..=36).chain(41..=44).chain(51..=56);
-    let expected = server.chain(peer);
-    for number in expected {
-        let found = |value: &&String| value.parse() == Ok(f64::from(number));
-        assert_eq!(values.iter().filter(found).count(), 1, "{number} in {samples:#?}");
+    for (name, number) in &numbers {
+        let twins = numbers.iter().filter(|(_, other)| other == number).count();
+        assert!(*number > 1.0 && twins == 1, "give `{name}` a number of its own");
+        let has_number = |line: &&String| line.rsplit(' ').next().unwrap().parse() == Ok(*number);
+        let series = samples.iter().filter(has_number).count();
+        assert_eq!(series, 1, "`{name}` needs exactly one series in {samples:#?}");
     }
     let version = env!("CARGO_PKG_VERSION");
     for sample in [
