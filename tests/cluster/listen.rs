@@ -48,12 +48,22 @@ fn the_option_replaces_the_address_in_the_configuration() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_server_starts_in_a_sandbox_without_any_files() {
-    use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr};
+    use std::io::{self, Write};
+
+    use landlock::{ABI, Access, AccessFs, Ruleset, RulesetAttr, RulesetStatus};
 
     let config = Config::local(1);
     let confined = std::thread::spawn(move || {
         let nothing = Ruleset::default().handle_access(AccessFs::from_all(ABI::V1)).unwrap();
-        nothing.create().unwrap().restrict_self().unwrap();
+        let status = nothing.create().unwrap().restrict_self().unwrap();
+        if status.ruleset == RulesetStatus::NotEnforced {
+            // Unlike `eprintln!`, this bypasses the capture, which hides the output of a test that
+            // passes.
+            let notice = b"SKIPPED: the test of the sandbox needs a kernel with Landlock\n";
+            io::stderr().write_all(notice).unwrap();
+            return Ok(());
+        }
+        assert!(std::fs::File::open("/dev/null").is_err(), "the sandbox is in force");
         Server::start(&config, ONE).map(drop)
     });
     confined.join().unwrap().unwrap();
