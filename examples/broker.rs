@@ -120,7 +120,7 @@ fn run_broker(config: &Config) -> Result<()> {
                 if envelope.is_question() {
                     waiting.push_back(envelope);
                 } else if let Some(job) = take_job(&mut workers, &envelope) {
-                    // This fails only if the client no longer waits, or reads no answers.
+                    // This fails only if the client reads no answers, or the result is too large.
                     if let Err(error) = asker.answer(&job.question, envelope.msg) {
                         eprintln!("a result was dropped: {error}");
                     }

@@ -58,8 +58,7 @@ fn serve(mailbox: &Mailbox, asker: &Asker) {
             continue;
         }
         if let Err(error) = asker.answer(&question, question.msg.to_ascii_uppercase()) {
-            // The peer reads too slowly, or no longer waits. Its question will time out, and it can
-            // ask again.
+            // The peer reads too slowly. Its question will time out, and it can ask again.
             eprintln!("an answer was dropped: {error}");
         }
     }

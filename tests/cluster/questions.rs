@@ -7,7 +7,9 @@ use std::time::Duration;
 use harness::BOUND;
 use raft_cluster::{AnswerError, AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason};
 
-use crate::support::{Cluster, ONE, THREE, TWO, receive, shut_down, start, until_end};
+use crate::support::{
+    Cluster, ONE, THREE, TWO, await_connection, finish, receive, shut_down, start, until_end,
+};
 
 /// Answers questions until the inbox ends. Returns how many other envelopes arrived.
 fn serve(mailbox: &Mailbox, asker: &Asker) -> usize {
@@ -106,6 +108,19 @@ fn a_late_answer_is_dropped() {
     assert_eq!(second.join().unwrap().unwrap().msg, "second");
     two.outbox.send(Envelope::to(ONE, "a message")).unwrap();
     assert_eq!(receive(&one).msg, "a message");
+}
+
+#[test]
+fn answering_an_asker_that_has_given_up_is_no_error() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, server_two)] = cluster.start_all();
+    await_connection(&server_one, (&one, &two));
+    server_one.asker().ask(TWO, "are you quick?", Duration::ZERO).unwrap_err();
+    let question = receive(&two);
+    let answerer = server_two.asker();
+    assert!(!answerer.is_awaited(&question));
+    answerer.answer(&question, "no").unwrap();
+    assert_eq!(finish(server_two).stats.peer(ONE).unwrap().accepted, 0);
 }
 
 #[test]

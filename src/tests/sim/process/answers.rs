@@ -73,6 +73,10 @@ impl Process {
                 Err(TrySendError::Full(_)) => return false,
                 sent => (sent.is_ok(), REPLIES),
             },
+            (None, Some(asker)) if !asker.is_awaited(question) => {
+                asker.answer(question, msg).expect("a late answer is no error");
+                return true;
+            }
             (None, Some(asker)) => match asker.answer(question, msg) {
                 Err(AnswerError::Full(_)) => return false,
                 Err(AnswerError::TooLarge { limit }) => {
@@ -83,7 +87,7 @@ impl Process {
             },
             (None, None) => return true,
         };
-        // Otherwise the asker no longer waits, or this server has ended.
+        // Otherwise this server has ended.
         if is_sent {
             world.audit.questions.answer(id);
             self.note_sent(to.into(), outbox_id, Mode::ForIncarnation(question.incarnation), world);
