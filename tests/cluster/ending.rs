@@ -74,7 +74,7 @@ fn finish_fails_for_ordinary_messages_that_have_returned() {
     one.outbox.send(Envelope::to(THREE, "this may return").or_return()).unwrap();
     assert_eq!(
         fail_to_finish(server_one).to_string(),
-        "2 messages returned, because a server cannot send to itself; \
+        "2 messages to 1 returned (a server cannot send to itself); \
          3 messages to 3 returned (no peer of this server has that pid)"
     );
 }

@@ -129,7 +129,9 @@ fn an_unanswered_question_returns_the_reason() {
     let [(_one, server_one), (two, server_two)] =
         cluster.start_all_with(|builder| builder.max_message(1_000));
     let asker = server_one.asker();
-    assert_eq!(asker.ask(THREE, "you?", BOUND), Err(NoAnswer::NoSuchPeer));
+    let error = |pid| asker.ask(pid, "you?", BOUND).unwrap_err().to_string();
+    assert_eq!(error(THREE), "server 3 is not in the configuration of this server");
+    assert_eq!(error(ONE), "server 1 cannot ask itself");
     let too_large = asker.ask(TWO, vec![0; 1_001], BOUND);
     let Err(NoAnswer::Returned(reason)) = too_large else { panic!("{too_large:?}") };
     assert!(matches!(reason, ReturnReason::TooLarge { limit: 1_000, .. }), "{reason:?}");
@@ -184,6 +186,6 @@ fn typed_questions_get_typed_answers() {
     let wrong_type = asker.ask_json::<u32>(TWO, &[4], BOUND);
     assert!(matches!(wrong_type, Err(AskError::Decode(_))), "{wrong_type:?}");
     let nobody = asker.ask_json::<u32>(THREE, &[5], BOUND);
-    assert!(matches!(nobody, Err(AskError::NoAnswer(NoAnswer::NoSuchPeer))), "{nobody:?}");
+    assert!(matches!(nobody, Err(AskError::NoAnswer(NoAnswer::NoSuchPeer { .. }))), "{nobody:?}");
     serving.join().unwrap();
 }

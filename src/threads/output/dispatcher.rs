@@ -385,8 +385,13 @@ impl Dispatcher {
         self.counters.update(|stats| stats.no_such_peer += 1);
         envelope.from = self.own;
         envelope.role = envelope.role.sent();
-        let was_removed = self.peers.was_removed(peer);
-        let reason = if was_removed { ReturnReason::Removed } else { ReturnReason::NoSuchPeer };
+        let reason = if peer == self.own {
+            ReturnReason::SentToSelf
+        } else if self.peers.was_removed(peer) {
+            ReturnReason::Removed
+        } else {
+            ReturnReason::NoSuchPeer
+        };
         self.returns.hand_back(peer, envelope, reason);
     }
 

@@ -17,7 +17,6 @@ const MIN_RETURNED: usize = 1024 * 1024;
 
 /// The way back to the application for envelopes that cannot be delivered.
 pub(crate) struct Returns {
-    own: Pid,
     pub(super) events: EventSink,
     questions: Arc<Questions>,
     /// One entry for each peer and reason. All unknown pids share an entry, which bounds the list.
@@ -35,7 +34,6 @@ impl Returns {
     pub(super) fn new(shared: &Shared) -> Self {
         let window = shared.plan.limits.window;
         Self {
-            own: shared.plan.own,
             events: shared.sink(Quota::Windows(window.max(MIN_RETURNED))),
             questions: Arc::clone(&shared.questions),
             counts: Vec::new(),
@@ -54,11 +52,8 @@ impl Returns {
     }
 
     fn count(&mut self, peer: Pid, reason: ReturnReason) {
-        let own = self.own;
-        let is_unknown = |pid| reason == ReturnReason::NoSuchPeer && pid != own;
         let is_same = |count: &&mut Count| {
-            let is_same_peer = count.peer == peer || is_unknown(count.peer) && is_unknown(peer);
-            count.reason == reason && is_same_peer
+            count.reason == reason && (count.peer == peer || reason == ReturnReason::NoSuchPeer)
         };
         match self.counts.iter_mut().find(is_same) {
             Some(count) => count.messages += 1,
@@ -68,13 +63,8 @@ impl Returns {
 
     /// Returns a loss for each peer and reason.
     pub(super) fn losses(&self) -> Vec<Loss> {
-        let loss = |&Count { peer, reason, messages: count }| {
-            if peer == self.own {
-                Loss::SentToSelf { count }
-            } else {
-                Loss::Returned { peer, count, reason }
-            }
-        };
+        let loss =
+            |&Count { peer, reason, messages: count }| Loss::Returned { peer, count, reason };
         self.counts.iter().map(loss).collect()
     }
 }

@@ -114,7 +114,7 @@ impl Process {
     fn check_refusal(&self, peer: Pid, no_answer: &NoAnswer) {
         let has_cause = match no_answer {
             NoAnswer::TimedOut { .. } => !self.peer_states.is_reported_up(peer),
-            NoAnswer::NoSuchPeer => self.link(peer).was_removed,
+            NoAnswer::NoSuchPeer { .. } => self.link(peer).was_removed,
             NoAnswer::Ended => !self.is_inbox_open(),
             _ => false,
         };
