@@ -20,7 +20,8 @@ pub struct Stats {
     /// If the inbox ends in the middle of a batch, this therefore includes some messages that never
     /// entered it.
     pub messages_received: u64,
-    /// Messages to a pid that is not a peer of this server.
+    /// Messages to a pid that is not a peer of this server, or not the peer of their
+    /// [outbox](crate::Server::outbox_to).
     pub no_such_peer: u64,
     /// Envelopes that were lost because the application went on sending while the server
     /// [ended](crate::Server#ending). They are not returned. A broadcast counts as one.

@@ -286,7 +286,7 @@ impl Dispatcher {
         now: Duration,
     ) -> Dispatched {
         let Some(addressee) = self.addressee(envelope.to) else {
-            self.return_unaddressed(envelope.clone());
+            self.return_misaddressed(envelope.clone());
             return Dispatched::Batched;
         };
         // Read pending feedback now, before the code below checks whether the envelope is meant for
@@ -380,13 +380,16 @@ impl Dispatcher {
         Dispatched::Single
     }
 
-    fn return_unaddressed(&mut self, mut envelope: Envelope) {
+    /// Returns an envelope whose recipient is not a peer, or not the peer of its outbox.
+    pub(super) fn return_misaddressed(&mut self, mut envelope: Envelope) {
         let Recipient::Peer(peer) = envelope.to else { return };
         self.counters.update(|stats| stats.no_such_peer += 1);
         envelope.from = self.own;
         envelope.role = envelope.role.sent();
         let reason = if peer == self.own {
             ReturnReason::SentToSelf
+        } else if self.peers.position(peer).is_some() {
+            ReturnReason::WrongOutbox
         } else if self.peers.was_removed(peer) {
             ReturnReason::Removed
         } else {

@@ -22,7 +22,7 @@ const MAX_PER_TURN: usize = MAX_BATCH / ENVELOPE_OVERHEAD;
 #[derive(Debug)]
 pub(crate) struct OutboxReceiver {
     envelopes: Receiver<Envelope>,
-    /// If set, every envelope from this outbox goes to this peer, whatever its own `to` says.
+    /// If set, this outbox sends to this peer only.
     peer: Option<Pid>,
     stream: StreamId,
     /// Envelopes that were taken from the channel but not yet dispatched, for example because a
@@ -74,6 +74,11 @@ impl OutboxReceiver {
         let mut bytes = 0;
         while envelopes < MAX_PER_TURN {
             let Some(envelope) = self.next() else { break };
+            if self.peer.is_some() && envelope.to != to {
+                dispatcher.return_misaddressed(envelope);
+                envelopes += 1;
+                continue;
+            }
             let dispatched = dispatcher.dispatch(&envelope, self.stream, now);
             if let Dispatched::BatchFull | Dispatched::Blocked(_) = dispatched {
                 self.deferred.push_front(envelope);
@@ -197,10 +202,10 @@ impl OutboxReceiver {
     }
 }
 
-/// Addresses the envelope to the peer of the outbox, if the outbox is bound to one.
+/// Addresses a broadcast to the peer of the outbox, if the outbox sends to one peer only.
 #[inline]
 fn addressed(mut envelope: Envelope, peer: Option<Pid>) -> Envelope {
-    if let Some(pid) = peer {
+    if let (Recipient::Broadcast, Some(pid)) = (envelope.to, peer) {
         envelope.to = Recipient::Peer(pid);
     }
     envelope

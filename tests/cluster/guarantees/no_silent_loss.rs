@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use raft_cluster::{Bytes, Envelope, Event, Recipient, ReturnReason};
 
 use crate::support::{
-    Cluster, ONE, THREE, TWO, await_event, await_returned, await_stats, receive, shut_down,
-    until_end,
+    Cluster, ONE, THREE, TWO, await_event, await_returned, await_stats, fail_to_finish, receive,
+    shut_down, until_end,
 };
 
 #[test]
@@ -35,6 +35,24 @@ fn undeliverable_messages_are_returned() {
     assert_eq!(peer.accepted, 3);
     assert_eq!(peer.acknowledged, 1);
     assert_eq!(peer.returned.total(), 2);
+}
+
+#[test]
+fn an_outbox_to_one_peer_returns_the_envelopes_for_another() {
+    let cluster = Cluster::new(3);
+    let [(one, server_one), (two, _server_two), (three, _server_three)] = cluster.start_all();
+    let outbox = server_one.outbox_to(TWO).unwrap();
+    outbox.send(Envelope::to(THREE, "for server 3").with_id(1)).unwrap();
+    outbox.send(Envelope::broadcast("for this outbox's peer").with_id(2)).unwrap();
+    assert_eq!(await_returned(&server_one), (THREE, 1, ReturnReason::WrongOutbox));
+    assert_eq!(receive(&two).msg_id, 2);
+    one.outbox.send(Envelope::to(THREE, "the end").with_id(3)).unwrap();
+    assert_eq!(receive(&three).msg_id, 3);
+
+    let error = fail_to_finish(server_one);
+    assert_eq!(error.to_string(), "1 message to 3 returned (it was in the outbox to another peer)");
+    assert_eq!(error.report.stats.undelivered(), 1);
+    assert_eq!(error.report.stats.peer(THREE).unwrap().accepted, 1);
 }
 
 /// The outbox holds 25 times as much as the quota of events. The application reads its events only

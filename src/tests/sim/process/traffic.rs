@@ -42,6 +42,11 @@ impl Process {
                 Event::Returned { reason: ReturnReason::NoSuchPeer, envelope, .. } => {
                     assert_eq!(envelope.to, Recipient::Peer(message::UNKNOWN_PID));
                 }
+                Event::Returned { peer, envelope, reason: ReturnReason::WrongOutbox } => {
+                    assert_eq!(envelope.to, Recipient::Peer(peer));
+                    let mode = world.audit.link(self.id, peer).mode(Record::of(&envelope));
+                    assert_eq!(mode, None, "{envelope:?} was in the right outbox");
+                }
                 Event::Returned { peer, envelope, reason } => {
                     assert_eq!(envelope.to, Recipient::Peer(peer));
                     self.note_returned(
@@ -197,11 +202,19 @@ impl Process {
             self.wake_both();
             return;
         }
-        let envelope = self.draw(world);
+        let mut envelope = self.draw(world);
         let ExtraOutbox { peer, id, ref sender } = self.app.extra_outboxes[at];
-        if sender.try_send(envelope.clone()).is_ok() {
-            // The recipient in the envelope does not matter here.
+        if envelope.to != Recipient::Broadcast && world.rng.u32(..8) != 0 {
+            envelope.to = peer.into();
+        }
+        if sender.try_send(envelope.clone()).is_err() {
+            return;
+        }
+        if message::includes(envelope.to, peer) {
             self.note_sent(peer.into(), id, Mode::of(&envelope), world);
+        } else {
+            // The audit knows no link for this envelope, so it fails if the envelope arrives.
+            self.app.written += 1;
         }
     }
 
