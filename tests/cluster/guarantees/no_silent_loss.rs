@@ -37,6 +37,18 @@ fn undeliverable_messages_are_returned() {
     assert_eq!(peer.returned.total(), 2);
 }
 
+/// The message takes no memory, because nothing reads or writes its pages.
+#[test]
+fn a_message_of_2_gib_is_not_told_to_raise_a_limit_that_is_at_its_maximum() {
+    const TWO_GIB: usize = 1 << 31;
+    let cluster = Cluster::new(2);
+    let [(one, server_one), _two] =
+        cluster.start_all_with(|builder| builder.max_message(TWO_GIB - 1));
+    one.outbox.send(Envelope::to(TWO, vec![0; TWO_GIB])).unwrap();
+    let (_, _, reason) = await_returned(&server_one);
+    assert!(reason.to_string().ends_with("split it, because no server accepts more"), "{reason}");
+}
+
 #[test]
 fn an_outbox_to_one_peer_returns_the_envelopes_for_another() {
     let cluster = Cluster::new(3);
