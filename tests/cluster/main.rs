@@ -17,6 +17,7 @@ mod listen;
 mod log;
 mod mistakes;
 mod network;
+mod options;
 mod questions;
 mod reconfigure;
 mod rules;
