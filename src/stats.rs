@@ -239,7 +239,8 @@ impl Rejections {
 }
 
 /// The number of failed attempts to connect to one peer, by cause. The first attempts follow each
-/// other after 10 ms, 20 ms and so on, later ones after up to a second.
+/// other after 10 ms, 20 ms and so on, later ones after up to a second. They go on after a peer
+/// has left, in case it returns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ConnectionFailures {
@@ -254,8 +255,8 @@ pub struct ConnectionFailures {
     /// the connection, or this process may be out of file descriptors. A [`Diagnosis`](crate::Diagnosis)
     /// names the error.
     pub unreachable: u64,
-    /// The other side closed the connection during the handshake. It is another program, or the
-    /// keys of the two servers do not match.
+    /// The other side closed the connection during the handshake. It is another program or
+    /// another server, or the keys of the two servers do not match.
     pub handshake: u64,
     /// The peer accepted the connection, and then confirmed nothing for some seconds. If this
     /// repeats, the network may lose large packets, because a part of it has a smaller MTU.
@@ -269,7 +270,9 @@ impl ConnectionFailures {
             ConnectionFailure::Refused => &mut self.refused,
             ConnectionFailure::Unanswered => &mut self.unanswered,
             ConnectionFailure::Unreachable { .. } => &mut self.unreachable,
-            ConnectionFailure::Handshake | ConnectionFailure::Keys(_) => &mut self.handshake,
+            ConnectionFailure::Handshake
+            | ConnectionFailure::Keys(_)
+            | ConnectionFailure::OtherServer => &mut self.handshake,
             ConnectionFailure::Silent => &mut self.silent,
         };
         *counter += 1;
@@ -323,9 +326,13 @@ pub(crate) enum ConnectionFailure {
     Name,
     Refused,
     Unanswered,
-    Unreachable { errno: Option<i32> },
+    Unreachable {
+        errno: Option<i32>,
+    },
     Handshake,
     Keys(KeyMismatch),
+    /// The server at the address is not the peer. It may be this one.
+    OtherServer,
     Silent,
 }
 
@@ -345,7 +352,7 @@ impl ConnectionFailure {
     /// Returns whether the peer's machine answered, but did not accept the connection: either
     /// nothing listens at the address, or the handshake with the listener failed.
     pub(crate) fn is_refusal(self) -> bool {
-        matches!(self, Self::Refused | Self::Handshake | Self::Keys(_))
+        matches!(self, Self::Refused | Self::Handshake | Self::Keys(_) | Self::OtherServer)
     }
 }
 
@@ -372,6 +379,7 @@ impl fmt::Display for ConnectionFailure {
             Self::Keys(KeyMismatch::OwnKeyRejected) => {
                 "its configuration does not list the key of this server"
             }
+            Self::OtherServer => "that address leads to another server, or back to this one",
             Self::Silent => "it accepts connections, but confirms nothing",
         })
     }

@@ -4,6 +4,7 @@
 //! carries frames in one direction only. Both ends are DEALER sockets.
 
 mod connection;
+mod identity;
 mod inlet;
 mod listener;
 mod monitor;
@@ -30,14 +31,14 @@ use crate::transport::{Binding, Dialer, Outlet};
 /// replaced.
 const PEERS_PER_CONTEXT: usize = 256;
 
-/// Listens on `endpoint`.
-pub(crate) fn listen(endpoint: &str, limits: Limits) -> io::Result<Binding> {
+/// Listens on `endpoint`, as the server `own`.
+pub(crate) fn listen(own: Pid, endpoint: &str, limits: Limits) -> io::Result<Binding> {
     let (notify, notified) = bounded(1);
     let launcher = Launcher::new(notify)?;
     let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: limits.max_held() };
     let context = dialer.context();
     let waker = ZmqWaker::new()?;
-    let inlet = ZmqInlet::bind(context, endpoint, &waker, limits.frames.max)?;
+    let inlet = ZmqInlet::bind(context, own, endpoint, &waker, limits.frames.max)?;
     Ok(Binding {
         dialer: Box::new(dialer),
         inlet: Box::new(inlet),
@@ -71,7 +72,7 @@ impl ZmqDialer {
 
 impl Dialer for ZmqDialer {
     fn outlet(&self, peer: Pid, url: &str, _keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
-        let opener = ZmqOpener { context: self.context(), max_held: self.max_held };
+        let opener = ZmqOpener { peer, context: self.context(), max_held: self.max_held };
         let attempt = Attempt::new(peer, url, Arc::new(opener), None);
         Box::new(NetOutlet::new(attempt, self.launcher.clone()))
     }
@@ -89,10 +90,13 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use crossbeam_channel::Receiver;
+    use socket2::{Domain, SockAddr, Socket, Type};
 
     use super::*;
     use crate::stats::ConnectionFailure;
-    use crate::transport::{ConnectionEvent, Timeouts};
+    use crate::tests::fixtures::PEER;
+    use crate::transport::net::{Candidate, Opener};
+    use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 
     /// The longest wait for an event.
     const BOUND: Duration = Duration::from_secs(60);
@@ -102,7 +106,7 @@ mod tests {
         let (notify, notified) = bounded(1);
         let launcher = Launcher::new(notify).unwrap();
         let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: 1_000 };
-        let mut outlet = dialer.outlet(Pid::new(2), url, None);
+        let mut outlet = dialer.outlet(PEER, url, None);
         outlet.connect(Timeouts::SHORTEST);
         (outlet, notified)
     }
@@ -118,7 +122,8 @@ mod tests {
     fn a_lost_connection_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("ipc://{}/peer", folder.path().display());
-        let inlet = ZmqInlet::bind(Arc::default(), &url, &ZmqWaker::new().unwrap(), 1_000).unwrap();
+        let inlet =
+            ZmqInlet::bind(Arc::default(), PEER, &url, &ZmqWaker::new().unwrap(), 1_000).unwrap();
         let (mut outlet, notified) = connect(&url);
         notified.recv_timeout(BOUND).unwrap();
         assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Made));
@@ -128,6 +133,26 @@ mod tests {
         while outlet.poll(started.elapsed()) != Some(ConnectionEvent::Lost) {
             assert!(started.elapsed() < BOUND, "the connection is lost");
         }
+    }
+
+    #[test]
+    fn one_of_several_addresses_is_used_only_if_it_leads_to_the_peer() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("server");
+        let url = format!("ipc://{}", path.display());
+        let waker = ZmqWaker::new().unwrap();
+        let mut inlet = ZmqInlet::bind(Arc::default(), Pid::new(12), &url, &waker, 1_000).unwrap();
+        let address = SockAddr::unix(path).unwrap();
+        let candidate = Candidate { address, url, has_alternatives: true };
+        let failure = |peer| {
+            let socket = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
+            socket.connect(&candidate.address).unwrap();
+            let opener = ZmqOpener { peer: Pid::new(peer), context: Arc::default(), max_held: 0 };
+            opener.open(socket, &candidate, None, BOUND).err().map(|error| error.cause)
+        };
+        assert_eq!(failure(2), Some(ConnectionFailure::OtherServer));
+        assert_eq!(failure(12), None);
+        assert_eq!(inlet.poll_rejection(), None);
     }
 
     #[test]

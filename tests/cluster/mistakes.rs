@@ -1,5 +1,6 @@
 //! Servers that run but cannot talk to each other: each error names the mistake.
 
+use std::os::unix::fs::symlink;
 use std::thread;
 use std::time::Duration;
 
@@ -9,7 +10,9 @@ use raft_cluster::{
     Builder, Config, Envelope, Event, Job, Mailbox, Pid, SecretKey, Server, ServerEntry,
 };
 
-use crate::support::{Cluster, ONE, TWO, await_event, config, fail_to_finish, shut_down, start};
+use crate::support::{
+    Cluster, ONE, THREE, TWO, await_event, config, fail_to_finish, shut_down, start,
+};
 
 fn for_each_mistake(check: fn(&Mistake)) {
     thread::scope(|scope| {
@@ -84,4 +87,19 @@ fn a_new_key_is_named_after_a_clean_stop_until_it_is_listed() {
     server_one.reconfigure(&new_config).unwrap();
     let diagnosis = server_one.diagnose(TWO).unwrap().to_string();
     assert!(!diagnosis.contains("key differs"), "{diagnosis}");
+}
+
+#[test]
+fn the_address_of_another_server_is_not_taken_for_a_wrong_key() {
+    let cluster = Cluster::new(3).with_keys();
+    let _three = cluster.start(THREE);
+    for listener in [ONE, THREE] {
+        // A configuration may list no url twice, but a symbolic link hides that.
+        let url = cluster.url(listener);
+        let path = url.trim_start_matches("ipc://");
+        symlink(path, format!("{path}2")).unwrap();
+        let config = cluster.moved(TWO, &format!("{url}2"));
+        let (_one, server_one) = start(cluster.builder_with(&config, ONE));
+        await_diagnosis(&server_one, TWO, "leads to another server, or back to this one");
+    }
 }

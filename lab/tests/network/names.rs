@@ -56,7 +56,24 @@ fn a_peer_is_found_at_any_current_address_of_its_name() -> Result<()> {
     })
 }
 
-/// After a peer ends, no attempt to connect looks up its name.
+/// The heartbeat is so long that no connection is replaced for its silence.
+#[test]
+fn a_late_peer_is_found_although_its_name_also_leads_to_this_server() -> Result<()> {
+    with_hosts(|hosts| {
+        hosts.set("two.test", &["127.0.0.1", "127.0.0.2"])?;
+        let servers = servers_at(["127.0.0.1:4001", "two.test:4001"]);
+        let start = |pid, address| {
+            servers.start_with(pid, |builder| {
+                builder.listen(address).heartbeat(2 * BOUND).peer_timeout(6 * BOUND)
+            })
+        };
+        let one = Running::from(start(ONE, "127.0.0.1:4001")?);
+        await_peers(&one.server, |peer| peer.connection_failures.refused > 0);
+        let two = Running::from(start(TWO, "127.0.0.2:4001")?);
+        exchange(&one, &two)
+    })
+}
+
 #[test]
 fn with_keys_no_flood_displaces_a_peer_that_restarts_at_another_address() -> Result<()> {
     with_hosts(|hosts| {

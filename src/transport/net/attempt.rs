@@ -51,8 +51,6 @@ impl Attempt {
     }
 
     /// Tries each of the peer's addresses in turn, and returns the first connection that succeeds.
-    /// If all addresses fail, the reported cause is the first refusal, or the last failure if no
-    /// address refused.
     pub(super) fn run(&self, timeouts: Timeouts) -> AttemptResult {
         let mut failure = ConnectionFailure::Name;
         // Try the last known address first, and query DNS only if that address fails. DNS may be
@@ -64,9 +62,7 @@ impl Attempt {
                 Ok(connection) => return Ok((connection, candidate)),
                 Err(error) => {
                     self.log_failure(&candidate.url, &error.source);
-                    if !failure.is_refusal() {
-                        failure = error.cause;
-                    }
+                    failure = more_telling(failure, error.cause);
                 }
             }
         }
@@ -107,13 +103,30 @@ impl Attempt {
     }
 }
 
+/// Returns which failure to report, of two at different addresses of a peer. A refusal shows that
+/// the peer's machine runs. An address of another server shows nothing about the peer.
+fn more_telling(first: ConnectionFailure, second: ConnectionFailure) -> ConnectionFailure {
+    match (first, second) {
+        (ConnectionFailure::Name | ConnectionFailure::OtherServer, _) => second,
+        (_, ConnectionFailure::OtherServer) => first,
+        _ if first.is_refusal() => first,
+        _ => second,
+    }
+}
+
 /// Returns each address of a url. Blocks until DNS answers.
 pub(crate) fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
     if let Some(path) = url.strip_prefix("ipc://") {
-        return Ok(vec![Candidate { address: SockAddr::unix(path)?, url: url.to_owned() }]);
+        let address = SockAddr::unix(path)?;
+        return Ok(vec![Candidate { address, url: url.to_owned(), has_alternatives: false }]);
     }
     let addresses = addresses_of(url.strip_prefix("tcp://").unwrap_or(url))?;
-    let endpoint = |at: SocketAddr| Candidate { address: at.into(), url: format!("tcp://{at}") };
+    let has_alternatives = addresses.len() > 1;
+    let endpoint = |at: SocketAddr| Candidate {
+        address: at.into(),
+        url: format!("tcp://{at}"),
+        has_alternatives,
+    };
     Ok(addresses.into_iter().map(endpoint).collect())
 }
 
@@ -152,6 +165,16 @@ fn connect(address: &SockAddr, timeout: Duration) -> io::Result<Socket> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_address_of_another_server_does_not_hide_the_fault_of_the_peer() {
+        use ConnectionFailure::{Name, OtherServer, Refused, Unanswered};
+        for fault in [Refused, Unanswered] {
+            assert_eq!(more_telling(OtherServer, fault), fault);
+            assert_eq!(more_telling(fault, OtherServer), fault);
+        }
+        assert_eq!(more_telling(Name, OtherServer), OtherServer);
+    }
 
     #[test]
     fn the_urls_of_candidates_have_no_names() {

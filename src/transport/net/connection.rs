@@ -56,6 +56,8 @@ pub(crate) struct Candidate {
     pub(crate) address: SockAddr,
     /// The same address as a url.
     pub(crate) url: String,
+    /// Whether the peer's host name has further addresses.
+    pub(crate) has_alternatives: bool,
 }
 
 /// Why no connection was made to one address.

@@ -13,7 +13,6 @@ use super::watcher::{Watched, Watcher};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
-use crate::stats::ConnectionFailure;
 use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener};
 use crate::transport::tls::protocol::{Client, PeerAddresses};
 
@@ -48,7 +47,7 @@ impl Opener for TlsOpener {
         let mut client = Client::new(keys, self.peer, &self.url)?;
         if let Err(source) = handshake(&socket, &mut client, timeout) {
             return Err(match client.mismatch(&source) {
-                Some(mismatch) => OpenError { cause: ConnectionFailure::Keys(mismatch), source },
+                Some(cause) => OpenError { cause, source },
                 None => source.into(),
             });
         }

@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use socket2::Socket;
 
+use super::identity;
 use super::shared;
 use super::socket::{MAX_FIRST_PART, set_common, whole_millis};
+use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::link::{next_tick, wire};
+use crate::stats::ConnectionFailure;
 use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener};
 
 /// The time between two checks for a lost connection. Polling is necessary because libzmq does not
@@ -37,6 +40,7 @@ const MAX_RECEIVED: i64 = 4_096;
 /// error before libzmq can. Second, libzmq would resolve a host name on its I/O thread, which
 /// stalls all other connections until DNS answers.
 pub(super) struct ZmqOpener {
+    pub(super) peer: Pid,
     pub(super) context: Arc<zmq::Context>,
     /// How many bytes of bodies may wait in libzmq. A single body may exceed this limit.
     pub(super) max_held: usize,
@@ -50,6 +54,12 @@ impl Opener for ZmqOpener {
         _keys: Option<&Arc<Keyring>>,
         timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError> {
+        // An only address is used in any case. If it is wrong, the server there rejects the frames,
+        // and so can report the mistake too.
+        if candidate.has_alternatives && !identity::is_listener(self.peer, &test_socket, timeout)? {
+            let source = io::Error::other("another server listens there");
+            return Err(OpenError { cause: ConnectionFailure::OtherServer, source });
+        }
         drop(test_socket);
         let held = Held::new(self.max_held);
         let connection = ZmqConnection::open(&self.context, &candidate.url, held, timeout)?;

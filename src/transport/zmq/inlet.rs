@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::identity;
 use super::listener::{Listener, peer_address};
 use super::shared;
 use super::socket::{MAX_FIRST_PART, next_part};
 use super::waker::ZmqWaker;
+use crate::id::Pid;
 use crate::link::frame::Frame;
 use crate::link::wire::{self, DecodeError, HEADER_LEN};
 use crate::transport::{Inlet, Received, Rejected};
@@ -29,11 +31,13 @@ pub(super) struct ZmqInlet {
 impl ZmqInlet {
     pub(super) fn bind(
         context: Arc<zmq::Context>,
+        own: Pid,
         endpoint: &str,
         waker: &ZmqWaker,
         max_body: usize,
     ) -> io::Result<Self> {
         let listener = Listener::bind(context, endpoint, waker, |socket| {
+            socket.set_identity(&identity::of(own))?;
             socket.set_rcvhwm(RECEIVE_HWM)?;
             socket.set_maxmsgsize(i64::try_from(max_body.max(MAX_FIRST_PART)).unwrap_or(i64::MAX))
         })?;

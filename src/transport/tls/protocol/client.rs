@@ -12,7 +12,7 @@ use crate::id::Pid;
 use crate::key::{Keyring, PublicKey};
 use crate::link::frame::Frame;
 use crate::link::wire;
-use crate::stats::KeyMismatch;
+use crate::stats::{ConnectionFailure, KeyMismatch};
 
 /// Authenticates one peer, and encrypts the frames for it.
 pub(crate) struct Client {
@@ -59,16 +59,20 @@ impl Client {
     }
 
     /// Returns what an error from [`handle_bytes`](Self::handle_bytes) says about the keys.
-    pub(crate) fn mismatch(&self, error: &io::Error) -> Option<KeyMismatch> {
+    pub(crate) fn mismatch(&self, error: &io::Error) -> Option<ConnectionFailure> {
         if self.first_byte == Some(ZMTP_SIGNATURE) {
-            return Some(KeyMismatch::PeerHasNone);
+            return Some(ConnectionFailure::Keys(KeyMismatch::PeerHasNone));
         }
         match error.get_ref()?.downcast_ref()? {
             // Until the peer has proved its identity, anyone could have sent this alert.
             Error::AlertReceived(AlertDescription::AccessDenied) => {
-                proven_key(&self.tls).map(|_| KeyMismatch::OwnKeyRejected)
+                proven_key(&self.tls).map(|_| ConnectionFailure::Keys(KeyMismatch::OwnKeyRejected))
             }
-            error => (*error == config::UNLISTED_KEY).then_some(KeyMismatch::PeerKeyUnlisted),
+            error if *error == config::UNLISTED_KEY => {
+                Some(ConnectionFailure::Keys(KeyMismatch::PeerKeyUnlisted))
+            }
+            error if *error == config::OTHER_SERVER => Some(ConnectionFailure::OtherServer),
+            _ => None,
         }
     }
 

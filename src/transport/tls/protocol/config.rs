@@ -25,6 +25,9 @@ use crate::key::{Keyring, PublicKey};
 pub(super) const UNLISTED_KEY: Error =
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
+/// The error for a listener whose key belongs to another server than the peer.
+pub(super) const OTHER_SERVER: Error = Error::InvalidCertificate(CertificateError::NotValidForName);
+
 /// The cryptographic algorithms that connections use. They are chosen here, so that they do not
 /// depend on which rustls provider the application has installed as its default.
 #[expect(
@@ -114,8 +117,12 @@ impl ServerCertVerifier for OnePeer {
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let is_peer = owner(&self.keys, key) == Some(self.peer);
-        if is_peer { Ok(ServerCertVerified::assertion()) } else { Err(UNLISTED_KEY) }
+        let is_own = PublicKey::from_spki(key) == Some(self.keys.secret.public_key());
+        match owner(&self.keys, key) {
+            Some(owner) if owner == self.peer => Ok(ServerCertVerified::assertion()),
+            None if !is_own => Err(UNLISTED_KEY),
+            _ => Err(OTHER_SERVER),
+        }
     }
 
     verify_ed25519_signatures!();

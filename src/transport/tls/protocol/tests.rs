@@ -18,7 +18,7 @@ use crate::id::Pid;
 use crate::key::{Keyring, SecretKey};
 use crate::link::wire::HEADER_LEN;
 use crate::rejection::Rejection;
-use crate::stats::KeyMismatch;
+use crate::stats::{ConnectionFailure, KeyMismatch};
 use crate::transport::ACCEPT_TIMEOUT;
 
 const SERVER: Pid = Pid::new(1);
@@ -161,9 +161,9 @@ fn a_client_is_confirmed_only_if_its_key_is_listed() {
         client.handle_bytes(&reply).unwrap();
         assert!(!client.is_confirmed());
         let reply = bench.send(id, &client.take_output().unwrap());
-        let is_denied = client
-            .handle_bytes(&reply)
-            .is_err_and(|error| client.mismatch(&error) == Some(KeyMismatch::OwnKeyRejected));
+        let is_denied = client.handle_bytes(&reply).is_err_and(|error| {
+            client.mismatch(&error) == Some(ConnectionFailure::Keys(KeyMismatch::OwnKeyRejected))
+        });
         assert_eq!(is_denied, !is_listed);
         assert_eq!(client.is_confirmed(), is_listed);
     }
