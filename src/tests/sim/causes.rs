@@ -180,12 +180,9 @@ fn finish(world: &mut World) -> Vec<String> {
     world.audit.endings.ended[&id].diagnoses.clone()
 }
 
-/// Lets a server send until it has a message for the peer that is not acknowledged.
 fn send(world: &mut World, pid: Pid, peer: Pid) {
-    while world.process(pid).stats().peer(peer).is_some_and(|it| it.queued + it.in_flight == 0) {
-        world.process(pid).app.extra_writes = 1;
-        world.run_for(HEARTBEAT / 1_000);
-    }
+    world.process(pid).write_to(peer);
+    world.run_for(Duration::ZERO);
 }
 
 #[test]

@@ -182,6 +182,11 @@ impl Process {
         }
     }
 
+    /// Makes the application write an ordinary message that no server finds too large.
+    pub(crate) fn write_to(&mut self, peer: Pid) {
+        self.app.unsent = Some(Envelope::to(peer, vec![0; 20]));
+    }
+
     /// Puts an envelope in one of the additional outboxes, or opens or closes one. An envelope that
     /// finds no space is discarded.
     fn write_to_extra_outbox(&mut self, world: &mut Context<'_>) {
