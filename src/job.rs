@@ -3,6 +3,7 @@
 //! This layer uses only the public API of [`Server`]. [`protocol`] makes all decisions, without I/O
 //! or clock, and [`relay`] drives it on a thread of its own.
 
+mod clock;
 mod credits;
 mod error;
 mod protocol;
@@ -14,17 +15,16 @@ mod status;
 mod wire;
 
 use std::any::Any;
-use std::error::Error;
 use std::panic::{self, AssertUnwindSafe};
 use std::time::Duration;
 
-use crossbeam_channel::{RecvError, SendError};
+use crossbeam_channel::{RecvError, RecvTimeoutError, SendError, TryRecvError};
 
-pub use self::error::JobError;
+pub use self::error::{BoxError, JobError};
 use crate::config::Config;
 use crate::id::{Pid, list};
 use crate::job::error::{Failure, with_causes};
-use crate::job::protocol::Protocol;
+use crate::job::protocol::{Protocol, Return, Settings};
 use crate::job::relay::Relay;
 use crate::job::status::Plan;
 use crate::link::OnOutage;
@@ -71,10 +71,10 @@ const INBOX_CAPACITY: usize = 4_096;
 /// # Promises
 ///
 /// 1. **[`run`](Self::run) returns `Ok` only if the closure of every server has, and every message
-///    was read.** Publish results after that, because within the closure a failure looks like an
-///    early end of the inbox.
-/// 2. An error, panic, crash or restart on one server ends the channels on all, and `run` names
-///    that server and its error.
+///    was read** or [may stay unread](Self::allow_unread). Publish results after that, because
+///    within the closure a failure looks like an early end of the inbox.
+/// 2. An error, panic, crash or restart on one server ends the channels on all, and `run` names a
+///    server that has failed, with its error.
 /// 3. The closure begins when all servers run. Late starts and outages are waited out, for the
 ///    [`timeout`](Self::timeout).
 /// 4. The inbox ends when all sources have dropped their outboxes or returned. A server that is its
@@ -89,18 +89,18 @@ const INBOX_CAPACITY: usize = 4_096;
 ///   only drops its outbox.
 /// - A server that crashes or is cut off after its closure has returned can fail, and so never
 ///   publish its result, although the others succeed.
-/// - An inbox holds 4 MiB and one message from each source. But if servers read from each other in
-///   a cycle, and send faster than they read, their inboxes grow without a limit. An outbox holds
-///   [4,096 messages](Builder::outbox_capacity) of any size.
-/// - Runs that follow each other need a [`run_id`](Self::run_id) if a server might skip one.
+/// - An inbox holds 4 MiB and one message from each source. It grows beyond that only to resolve a
+///   deadlock, in which servers wait for each other in `send`, and none of them has read for a
+///   second. An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.
+/// - Runs that follow each other need a [`run_id`](Self::run_id) if a server might skip one. Jobs
+///   that may overlap on the same ports need different
+///   [cluster names](crate::ConfigBuilder::cluster), or they can end each other, or mix.
 #[derive(Clone, Debug)]
 #[must_use = "a job does nothing until `run`"]
 pub struct Job<'a> {
     builder: Builder<'a>,
     pid: Pid,
-    plan: Plan,
-    sources: Vec<Pid>,
-    timeout: Duration,
+    settings: Settings,
 }
 
 impl<'a> Job<'a> {
@@ -111,17 +111,18 @@ impl<'a> Job<'a> {
     /// can send to its own pid. A broadcast omits its sender, so all other servers must list that
     /// sender.
     pub fn new(config: &'a Config, pid: Pid, sources: impl AsRef<[Pid]>) -> Self {
-        Self {
-            builder: Server::builder(config, pid),
-            pid,
+        let settings = Settings {
             plan: Plan { servers: config.pids().to_vec(), run_id: None },
             sources: sources.as_ref().to_vec(),
             timeout: Duration::from_secs(60),
-        }
+            allows_unread: false,
+        };
+        Self { builder: Server::builder(config, pid), pid, settings }
     }
 
     /// Sets how long to wait for a server that starts late, or is [down](crate::Event::Down). The
-    /// default is 60 s. It does not limit how long a closure may take.
+    /// default is 60 s. It does not limit how long a closure may take, and it stands still while
+    /// this process is suspended.
     ///
     /// Once the job has begun, a server whose port refuses connections gets only 5 s, because its
     /// process has most likely crashed.
@@ -130,17 +131,35 @@ impl<'a> Job<'a> {
     /// still hold an outbox. The warning goes to the log if a subscriber of `tracing` takes it, and
     /// otherwise to standard error.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.settings.timeout = timeout;
         self
     }
 
     /// Names this run, for example after its input. The job fails unless all servers give the same
     /// id.
     ///
-    /// Messages of different runs never mix, even without an id. But a server that has missed
-    /// Monday's run would bring Monday's input into the run that the others start on Tuesday.
+    /// Messages of runs that follow each other never mix, even without an id. But a server that has
+    /// missed Monday's run would bring Monday's input into the run that the others start on Tuesday.
+    ///
+    /// An id does not separate jobs that overlap on the same ports. They can end each other, and
+    /// without ids they can mix. Give each of them a [cluster name](crate::ConfigBuilder::cluster)
+    /// of its own.
     pub fn run_id(mut self, run_id: impl Into<String>) -> Self {
-        self.plan.run_id = Some(run_id.into());
+        self.settings.plan.run_id = Some(run_id.into());
+        self
+    }
+
+    /// Lets the closure of this server return before it has read all its messages, as a search does
+    /// when it has found a solution.
+    ///
+    /// Once the closure has returned `Ok`, the server discards the rest of its inbox and all that
+    /// arrives later, so its sources never wait for it. They are not told, and still have to return
+    /// by themselves.
+    ///
+    /// By default, an unread message fails the job, because it usually means that a result is
+    /// incomplete.
+    pub fn allow_unread(mut self) -> Self {
+        self.settings.allows_unread = true;
         self
     }
 
@@ -156,7 +175,7 @@ impl<'a> Job<'a> {
     /// let config = Config::load("config.json")?;
     /// let key = SecretKey::load("server-1.key")?;
     /// let job = Job::new(&config, Pid::new(1), []).options(|server| server.secret_key(key));
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # Ok::<(), raft_cluster::BoxError>(())
     /// ```
     pub fn options(mut self, set: impl FnOnce(Builder<'a>) -> Builder<'a>) -> Self {
         self.builder = set(self.builder);
@@ -179,53 +198,60 @@ impl<'a> Job<'a> {
     ///   [`run_id`](Self::run_id);
     /// - it sends a message that is [too large](Builder::max_message), or whose recipient does not
     ///   read from it;
-    /// - its closure leaves a message unread, or an outbox outlives the closure.
+    /// - its closure leaves a message unread without [`allow_unread`](Self::allow_unread), or an
+    ///   outbox outlives the closure.
+    ///
+    /// A closure that fails drops its outbox before it returns its error, so the inbox of its reader
+    /// can end first. If `work` returns the error of `recv` unchanged, this call therefore waits up
+    /// to 5 s for the real cause. If it returns an error of its own, or panics, the job may name
+    /// this server instead.
     ///
     /// # Panics
     ///
     /// If `work` panics, the panic continues once the peers have been told. If the job had failed
     /// before, the panic is probably a consequence, so this returns an error that mentions both.
-    pub fn run<T>(
-        self,
-        work: impl FnOnce(Mailbox) -> Result<T, Box<dyn Error + Send + Sync>>,
-    ) -> Result<T, JobError> {
+    pub fn run<T>(self, work: impl FnOnce(Mailbox) -> Result<T, BoxError>) -> Result<T, JobError> {
         let pid = self.pid;
         let own_failure = |reason| Failure::new(pid, reason);
         let (mailbox, relay) = self.start().map_err(|error| {
-            JobError(own_failure(format!("did not start: {}", with_causes(&*error))))
+            JobError::new(own_failure(format!("did not start: {}", with_causes(&*error))))
         })?;
         if !relay.await_beginning() {
-            return Err(JobError(relay.fail(&own_failure("did not begin".to_owned()))));
+            let own = own_failure("did not begin".to_owned());
+            return Err(JobError::new(relay.fail(Return::Failure, &own)));
         }
 
         match panic::catch_unwind(AssertUnwindSafe(|| work(mailbox))) {
             Ok(Ok(value)) => {
-                relay.finish(Ok(())).map_err(JobError)?;
+                relay.finish(Return::Success).map_err(JobError::new)?;
                 Ok(value)
             }
             Ok(Err(error)) => {
                 let own = own_failure(format!("failed: {}", with_causes(&*error)));
-                let first = relay.fail(&own);
+                let kind = if is_recv_error(&error) { Return::RecvError } else { Return::Failure };
+                let first = relay.fail(kind, &own);
                 // An ended channel is only how the closure has learned of the first failure.
-                let is_echo = error.is::<RecvError>() || error.is::<SendError<Envelope>>();
-                Err(JobError(if first == own || is_echo { first } else { first.and(&own) }))
+                let is_echo = is_recv_error(&error) || error.is::<SendError<Envelope>>();
+                let failure = if first == own || is_echo { first } else { first.and(&own) };
+                Err(JobError::with_closure_error(failure, error))
             }
             Err(payload) => {
                 let own = own_failure(describe_panic(&*payload));
-                let first = relay.fail(&own);
+                let first = relay.fail(Return::Failure, &own);
                 if first == own {
                     panic::resume_unwind(payload);
                 }
-                Err(JobError(first.and(&own)))
+                Err(JobError::new(first.and(&own)))
             }
         }
     }
 
     /// Starts the server and the relay. Returns the mailbox for the closure.
-    fn start(self) -> Result<(Mailbox, relay::Handle), Box<dyn Error>> {
-        let Self { builder, pid, plan, sources, timeout } = self;
-        if let Some(source) = sources.iter().find(|source| !plan.servers.contains(source)) {
-            let listed = list(&plan.servers);
+    fn start(self) -> Result<(Mailbox, relay::Handle), BoxError> {
+        let Self { builder, pid, settings } = self;
+        let servers = &settings.plan.servers;
+        if let Some(source) = settings.sources.iter().find(|source| !servers.contains(source)) {
+            let listed = list(servers);
             return Err(format!("its source {source} is not among the servers {listed}").into());
         }
         let (mailbox, server) = builder
@@ -234,9 +260,16 @@ impl<'a> Job<'a> {
             .inbox_capacity(INBOX_CAPACITY)
             .idle_timeout(None)
             .start()?;
-        let protocol = Protocol::new(pid, server.incarnation(), plan, sources, timeout);
+        let protocol = Protocol::new(pid, server.incarnation(), settings);
         Ok(Relay::spawn(protocol, server, mailbox)?)
     }
+}
+
+/// Returns whether the error comes from reading a channel that has ended.
+fn is_recv_error(error: &BoxError) -> bool {
+    error.is::<RecvError>()
+        || error.downcast_ref() == Some(&RecvTimeoutError::Disconnected)
+        || error.downcast_ref() == Some(&TryRecvError::Disconnected)
 }
 
 fn describe_panic(payload: &(dyn Any + Send)) -> String {

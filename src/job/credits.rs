@@ -6,12 +6,13 @@
 //! A reader gives its first credit when it begins, and only to its sources. So no message arrives
 //! before the reader's view is final.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::Pid;
 use crate::message::Recipient;
 
-/// A source may send another message while less than this weight is unread.
+/// A source may send another message while less than this weight is unread. Only a deadlock widens
+/// the window.
 pub(super) const WINDOW: u64 = 4 << 20;
 
 /// Credit is given in steps of at least this weight, because each step costs a status.
@@ -21,9 +22,6 @@ const STEP: u64 = WINDOW / 4;
 pub(super) fn weight(size: usize) -> u64 {
     size as u64 + 100
 }
-
-/// The sources of each server.
-pub(super) type Graph<'a> = BTreeMap<Pid, &'a [Pid]>;
 
 #[derive(Debug)]
 pub(super) struct Credits {
@@ -44,12 +42,11 @@ pub(super) struct Account {
     read: u64,
     /// The credit that we have given.
     pub(super) granted: u64,
-    /// Whether we read from that server.
-    is_source: bool,
+    /// The weight of unread messages at which that server has to wait. It is 0 unless we read from
+    /// that server.
+    window: u64,
     /// Whether that server reads from us.
     is_reader: bool,
-    /// Whether messages can get from us to that server and back, directly or through others.
-    is_on_cycle: bool,
 }
 
 impl Credits {
@@ -58,15 +55,11 @@ impl Credits {
         Self { pid, accounts, unread: VecDeque::new() }
     }
 
-    /// Learns who reads from whom. Nothing is granted before this call.
-    pub(super) fn open(&mut self, graph: &Graph<'_>) {
-        let reads = |reader, source| graph.get(&reader).is_some_and(|all| all.contains(&source));
-        let upstream = reachable(self.pid, graph, reads);
-        let downstream = reachable(self.pid, graph, |source, reader| reads(reader, source));
-        for (&server, account) in &mut self.accounts {
-            account.is_source = reads(self.pid, server);
-            account.is_reader = reads(server, self.pid);
-            account.is_on_cycle = upstream.contains(&server) && downstream.contains(&server);
+    /// Learns whom we read from, and who reads from us. Nothing is granted before this call.
+    pub(super) fn open(&mut self, sources: &[Pid], readers: &[Pid]) {
+        for (server, account) in &mut self.accounts {
+            account.window = if sources.contains(server) { WINDOW } else { 0 };
+            account.is_reader = readers.contains(server);
         }
     }
 
@@ -97,6 +90,12 @@ impl Credits {
         }
     }
 
+    /// Returns the servers whose credit a message with this recipient has to wait for.
+    pub(super) fn missing_for(&self, to: Recipient) -> Vec<Pid> {
+        let missing = self.recipients(to).filter(|(_, account)| !account.has_credit());
+        missing.map(|(&server, _)| server).collect()
+    }
+
     pub(super) fn handle_sent(&mut self, to: Recipient, size: usize) {
         match to {
             Recipient::Peer(peer) => self.update(peer, |account| account.sent += weight(size)),
@@ -119,14 +118,16 @@ impl Credits {
         self.unread.push_back((from, weight(size)));
     }
 
-    /// Records that the closure has read all but the newest `unread` messages.
-    pub(super) fn handle_reading(&mut self, unread: usize) {
+    /// Records that the closure has read all but the newest `unread` messages. Returns whether it
+    /// has read any since the last call.
+    pub(super) fn handle_reading(&mut self, unread: usize) -> bool {
         let count = self.unread.len().saturating_sub(unread);
         for (from, weight) in self.unread.drain(..count) {
             if let Some(account) = self.accounts.get_mut(&from) {
                 account.read += weight;
             }
         }
+        count > 0
     }
 
     fn update(&mut self, server: Pid, change: impl FnOnce(&mut Account)) {
@@ -140,22 +141,28 @@ impl Credits {
         self.unread.front().map(|&(from, _)| from)
     }
 
-    /// Gives credit for the messages that were read, and returns the sources that got some.
-    ///
-    /// `blocked_by` is the recipient of the message that a full outbox waits behind. If that is a
-    /// server on a cycle with this one, it may in turn be waiting for us, while our closure is
-    /// stuck in `send` and cannot read. So the sources on that cycle then get credit for unread
-    /// messages too. Every deadlock of full outboxes is such a cycle, and this breaks it.
-    pub(super) fn grant(&mut self, blocked_by: Option<Recipient>) -> Vec<Pid> {
-        let waits_for_cycle = blocked_by.is_some_and(|to| {
-            self.recipients(to).any(|(_, account)| account.is_on_cycle && !account.has_credit())
+    /// Returns whether a source has used up the credit that we have given.
+    pub(super) fn has_exhausted_source(&self) -> bool {
+        self.accounts.values().any(Account::is_exhausted)
+    }
+
+    /// Lets a source that has used up its credit send as much again as is unread, which at least
+    /// doubles its window. The window stays wide, so that a program with many large rounds runs
+    /// into a deadlock only once.
+    pub(super) fn widen(&mut self, source: Pid) {
+        self.update(source, |account| {
+            if account.is_exhausted() {
+                account.window = 2 * account.window.max(account.received - account.read);
+            }
         });
+    }
+
+    /// Gives credit for the messages that were read, and returns the sources that got some.
+    pub(super) fn grant(&mut self) -> Vec<Pid> {
         let mut credited = Vec::new();
         for (&server, account) in &mut self.accounts {
-            let takes_all = waits_for_cycle && account.is_on_cycle;
-            let taken = if takes_all { account.received } else { account.read };
-            if account.is_owed_credit(taken) {
-                account.granted = taken + WINDOW;
+            if account.is_owed_credit(account.read) {
+                account.granted = account.read + account.window;
                 credited.push(server);
             }
             if server == self.pid {
@@ -176,21 +183,15 @@ impl Account {
         self.sent < self.allowed
     }
 
-    fn is_owed_credit(&self, taken: u64) -> bool {
-        self.is_source && taken + WINDOW >= self.granted + STEP
+    fn is_source(&self) -> bool {
+        self.window > 0
     }
-}
 
-/// Returns the servers that are one or more steps away from `start`.
-fn reachable(start: Pid, graph: &Graph<'_>, is_step: impl Fn(Pid, Pid) -> bool) -> BTreeSet<Pid> {
-    let mut found = BTreeSet::new();
-    let mut open = vec![start];
-    while let Some(from) = open.pop() {
-        for &to in graph.keys() {
-            if is_step(from, to) && found.insert(to) {
-                open.push(to);
-            }
-        }
+    fn is_exhausted(&self) -> bool {
+        self.is_source() && self.received >= self.granted
     }
-    found
+
+    fn is_owed_credit(&self, read: u64) -> bool {
+        self.is_source() && read + self.window >= self.granted + STEP
+    }
 }

@@ -1,31 +1,68 @@
 //! Why a job fails.
 
 use std::error::Error;
-use std::fmt::{self, Display, Formatter, Write};
+use std::fmt::{self, Display, Formatter};
 use std::iter;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::Pid;
 
-/// How many characters of a reason travel to the peers. An error can be of any length, but a status
-/// has to fit into a message.
-const MAX_REASON: usize = 1_000;
+/// The error that the closure of a [`Job`](crate::Job) returns. The operator `?` converts most
+/// errors into it.
+///
+/// Let the functions that the closure calls return this type too. A plain `Box<dyn Error>` does not
+/// convert, because it is neither `Send` nor `Sync`.
+pub type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Why a [`Job`](crate::Job) has failed.
 ///
 /// The message names a server and says what happened to it, as in "server 2 failed: No space left
 /// on device". If the closure of this server had another error, the message includes that too.
 #[derive(Clone, thiserror::Error)]
-#[error("{0}")]
-pub struct JobError(pub(super) Failure);
+#[error("{failure}")]
+pub struct JobError {
+    failure: Failure,
+    /// This is not the error's `source`, because the message already includes it.
+    closure_error: Option<Arc<dyn Error + Send + Sync>>,
+}
 
 impl JobError {
+    pub(super) fn new(failure: Failure) -> Self {
+        Self { failure, closure_error: None }
+    }
+
+    pub(super) fn with_closure_error(failure: Failure, error: BoxError) -> Self {
+        Self { failure, closure_error: Some(error.into()) }
+    }
+
     /// Returns the first server that this one knew to have failed, which may be this one.
     ///
     /// The servers of a job can name different ones, for example on the two sides of a partition.
     pub fn server(&self) -> Pid {
-        self.0.server
+        self.failure.server
+    }
+
+    /// Returns the error that the closure of this server has returned, if any, so that you can
+    /// downcast it. The errors of other servers arrive only as text.
+    ///
+    /// If another [`server`](Self::server) has failed first, this error may be a mere consequence,
+    /// such as the `RecvError` of an inbox that has ended.
+    ///
+    /// ```
+    /// use std::{fs, io};
+    /// use raft_cluster::{Config, Job, Pid};
+    ///
+    /// let config = Config::local(1);
+    /// let result = Job::new(&config, Pid::new(1), []).run(|_| Ok(fs::read("no-such-file")?));
+    ///
+    /// let error = result.unwrap_err();
+    /// let cause = error.closure_error().and_then(|cause| cause.downcast_ref::<io::Error>());
+    /// assert_eq!(cause.map(io::Error::kind), Some(io::ErrorKind::NotFound));
+    /// ```
+    pub fn closure_error(&self) -> Option<&(dyn Error + Send + Sync + 'static)> {
+        self.closure_error.as_deref()
     }
 }
 
@@ -50,24 +87,36 @@ impl Failure {
         )
     }
 
-    /// Returns the form in which the peers get this failure.
-    pub(super) fn shortened(self) -> Self {
-        Self::new(self.server, String::from_iter(self.reason.chars().take(MAX_REASON)))
+    /// Returns the length of the reason, in bytes.
+    pub(super) fn reason_len(&self) -> usize {
+        self.reason.len()
+    }
+
+    /// Returns a copy whose reason has at most this many bytes.
+    pub(super) fn shortened(&self, limit: usize) -> Self {
+        let mut end = limit.min(self.reason.len());
+        while !self.reason.is_char_boundary(end) {
+            end -= 1;
+        }
+        Self::new(self.server, &self.reason[..end])
     }
 }
 
 impl Display for Failure {
     /// Escapes control characters, because the reason may come from the network.
+    ///
+    /// Writes the message in one piece. Standard error has no buffer, and the servers of a job fail
+    /// at the same moment, so several pieces would mix on a terminal that they share.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "server {} ", self.server)?;
+        let mut message = format!("server {} ", self.server);
         for character in self.reason.chars() {
             if character.is_control() {
-                write!(f, "{}", character.escape_default())?;
+                message.extend(character.escape_default());
             } else {
-                f.write_char(character)?;
+                message.push(character);
             }
         }
-        Ok(())
+        f.write_str(&message)
     }
 }
 
@@ -75,4 +124,34 @@ impl Display for Failure {
 pub(super) fn with_causes(error: &dyn Error) -> String {
     let causes = iter::successors(error.source(), |&cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fmt::Write;
+
+    use super::*;
+
+    #[test]
+    fn an_error_is_written_in_one_piece() {
+        struct Pieces(Vec<String>);
+
+        impl Write for Pieces {
+            fn write_str(&mut self, piece: &str) -> fmt::Result {
+                self.0.push(piece.to_owned());
+                Ok(())
+            }
+        }
+
+        let error = JobError::new(Failure::new(Pid::new(2), "failed:\ndisk full"));
+        let mut pieces = Pieces(Vec::new());
+        write!(pieces, "{error}{error:?}").unwrap();
+        assert_eq!(pieces.0, [r"server 2 failed:\ndisk full"; 2]);
+    }
+
+    #[test]
+    fn a_reason_is_not_cut_within_a_character() {
+        let failure = Failure::new(Pid::new(2), "äöü");
+        assert_eq!(failure.shortened(5).to_string(), "server 2 äö");
+    }
 }

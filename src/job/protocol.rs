@@ -1,15 +1,15 @@
 //! The protocol of a job, without I/O, clock or threads.
 //!
 //! The `handle_*` methods only record their input. [`Protocol::advance`] then draws all conclusions,
-//! so the order of the inputs between two of its calls does not matter. Times count from the start
-//! of the server.
+//! so the order of the inputs between two of its calls does not matter. All times come from the
+//! job's [`Clock`](super::clock::Clock).
 
 use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
 use crate::id::{Incarnation, Pid, list};
-use crate::job::credits::{Credits, Graph};
+use crate::job::credits::Credits;
 use crate::job::error::Failure;
 use crate::job::roster::Roster;
 use crate::job::status::{Outcome, Plan, Stage, Status};
@@ -19,6 +19,16 @@ use crate::message::Recipient;
 /// that fails drops its outbox just before it returns the error. Without this delay, the inboxes of
 /// the peers would end first, and their closures would fail for the wrong reason.
 pub(super) const SENT_DELAY: Duration = Duration::from_millis(50);
+
+/// How long a closure that has run out of messages waits for the results of the servers upstream.
+/// One of them may have failed, and need more than [`SENT_DELAY`] to clean up.
+pub(super) const BLAME_TIME: Duration = Duration::from_secs(5);
+
+/// A closure that has read a message within this time is slow rather than stuck.
+pub(super) const STUCK_TIME: Duration = Duration::from_secs(1);
+
+/// How many bytes of a failure's reason travel to the peers at most.
+const MAX_REASON: usize = 1_000;
 
 /// How long a server delays a peer's failure, in order to hear all servers of that run first. If it
 /// left and retried without them, its next process would meet them and fail again. The wait has a
@@ -32,12 +42,19 @@ const TICK: Duration = Duration::from_millis(100);
 /// or has become full, so the relay has to look.
 const SHORT_TICK: Duration = Duration::from_millis(2);
 
+/// What the application has chosen for one server.
+#[derive(Clone, Debug)]
+pub(super) struct Settings {
+    pub(super) plan: Plan,
+    pub(super) sources: Vec<Pid>,
+    pub(super) timeout: Duration,
+    pub(super) allows_unread: bool,
+}
+
 #[derive(Debug)]
 pub(super) struct Protocol {
     pid: Pid,
-    plan: Plan,
-    sources: Vec<Pid>,
-    timeout: Duration,
+    settings: Settings,
     roster: Roster,
     credits: Credits,
     stage: Stage,
@@ -47,12 +64,38 @@ pub(super) struct Protocol {
     lagging_since: Option<Duration>,
     /// The peers that need a new status.
     due: BTreeSet<Pid>,
+    /// How many bytes of a failure's reason fit into a status.
+    max_reason: usize,
+    closure: Closure,
     outbox_ended_at: Option<Duration>,
-    /// Whether the closure has returned `Ok`.
-    has_returned: bool,
+    /// When the closure has last read a message.
+    read_at: Option<Duration>,
+    /// The last value of [`Status::waits_for`].
+    waits_for: Vec<Pid>,
     /// Since when the inbox has been empty. It is `None` if a message has just arrived.
     starved_since: Option<Duration>,
     has_warned: bool,
+}
+
+/// What the protocol knows of the closure. A failure that is not listed here ends the job at once.
+#[derive(Debug, PartialEq)]
+enum Closure {
+    Running,
+    Succeeded,
+    /// It has failed because its inbox has ended, which may be the fault of another server.
+    OutOfMessages {
+        failure: Failure,
+        since: Duration,
+    },
+}
+
+/// How the closure has returned.
+#[derive(Debug)]
+pub(super) enum Return {
+    Success,
+    Failure(Failure),
+    /// It has failed with the error of a channel that has ended.
+    RecvError(Failure),
 }
 
 /// The state of the closure's channels.
@@ -66,26 +109,21 @@ pub(super) struct Channels {
 }
 
 impl Protocol {
-    pub(super) fn new(
-        pid: Pid,
-        incarnation: Incarnation,
-        plan: Plan,
-        sources: Vec<Pid>,
-        timeout: Duration,
-    ) -> Self {
+    pub(super) fn new(pid: Pid, incarnation: Incarnation, settings: Settings) -> Self {
         Self {
             pid,
-            roster: Roster::new(pid, incarnation, &plan.servers),
-            credits: Credits::new(pid, &plan.servers),
-            plan,
-            sources,
-            timeout,
+            roster: Roster::new(pid, incarnation, &settings.plan.servers),
+            credits: Credits::new(pid, &settings.plan.servers),
+            settings,
             stage: Stage::Meeting,
             outcome: None,
             lagging_since: None,
             due: BTreeSet::new(),
+            max_reason: MAX_REASON,
+            closure: Closure::Running,
             outbox_ended_at: None,
-            has_returned: false,
+            read_at: None,
+            waits_for: Vec::new(),
             starved_since: None,
             has_warned: false,
         }
@@ -155,20 +193,14 @@ impl Protocol {
         self.outbox_ended_at.get_or_insert(now);
     }
 
-    /// Records that the outbox is empty, but not dropped.
-    pub(super) fn handle_empty_outbox(&mut self, now: Duration) {
-        if self.has_returned {
-            let reason = "has an outbox that outlives its closure; drop all clones of the outbox, \
-                          and join the threads that send";
-            self.fail(Failure::new(self.pid, reason), now);
-        }
-    }
-
-    /// Records the result of the closure.
-    pub(super) fn handle_return(&mut self, result: Outcome, now: Duration) {
+    pub(super) fn handle_return(&mut self, result: Return, now: Duration) {
         match result {
-            Ok(()) => self.has_returned = true,
-            Err(failure) => self.fail(failure, now),
+            Return::Success => self.closure = Closure::Succeeded,
+            // If the inbox is still open, the error comes from one of the closure's own channels.
+            Return::RecvError(failure) if self.has_inbox_ended() => {
+                self.closure = Closure::OutOfMessages { failure, since: now };
+            }
+            Return::RecvError(failure) | Return::Failure(failure) => self.fail(failure, now),
         }
     }
 
@@ -217,8 +249,8 @@ impl Protocol {
     }
 
     fn meet(&mut self, now: Duration) {
-        let is_overdue = now >= self.timeout;
-        if let Some(mismatch) = self.roster.mismatch(&self.plan) {
+        let is_overdue = now >= self.settings.timeout;
+        if let Some(mismatch) = self.roster.mismatch(&self.settings.plan) {
             // Wait for the servers that start later, so that they learn the reason too.
             if self.roster.is_complete() || is_overdue {
                 self.fail(mismatch, now);
@@ -226,49 +258,104 @@ impl Protocol {
         } else if self.roster.have_all_met() {
             self.begin();
         } else if is_overdue {
-            if let Some(no_show) = self.roster.no_show(self.timeout) {
+            if let Some(no_show) = self.roster.no_show(self.settings.timeout) {
                 self.fail(no_show, now);
             }
         }
     }
 
     fn begin(&mut self) {
-        self.stage = Stage::Working;
+        self.enter(Stage::Working);
         self.roster.finalize();
-        let mut graph = Graph::from([(self.pid, &self.sources[..])]);
-        for (peer, status) in self.roster.statuses() {
-            graph.insert(peer, &status.sources);
-        }
-        self.credits.open(&graph);
+        let sources = &self.settings.sources;
+        let peers = self.roster.statuses().map(|(peer, status)| (peer, &status.sources));
+        let servers = peers.chain([(self.pid, sources)]);
+        let readers = servers.filter(|(_, sources)| sources.contains(&self.pid));
+        self.credits.open(sources, &Vec::from_iter(readers.map(|(reader, _)| reader)));
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        self.stage = stage;
+        self.announce();
     }
 
     fn work(&mut self, channels: Channels, now: Duration) {
-        self.credits.handle_reading(channels.unread);
-        if let Some(mistake) = self.mistake(channels) {
-            return self.fail(mistake, now);
+        let unread = if self.discards_inbox() { 0 } else { channels.unread };
+        if self.credits.handle_reading(unread) {
+            self.read_at = Some(now);
         }
-
-        let blocked_by = channels.waiting_for.filter(|_| channels.is_outbox_full);
-        let credited = self.credits.grant(blocked_by);
-        self.due.extend(credited.into_iter().filter(|&source| source != self.pid));
-        if channels.unread > 0 || self.starved_since.is_none() {
+        if unread > 0 || self.starved_since.is_none() {
             self.starved_since = Some(now);
         }
+        if let Some(failure) = self.mistake(channels).or_else(|| self.unexplained_failure(now)) {
+            return self.fail(failure, now);
+        }
+
+        self.note_waiting(channels, now);
+        self.resolve_deadlock();
+        let credited = self.credits.grant();
+        self.due.extend(credited.into_iter().filter(|&source| source != self.pid));
 
         if self.stage == Stage::Working && self.sent_at().is_some_and(|due| now >= due) {
-            self.stage = Stage::Sent;
-            self.announce();
+            self.enter(Stage::Sent);
+        }
+        if self.stage == Stage::Sent && self.closure == Closure::Succeeded {
+            self.enter(Stage::Returned);
         }
         // No message is unread, or `mistake` would have failed the job.
-        if self.stage == Stage::Sent && self.has_returned && self.has_received_all() {
-            self.stage = Stage::Done;
-            self.announce();
+        if self.stage == Stage::Returned && self.has_received_all() {
+            self.enter(Stage::Done);
         }
-        if self.stage == Stage::Done && self.roster.heard().all(|peer| self.is_done(peer)) {
+        if self.stage == Stage::Done && self.roster.have_all_reached(Stage::Done) {
             self.end(Ok(()), now);
-        } else if let Some(loss) = self.roster.loss(now, self.timeout) {
+        } else if let Some(loss) = self.roster.loss(now, self.settings.timeout) {
             self.fail(loss, now);
         }
+    }
+
+    /// Tells the peers whose credit this server waits for, if it may be part of a deadlock. That
+    /// takes a closure that is stuck in `send` instead of reading, and a source that has to wait
+    /// because of that.
+    fn note_waiting(&mut self, channels: Channels, now: Duration) {
+        let is_reading = self.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
+        let is_stuck = channels.is_outbox_full && !is_reading;
+        let waits_for = match channels.waiting_for {
+            Some(to) if is_stuck && self.credits.has_exhausted_source() => {
+                self.credits.missing_for(to)
+            }
+            _ => Vec::new(),
+        };
+        if waits_for != self.waits_for {
+            self.waits_for = waits_for;
+            self.announce();
+        }
+    }
+
+    /// Widens the window of each source that waits for this server while this server waits for it,
+    /// directly or through others. All servers on such a cycle are stuck. If only one of them still
+    /// reads, the cycle moves at its pace, and no window needs to grow.
+    fn resolve_deadlock(&mut self) {
+        for server in self.roster.follow(&self.waits_for, |status| &status.waits_for) {
+            let waits_for = match self.roster.status(server) {
+                Some(status) => &status.waits_for,
+                // That server is this one, which can be its own source.
+                None => &self.waits_for,
+            };
+            if waits_for.contains(&self.pid) {
+                self.credits.widen(server);
+            }
+        }
+    }
+
+    /// Returns the failure of a closure that has run out of messages, once no other server is likely
+    /// to explain it. That includes indirect sources, because a server that only forwards messages
+    /// succeeds even if its inbox ends early.
+    fn unexplained_failure(&self, now: Duration) -> Option<Failure> {
+        let Closure::OutOfMessages { failure, since } = &self.closure else { return None };
+        let upstream = self.roster.follow(&self.settings.sources, |status| &status.sources);
+        let mut peers = upstream.into_iter().filter(|&server| server != self.pid);
+        let have_succeeded = peers.all(|peer| self.roster.has_reached(peer, Stage::Returned));
+        (have_succeeded || now - *since >= BLAME_TIME).then(|| failure.clone())
     }
 
     /// Returns how the closure has misused its channels.
@@ -277,7 +364,7 @@ impl Protocol {
         let reason = if let Some(to) =
             channels.waiting_for.and_then(|to| self.credits.non_reader(to))
         {
-            if self.plan.servers.contains(&to) {
+            if self.settings.plan.servers.contains(&to) {
                 format!(
                     "sent a message to server {to}, which does not read from it; add {own} to the \
                      sources of {to}"
@@ -285,12 +372,13 @@ impl Protocol {
             } else {
                 format!("sent a message to server {to}, which the configuration does not list")
             }
-        } else if self.has_returned {
+        } else if self.closure == Closure::Succeeded {
             let from = self.credits.first_unread()?;
             let count = channels.unread;
             format!(
-                "has left messages unread ({count} so far, the first from server {from}); read the \
-                 inbox to its end"
+                "has left messages unread ({count} so far, the first from server {from}); drop the \
+                 outbox and then read the inbox to its end, or call `Job::allow_unread` if they do \
+                 not matter"
             )
         } else {
             return None;
@@ -300,8 +388,13 @@ impl Protocol {
 
     /// Returns when to reach the stage `Sent`.
     fn sent_at(&self) -> Option<Duration> {
-        let delay = if self.has_returned { Duration::ZERO } else { SENT_DELAY };
-        Some(self.outbox_ended_at? + delay)
+        let ended_at = self.outbox_ended_at?;
+        match self.closure {
+            Closure::Running => Some(ended_at + SENT_DELAY),
+            Closure::Succeeded => Some(ended_at),
+            // The peers must not take a failure for the end of the messages.
+            Closure::OutOfMessages { .. } => None,
+        }
     }
 
     /// Returns whether a server sends no more, and all its messages have entered the inbox.
@@ -315,20 +408,27 @@ impl Protocol {
     }
 
     fn has_received_all(&self) -> bool {
-        self.plan.servers.iter().all(|&server| self.has_received_all_from(server))
-    }
-
-    fn is_done(&self, peer: Pid) -> bool {
-        self.roster.status(peer).is_some_and(|status| status.stage == Stage::Done)
+        self.settings.plan.servers.iter().all(|&server| self.has_received_all_from(server))
     }
 
     fn open_sources(&self) -> impl Iterator<Item = Pid> {
-        self.sources.iter().copied().filter(|&source| !self.has_received_all_from(source))
+        self.settings.sources.iter().copied().filter(|&source| !self.has_received_all_from(source))
     }
 
     /// Returns whether the job has begun, and has no outcome yet.
     pub(super) fn is_running(&self) -> bool {
         self.stage > Stage::Meeting && self.outcome.is_none()
+    }
+
+    /// Returns whether the closure may begin. It waits until the view of every peer is final,
+    /// because a peer that is still meeting would take a crash of this process for a late start.
+    pub(super) fn may_call_closure(&self) -> bool {
+        self.is_running() && self.roster.have_all_reached(Stage::Working)
+    }
+
+    /// Returns whether the relay must empty the inbox, because the closure has no use for it.
+    pub(super) fn discards_inbox(&self) -> bool {
+        self.outcome.is_some() || self.settings.allows_unread && self.closure == Closure::Succeeded
     }
 
     /// Returns whether no further message will enter the inbox.
@@ -343,8 +443,11 @@ impl Protocol {
     /// Returns the outcome once the server may stop, because no peer still needs to hear it.
     pub(super) fn poll_exit(&self, now: Duration) -> Option<Outcome> {
         let (outcome, since) = self.outcome.as_ref()?;
-        let is_needed = !self.due.is_empty() || self.roster.has_uninformed_peer(outcome);
-        (!is_needed || now - *since >= self.timeout).then(|| outcome.clone())
+        let timeout = self.settings.timeout;
+        // A peer that has sent no status within the timeout runs no job, and will repeat nothing.
+        let may_repeat = |peer| now < timeout || self.roster.status(peer).is_some();
+        let is_needed = !self.due.is_empty() || self.roster.uninformed(outcome).any(may_repeat);
+        (!is_needed || now - *since >= timeout).then(|| outcome.clone())
     }
 
     /// Returns the statuses to send, each with its recipient.
@@ -358,24 +461,50 @@ impl Protocol {
         self.due.insert(peer);
     }
 
+    /// Records that a status has exceeded the `max_message` of a server by `excess` bytes.
+    pub(super) fn handle_oversized_status(
+        &mut self,
+        peer: Pid,
+        status: &Status,
+        excess: usize,
+        now: Duration,
+    ) {
+        match &status.outcome {
+            Some(Err(failure)) if failure.reason_len() > 0 => {
+                let fitting = failure.reason_len().saturating_sub(excess);
+                self.max_reason = self.max_reason.min(fitting);
+                self.due.insert(peer);
+            }
+            _ => {
+                let reason = "cannot send the control messages of the job; raise \
+                              `Builder::max_message` on all servers";
+                self.fail(Failure::new(self.pid, reason), now);
+                self.roster.handle_gone(peer, format!("no status can reach peer {peer}"));
+            }
+        }
+    }
+
     fn status_for(&self, peer: Pid) -> Status {
         let account = self.credits.account(peer);
+        let shorten = |failure: Failure| failure.shortened(self.max_reason);
         Status {
-            plan: self.plan.clone(),
+            plan: self.settings.plan.clone(),
             view: self.roster.view().clone(),
-            sources: self.sources.clone(),
+            sources: self.settings.sources.clone(),
             stage: self.stage,
             sent: account.sent,
             credit: account.granted,
-            outcome: self.outcome().map(|outcome| outcome.clone().map_err(Failure::shortened)),
+            waits_for: self.waits_for.clone(),
+            outcome: self.outcome().cloned().map(|outcome| outcome.map_err(shorten)),
         }
     }
 
     /// Returns a warning, once, if the inbox has been empty for the timeout. That is no error,
     /// because the sources may be computing.
     pub(super) fn poll_warning(&mut self, now: Duration) -> Option<String> {
-        let is_starved = now - self.starved_since? >= self.timeout;
-        if !is_starved || self.has_warned || self.has_returned || self.has_inbox_ended() {
+        let is_starved = now - self.starved_since? >= self.settings.timeout;
+        let may_wait = self.closure == Closure::Running && !self.has_inbox_ended();
+        if !is_starved || !may_wait || self.has_warned {
             return None;
         }
         self.has_warned = true;
@@ -383,7 +512,7 @@ impl Protocol {
             "server {} has received nothing for {:?}; its inbox ends when the sources [{}] have \
              dropped their outboxes",
             self.pid,
-            self.timeout,
+            self.settings.timeout,
             list(&Vec::from_iter(self.open_sources()))
         ))
     }

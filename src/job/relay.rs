@@ -1,17 +1,18 @@
 //! The thread that drives the [`Protocol`]. It forwards messages between the channels of the closure
 //! and those of the server.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{io, panic};
 
 use crossbeam_channel::{Receiver, RecvError, Select, Sender, TryRecvError, bounded, unbounded};
 
-use crate::event::Event;
+use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
+use crate::job::clock::Clock;
 use crate::job::error::Failure;
-use crate::job::protocol::{Channels, Protocol};
+use crate::job::protocol::{Channels, Protocol, Return};
 use crate::job::status::Outcome;
 use crate::job::wire;
 use crate::message::{Envelope, Recipient};
@@ -33,6 +34,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
 pub(super) struct Relay {
     protocol: Protocol,
     started: Instant,
+    clock: Clock,
     server: Server,
     /// The mailbox of the server.
     network: Mailbox,
@@ -41,19 +43,20 @@ pub(super) struct Relay {
 
     // The ends of the channels to the closure. Each is `None` once its channel has ended.
     beginning: Option<Sender<()>>,
-    result: Option<Receiver<Outcome>>,
+    result: Option<Receiver<Return>>,
     outbox: Option<Receiver<Envelope>>,
     inbox: Option<Sender<Envelope>>,
     /// The other end of the inbox. It keeps unread messages countable if the closure drops its own.
     unread: Receiver<Envelope>,
-    /// The next message to send. It waits for credit, or for space in the server's outbox.
-    next: Option<Envelope>,
+    /// The messages that have left the outbox, but are not sent yet. The first one waits for credit,
+    /// or for space in the server's outbox. There are more only after the closure has returned.
+    backlog: VecDeque<Envelope>,
 }
 
 /// Connects the thread that runs the closure with the relay.
 pub(super) struct Handle {
     beginning: Receiver<()>,
-    result: Sender<Outcome>,
+    result: Sender<Return>,
     thread: JoinHandle<Outcome>,
 }
 
@@ -64,15 +67,15 @@ impl Handle {
     }
 
     /// Reports the result of the closure, and blocks until the job has ended.
-    pub(super) fn finish(self, result: Outcome) -> Outcome {
+    pub(super) fn finish(self, result: Return) -> Outcome {
         // If nobody receives this, the job has failed already.
         let _ = self.result.send(result);
         self.thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
     }
 
-    /// Fails the job. Returns the first failure, which may be another one.
-    pub(super) fn fail(self, own: &Failure) -> Failure {
-        self.finish(Err(own.clone())).err().unwrap_or_else(|| own.clone())
+    /// Fails the job. Returns the first failure, which may be another one than `own`.
+    pub(super) fn fail(self, kind: fn(Failure) -> Return, own: &Failure) -> Failure {
+        self.finish(kind(own.clone())).err().unwrap_or_else(|| own.clone())
     }
 }
 
@@ -96,6 +99,7 @@ impl Relay {
         let relay = Self {
             protocol,
             started: Instant::now(),
+            clock: Clock::default(),
             server,
             network,
             status_outboxes,
@@ -104,7 +108,7 @@ impl Relay {
             outbox: Some(outbox),
             inbox: Some(inbox),
             unread,
-            next: None,
+            backlog: VecDeque::new(),
         };
         let scope = Scope::current();
         let thread = spawn(&name, move || scope.within(|| relay.run()))?;
@@ -113,7 +117,7 @@ impl Relay {
 
     fn run(mut self) -> Outcome {
         loop {
-            let now = self.started.elapsed();
+            let now = self.now();
             let forwarded = self.turn(now);
             if let Some(outcome) = self.protocol.poll_exit(now) {
                 // The protocol knows better than the report whether anything was lost.
@@ -131,6 +135,10 @@ impl Relay {
                 return self.protocol.outcome().cloned().unwrap_or(Err(failure));
             }
         }
+    }
+
+    fn now(&mut self) -> Duration {
+        self.clock.read(self.started.elapsed())
     }
 
     /// Does everything that is due. Returns how many envelopes it has taken from its channels.
@@ -153,7 +161,7 @@ impl Relay {
 
         let channels = Channels {
             unread: self.unread.len(),
-            waiting_for: self.next.as_ref().map(|envelope| envelope.to),
+            waiting_for: self.backlog.front().map(|envelope| envelope.to),
             is_outbox_full: self.outbox.as_ref().is_some_and(Receiver::is_full),
         };
         self.protocol.advance(channels, now);
@@ -172,10 +180,26 @@ impl Relay {
                 self.protocol.handle_away(peer, event.to_string(), now);
             }
             Event::Left { peer, .. } => self.protocol.handle_left(peer, event.to_string()),
-            Event::Returned { peer, reason, .. } => {
-                self.fail(format!("could not send to server {peer}: {reason}"), now);
+            Event::Returned { peer, ref envelope, reason, .. } => {
+                self.handle_returned(peer, envelope, reason, now);
             }
             _ => {}
+        }
+    }
+
+    fn handle_returned(
+        &mut self,
+        peer: Pid,
+        envelope: &Envelope,
+        reason: ReturnReason,
+        now: Duration,
+    ) {
+        match (reason, wire::decode_status(envelope)) {
+            (ReturnReason::TooLarge { limit, .. }, Some(status)) => {
+                let excess = envelope.msg.len().saturating_sub(limit as usize);
+                self.protocol.handle_oversized_status(peer, &status, excess, now);
+            }
+            _ => self.fail(format!("could not send to server {peer}: {reason}"), now),
         }
     }
 
@@ -190,9 +214,26 @@ impl Relay {
         }
     }
 
-    fn handle_result(&mut self, result: Outcome, now: Duration) {
+    fn handle_result(&mut self, result: Return, now: Duration) {
         self.result = None;
+        if matches!(result, Return::Success) {
+            self.close_outbox(now);
+        }
         self.protocol.handle_return(result, now);
+    }
+
+    /// Fails the job if the outbox still has a sender. Only an empty channel shows that, so this
+    /// first moves the remaining messages to the backlog.
+    fn close_outbox(&mut self, now: Duration) {
+        let Some(outbox) = self.outbox.take() else { return };
+        // Without the limit, a thread that keeps sending would never let this end.
+        let remaining = outbox.try_iter().take(outbox.len());
+        self.backlog.extend(remaining.map(wire::encode_message));
+        if !matches!(outbox.try_recv(), Err(TryRecvError::Disconnected)) {
+            let reason = "has an outbox that outlives its closure; drop all clones of the outbox, \
+                          and join the threads that send";
+            self.fail(reason.to_owned(), now);
+        }
     }
 
     fn fail(&mut self, reason: String, now: Duration) {
@@ -203,7 +244,7 @@ impl Relay {
         let from = envelope.from;
         if wire::is_status(&envelope) {
             // A peer that sends something else runs no job, and will be reported as not joining.
-            if let Ok(status) = envelope.parse_json() {
+            if let Some(status) = wire::decode_status(&envelope) {
                 self.protocol.handle_status(from, status);
             }
         } else if let Some(inbox) = &self.inbox {
@@ -214,49 +255,54 @@ impl Relay {
         }
     }
 
-    /// Returns how many messages it has taken from the outbox.
+    /// Returns how many messages it has sent.
     fn send_messages(&mut self, now: Duration) -> usize {
-        if let Some(envelope) = self.next.take() {
-            self.send(envelope);
-        }
-        let mut taken = 0;
-        while taken < BATCH && self.next.is_none() {
-            let Some(outbox) = &self.outbox else { break };
-            match outbox.try_recv() {
-                Ok(envelope) => {
-                    self.send(wire::encode_message(envelope));
-                    taken += 1;
-                }
-                Err(TryRecvError::Empty) => {
-                    self.protocol.handle_empty_outbox(now);
-                    break;
-                }
-                Err(TryRecvError::Disconnected) => {
-                    self.outbox = None;
-                    self.protocol.handle_outbox_end(now);
-                }
+        let mut sent = 0;
+        while sent < BATCH {
+            let Some(envelope) = self.next_message() else { break };
+            if !self.send(envelope) {
+                break;
             }
+            sent += 1;
         }
-        taken
+        if self.outbox.is_none() && self.backlog.is_empty() {
+            self.protocol.handle_outbox_end(now);
+        }
+        sent
     }
 
-    /// Sends a message, or keeps it as the next one.
-    fn send(&mut self, mut envelope: Envelope) {
+    fn next_message(&mut self) -> Option<Envelope> {
+        if let Some(envelope) = self.backlog.pop_front() {
+            return Some(envelope);
+        }
+        match self.outbox.as_ref()?.try_recv() {
+            Ok(envelope) => Some(wire::encode_message(envelope)),
+            Err(TryRecvError::Empty) => None,
+            Err(TryRecvError::Disconnected) => {
+                self.outbox = None;
+                None
+            }
+        }
+    }
+
+    /// Sends a message, or puts it at the front of the backlog. Returns whether it was sent.
+    fn send(&mut self, mut envelope: Envelope) -> bool {
         let to = envelope.to;
         let size = envelope.msg.len();
         if !self.protocol.may_send(to) {
-            self.next = Some(envelope);
-            return;
+            self.backlog.push_front(envelope);
+            return false;
         }
         if to == self.own_address() {
             envelope.from = self.server.pid();
             envelope.incarnation = self.server.incarnation();
             self.receive(envelope);
         } else if let Err(refused) = self.network.outbox.try_send(envelope) {
-            self.next = Some(refused.into_inner());
-            return;
+            self.backlog.push_front(refused.into_inner());
+            return false;
         }
         self.protocol.handle_sent(to, size);
+        true
     }
 
     fn own_address(&self) -> Recipient {
@@ -279,15 +325,16 @@ impl Relay {
 
     /// Lets the closure begin, and ends its channels.
     fn update_closure(&mut self) {
-        if let Some(beginning) = self.beginning.take_if(|_| self.protocol.is_running()) {
+        if let Some(beginning) = self.beginning.take_if(|_| self.protocol.may_call_closure()) {
             // The handle waits for this.
             let _ = beginning.send(());
         }
         if self.protocol.outcome().is_some() {
             self.beginning = None;
             self.outbox = None;
-            self.next = None;
-            // Spare the closure the work on messages of a job that has failed.
+            self.backlog.clear();
+        }
+        if self.protocol.discards_inbox() {
             while self.unread.try_recv().is_ok() {}
         }
         if self.protocol.has_inbox_ended() {
@@ -301,7 +348,7 @@ impl Relay {
     /// a busy machine.
     fn wait(&mut self, now: Duration) -> Result<(), RecvError> {
         let sendable =
-            self.next.as_ref().map(|next| next.to).filter(|&to| self.protocol.may_send(to));
+            self.backlog.front().map(|next| next.to).filter(|&to| self.protocol.may_send(to));
         if sendable == Some(self.own_address()) {
             return Ok(());
         }
@@ -309,30 +356,32 @@ impl Relay {
         let on_event = select.recv(self.server.events());
         let on_envelope = select.recv(&self.network.inbox);
         let on_result = self.result.as_ref().map(|result| select.recv(result));
-        let outbox = self.outbox.as_ref().filter(|_| self.next.is_none());
+        let outbox = self.outbox.as_ref().filter(|_| self.backlog.is_empty());
         let on_message = outbox.map(|outbox| select.recv(outbox));
         if sendable.is_some() {
             select.send(&self.network.outbox);
         }
-        let deadline = self.started + self.protocol.poll_timeout(now);
-        let Ok(ready) = select.select_deadline(deadline) else { return Ok(()) };
+        let timeout = self.protocol.poll_timeout(now) - now;
+        let Ok(ready) = select.select_timeout(timeout) else { return Ok(()) };
 
         let index = ready.index();
         if index == on_event {
             let event = ready.recv(self.server.events())?;
-            self.handle_event(&event, self.started.elapsed());
+            let now = self.now();
+            self.handle_event(&event, now);
         } else if index == on_envelope {
             let envelope = ready.recv(&self.network.inbox)?;
             self.receive(envelope);
         } else if let Some(result) = self.result.as_ref().filter(|_| on_result == Some(index)) {
             let result = ready.recv(result)?;
-            self.handle_result(result, self.started.elapsed());
+            let now = self.now();
+            self.handle_result(result, now);
         } else if let Some(outbox) = outbox.filter(|_| on_message == Some(index)) {
             // If the outbox has ended, the next turn notices that.
             if let Ok(envelope) = ready.recv(outbox) {
                 self.send(wire::encode_message(envelope));
             }
-        } else if let Some(envelope) = self.next.take() {
+        } else if let Some(envelope) = self.backlog.pop_front() {
             self.protocol.handle_sent(envelope.to, envelope.msg.len());
             ready.send(&self.network.outbox, envelope).map_err(|_| RecvError)?;
         }

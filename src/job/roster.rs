@@ -1,16 +1,19 @@
 //! Which processes take part in a run, whether they can be reached, and what they last said.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
 use crate::id::{Incarnation, Pid};
 use crate::job::error::Failure;
-use crate::job::status::{Outcome, Plan, Status, View};
+use crate::job::status::{Outcome, Plan, Stage, Status, View};
 
 /// How long a port may refuse connections before its process counts as crashed. It gets some time,
 /// because a firewall can refuse them too.
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// For how many absent servers an error gives the cause. It only counts the others.
+const MAX_CAUSES: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct Roster {
@@ -87,7 +90,10 @@ impl Roster {
     pub(super) fn handle_up(&mut self, pid: Pid, incarnation: Incarnation) -> bool {
         let is_new = !self.contains(pid, incarnation);
         if is_new && self.is_final {
-            self.handle_gone(pid, format!("peer {pid} has restarted"));
+            let cause = format!(
+                "peer {pid} has restarted, or another job uses the same ports and cluster name"
+            );
+            self.handle_gone(pid, cause);
             return false;
         }
         let Some(peer) = self.peers.get_mut(&pid) else { return false };
@@ -156,6 +162,29 @@ impl Roster {
         self.peers.keys().filter_map(|&pid| Some((pid, self.status(pid)?)))
     }
 
+    /// Returns whether a peer has announced this stage, or a later one.
+    pub(super) fn has_reached(&self, peer: Pid, stage: Stage) -> bool {
+        self.status(peer).is_some_and(|status| status.stage >= stage)
+    }
+
+    /// Returns whether all peers have announced this stage, or a later one.
+    pub(super) fn have_all_reached(&self, stage: Stage) -> bool {
+        self.peers.keys().all(|&peer| self.has_reached(peer, stage))
+    }
+
+    /// Returns the `first` servers, those that their statuses name as `next`, and so on.
+    pub(super) fn follow(&self, first: &[Pid], next: fn(&Status) -> &[Pid]) -> BTreeSet<Pid> {
+        let mut found = BTreeSet::new();
+        let mut open = first.to_vec();
+        while let Some(server) = open.pop() {
+            let is_new = found.insert(server);
+            if is_new {
+                open.extend(self.status(server).map_or(&[][..], next));
+            }
+        }
+        found
+    }
+
     /// Returns an outcome that a peer has announced for this run, and the view of that peer.
     pub(super) fn announced_outcome(&self) -> Option<(&Outcome, &View)> {
         self.statuses().find_map(|(_, status)| {
@@ -168,8 +197,10 @@ impl Roster {
     pub(super) fn mismatch(&self, plan: &Plan) -> Option<Failure> {
         let (peer, status) = self.statuses().find(|(_, status)| status.plan != *plan)?;
         let reason = format!(
-            "has {}, but server {} has {plan}; give all servers the same configuration and run id",
-            status.plan, self.pid
+            "has {}, but server {} has {}; give all servers the same configuration and run id",
+            status.plan.difference_from(plan),
+            self.pid,
+            plan.difference_from(&status.plan)
         );
         Some(Failure::new(peer, reason))
     }
@@ -193,7 +224,7 @@ impl Roster {
         });
         let (absent, causes): (Vec<Pid>, Vec<&str>) = absent.unzip();
         let (server, cause) = match absent.first() {
-            Some(&first) => (first, causes.join("; ")),
+            Some(&first) => (first, summarize(&causes)),
             None => {
                 let cause = "it is up, but does not hear the same servers, or runs no job";
                 (self.first_with_other_view()?, cause.to_owned())
@@ -216,28 +247,35 @@ impl Roster {
         })
     }
 
-    /// Returns whether we should stay until a peer has repeated the outcome. After a failure, a
-    /// peer that is away is not worth the wait: it will fail anyway when it finds us gone.
-    pub(super) fn has_uninformed_peer(&self, outcome: &Outcome) -> bool {
-        self.peers.iter().any(|(&pid, peer)| {
+    /// Returns the peers for which we should stay until they have repeated the outcome. After a
+    /// failure, a peer that is away is not worth the wait: it will fail anyway when it finds us gone.
+    pub(super) fn uninformed(&self, outcome: &Outcome) -> impl Iterator<Item = Pid> {
+        self.peers.iter().filter_map(move |(&pid, peer)| {
             let is_worth_waiting = match peer.presence {
                 Presence::Up => true,
                 Presence::Away { .. } => outcome.is_ok(),
                 Presence::Gone { .. } => false,
             };
             let is_over = |status: &Status| status.outcome.is_some() || self.conflicts_with(status);
-            is_worth_waiting && !self.status(pid).is_some_and(is_over)
+            (is_worth_waiting && !self.status(pid).is_some_and(is_over)).then_some(pid)
         })
     }
 }
 
+/// Joins the causes for which servers are absent.
+fn summarize(causes: &[&str]) -> String {
+    if causes.len() <= MAX_CAUSES {
+        return causes.join("; ");
+    }
+    format!("{}; in all, {} servers are absent", causes[..MAX_CAUSES].join("; "), causes.len())
+}
+
 #[cfg(test)]
 mod tests {
-    //! Races between runs that are too narrow for the simulation to hit often.
+    //! What the simulation does not reach: narrow races between runs, and large jobs.
 
     use super::*;
     use crate::id::IncarnationNumber;
-    use crate::job::status::Stage;
 
     const SERVERS: [Pid; 3] = [Pid::new(1), Pid::new(2), Pid::new(3)];
     const TWO: Pid = SERVERS[1];
@@ -262,6 +300,7 @@ mod tests {
             stage: Stage::Working,
             sent: 0,
             credit: 0,
+            waits_for: Vec::new(),
             outcome: Some(Err(Failure::new(TWO, "failed"))),
         }
     }
@@ -273,6 +312,15 @@ mod tests {
         assert!(roster.announced_outcome().is_some());
         roster.handle_up(SERVERS[2], process(31));
         assert_eq!(roster.announced_outcome(), None);
+    }
+
+    #[test]
+    fn the_error_for_many_absent_servers_is_short() {
+        let servers = Vec::from_iter((1..=201).map(Pid::new));
+        let roster = Roster::new(servers[0], process(10), &servers);
+        let error = roster.no_show(Duration::from_secs(60)).unwrap().to_string();
+        assert!(error.ends_with("peer 4 has not been heard yet; in all, 200 servers are absent"));
+        assert!(error.len() < 200, "{error}");
     }
 
     #[test]

@@ -17,6 +17,7 @@ use harness::seeds::{run_seeds, seed_count};
 
 use self::scenario::Scenario;
 use self::world::World;
+use crate::job::credits::WINDOW;
 
 #[test]
 fn jobs_keep_their_promises_for_every_seed() {
@@ -26,5 +27,19 @@ fn jobs_keep_their_promises_for_every_seed() {
         let mut world = World::new(&scenario, random);
         world.run();
         world.check_outcomes();
+    });
+}
+
+#[test]
+fn no_inbox_grows_while_one_server_of_a_cycle_keeps_reading() {
+    run_seeds(seed_count(500) / 50, |seed| {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let scenario = Scenario::draw_slow_boss(&mut random);
+        let mut world = World::new(&scenario, random);
+        world.run();
+        world.check_outcomes();
+        // Until the boss reads its first result it can look stuck, so a window may double once.
+        let backlog = world.largest_backlog;
+        assert!((WINDOW / 2..WINDOW * 3).contains(&backlog), "an inbox has held {backlog} bytes");
     });
 }

@@ -1,7 +1,6 @@
 //! The one control message of a job.
 
 use std::collections::BTreeMap;
-use std::fmt::{self, Display, Formatter};
 
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +20,8 @@ pub(super) struct Status {
     pub(super) sent: u64,
     /// The peer may send another message while its own total is below this weight.
     pub(super) credit: u64,
+    /// The servers whose credit the sender waits for, if it may be part of a deadlock.
+    pub(super) waits_for: Vec<Pid>,
     pub(super) outcome: Option<Outcome>,
 }
 
@@ -32,12 +33,15 @@ pub(super) struct Plan {
     pub(super) run_id: Option<String>,
 }
 
-impl Display for Plan {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "the servers [{}]", list(&self.servers))?;
+impl Plan {
+    /// Describes the part of this plan that differs from the other one.
+    pub(super) fn difference_from(&self, other: &Self) -> String {
+        if self.servers != other.servers {
+            return format!("the servers [{}]", list(&self.servers));
+        }
         match &self.run_id {
-            Some(run_id) => write!(f, " and the run id {run_id:?}"),
-            None => Ok(()),
+            Some(run_id) => format!("the run id {run_id:?}"),
+            None => "no run id".to_owned(),
         }
     }
 }
@@ -51,11 +55,14 @@ pub(super) type View = BTreeMap<Pid, Incarnation>;
 pub(super) enum Stage {
     /// It waits until all servers have the same view.
     Meeting,
-    /// Its closure has begun.
+    /// Its view is final, so a peer that crashes or restarts fails the job. Its closure begins when
+    /// all servers have come this far.
     Working,
     /// Its outbox is dropped and empty.
     Sent,
-    /// Its closure has returned `Ok`, and has read all that anybody has sent to it.
+    /// Its closure has returned `Ok`.
+    Returned,
+    /// It has received all that anybody has sent to it, and no unread message has failed the job.
     Done,
 }
 

@@ -24,6 +24,11 @@ pub(super) fn is_status(envelope: &Envelope) -> bool {
     envelope.msg_id == CONTROL && envelope.msg.first() != Some(&ESCAPE)
 }
 
+/// Returns `None` if the envelope contains a message, or a status that is malformed.
+pub(super) fn decode_status(envelope: &Envelope) -> Option<Status> {
+    if is_status(envelope) { envelope.parse_json().ok() } else { None }
+}
+
 /// Also removes the delivery options, with which the server might return the message.
 pub(super) fn encode_message(envelope: Envelope) -> Envelope {
     let mut plain = Envelope::broadcast(envelope.msg).with_id(envelope.msg_id);

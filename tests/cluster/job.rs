@@ -1,17 +1,16 @@
 //! Jobs with real threads. Their simulation (`src/job/sim.rs`) covers the protocol and its timing.
 
-use std::error::Error;
 use std::sync::Barrier;
 use std::time::Duration;
 use std::{io, panic, thread};
 
-use harness::within_bound;
-use raft_cluster::{Bytes, Config, Envelope, Job, JobError, Mailbox, Pid};
+use harness::{poll, within_bound};
+use raft_cluster::{BoxError, Bytes, Config, Envelope, Job, JobError, Mailbox, Pid};
 
 use crate::log::{await_warning, subscribe};
-use crate::support::{Cluster, ONE, THREE, TWO};
+use crate::support::{Cluster, DAY, ONE, Proxy, THREE, TWO, await_connection, start};
 
-type Work<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+type Work<T = ()> = Result<T, BoxError>;
 
 fn job(cluster: &Cluster, pid: Pid, sources: impl AsRef<[Pid]>) -> Job<'_> {
     Job::new(&cluster.config, pid, sources).options(|_| cluster.builder(pid))
@@ -210,11 +209,106 @@ fn peers_get_a_long_error_shortened_and_escaped() {
 }
 
 #[test]
+fn a_long_error_is_shortened_to_fit_the_max_message_of_any_server() {
+    for limited in [ONE, TWO] {
+        let results = on_all(Cluster::simulated(2), move |cluster, pid| {
+            let limit = if pid == limited { 400 } else { 4_000 };
+            let job = job(cluster, pid, [ONE]).options(|server| server.max_message(limit));
+            job.timeout(DAY).run(|mailbox| match pid {
+                ONE => Err(format!("a bad record: {}", "ä".repeat(900)).into()),
+                _ => Ok(read_all(mailbox)),
+            })
+        });
+        assert_all_name(&results, ONE, "failed: a bad record: äää");
+    }
+}
+
+#[test]
+fn a_max_message_that_no_status_fits_is_named() {
+    let error = within_bound("the job fails", || {
+        let cluster = Cluster::simulated(2);
+        let _peer = cluster.start(TWO);
+        let job = job(&cluster, ONE, []).options(|server| server.max_message(50));
+        fail_to_begin(job.timeout(DAY))
+    });
+    assert!(error.ends_with("raise `Builder::max_message` on all servers"), "{error}");
+}
+
+#[test]
 fn an_unread_message_fails_the_job() {
     let results = run_all(Cluster::simulated(2), |_, mailbox| {
         Ok(mailbox.outbox.send(Envelope::to(TWO, "x"))?)
     });
     assert_all_name(&results, TWO, "has left messages unread");
+    assert_all_name(&results, TWO, "drop the outbox and then read the inbox to its end");
+    assert_all_name(&results, TWO, "`Job::allow_unread`");
+}
+
+/// Server 1 sends three times its credit, and more than an outbox holds, to one that has returned.
+#[test]
+fn allow_unread_discards_what_arrives_after_the_end_of_the_closure() {
+    let results = on_all(Cluster::new(2), |cluster, pid| {
+        let job = job(cluster, pid, [ONE, TWO]).options(|server| server.outbox_capacity(8));
+        job.allow_unread().run(|mailbox| {
+            let message = Bytes::from(vec![7; 64 << 10]);
+            if pid == TWO {
+                return Ok(mailbox.inbox.recv()?.msg.len());
+            }
+            for _ in 0..200 {
+                mailbox.outbox.send(Envelope::to(TWO, message.clone()))?;
+            }
+            Ok(0)
+        })
+    });
+    assert_eq!(Vec::from_iter(results.into_iter().map(Result::unwrap)), [0, 64 << 10]);
+}
+
+#[test]
+fn a_reader_that_runs_out_of_messages_names_the_source_that_fails_later() {
+    let reads: [fn(&Mailbox) -> Work<Envelope>; 2] =
+        [|mailbox| Ok(mailbox.inbox.recv()?), |mailbox| Ok(mailbox.inbox.recv_timeout(DAY)?)];
+    for read in reads {
+        let has_inbox_ended = Barrier::new(2);
+        let results = on_all(Cluster::simulated(2), move |cluster, pid| {
+            job(cluster, pid, [ONE]).run(|mailbox| {
+                if pid == TWO {
+                    let result = read(&mailbox);
+                    has_inbox_ended.wait();
+                    return result;
+                }
+                drop(mailbox);
+                has_inbox_ended.wait();
+                Err("disk full".into())
+            })
+        });
+        for result in results {
+            assert_eq!(result.unwrap_err().to_string(), "server 1 failed: disk full");
+        }
+    }
+}
+
+/// The outbox cannot become empty, because its reader waits until the job has failed.
+#[test]
+fn an_outbox_that_outlives_the_closure_is_noticed_behind_waiting_messages() {
+    let has_ended = Barrier::new(2);
+    let results = on_all(Cluster::new(2), move |cluster, pid| {
+        let result = job(cluster, pid, [ONE]).run(|mailbox| {
+            if pid == TWO {
+                has_ended.wait();
+                return Ok(None);
+            }
+            let message = Bytes::from(vec![7; 1 << 20]);
+            for _ in 0..10 {
+                mailbox.outbox.send(Envelope::to(TWO, message.clone()))?;
+            }
+            Ok(Some(mailbox.outbox))
+        });
+        if pid == ONE {
+            has_ended.wait();
+        }
+        result
+    });
+    assert_all_name(&results, ONE, "has an outbox that outlives its closure");
 }
 
 #[test]
@@ -306,6 +400,21 @@ fn an_outage_beyond_the_timeout_names_its_cause() {
     });
     let expected = "was out of reach of server 1 for 5s: peer 2 at server-2:1 is down: ";
     assert_all_name(&results[..1], TWO, expected);
+}
+
+/// This is how a job recognizes a crash.
+#[test]
+fn a_dead_server_behind_a_proxy_counts_as_refusing() {
+    for cluster in [Cluster::over_tcp(2), Cluster::over_tcp(2).with_keys()] {
+        let proxy = Proxy::to(cluster.url(TWO));
+        let (one, server_one) = start(cluster.builder_with(&cluster.moved(TWO, &proxy.url), ONE));
+        let (two, server_two) = cluster.start(TWO);
+        await_connection(&server_one, (&one, &two));
+        server_two.abort();
+        let refused_for = || server_one.diagnose(TWO)?.refused_for();
+        poll("the refusals add up", refused_for, |time| *time > Some(Duration::ZERO));
+        server_one.abort();
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::id::{Incarnation, Pid};
-use crate::job::sim::scenario::{Fault, Server, Style};
+use crate::job::sim::scenario::{Fault, Reading, Scenario, Server, Style};
 use crate::message::Recipient;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -25,6 +25,8 @@ pub(super) enum State {
     /// It has dropped its channels, and returns an error at this time.
     Failing(Duration),
     Failed,
+    /// It has failed with a `RecvError`.
+    OutOfMessages,
     Succeeded,
     Crashed,
 }
@@ -38,7 +40,11 @@ pub(super) struct Closure<'a> {
     pub(super) messages: Vec<Message>,
     /// How many of them it has put into the outbox.
     submitted: usize,
+    /// How many messages it gets if all goes well.
+    expected: usize,
     pub(super) read: Vec<Message>,
+    /// When it has last read a message.
+    pub(super) read_at: Option<Duration>,
 
     pub(super) outbox: VecDeque<Message>,
     pub(super) has_dropped_outbox: bool,
@@ -54,9 +60,10 @@ impl<'a> Closure<'a> {
     pub(super) fn new(
         from: Pid,
         process: Incarnation,
-        server: &'a Server,
+        scenario: &'a Scenario,
         fault: Option<Fault>,
     ) -> Self {
+        let server = scenario.server(from);
         let mut planned = server.messages.clone();
         if let Some(Fault::Misaddressed(to)) = fault {
             planned.insert(planned.len() / 2, (Recipient::Peer(to), 1));
@@ -69,7 +76,9 @@ impl<'a> Closure<'a> {
             steps: 0,
             messages: planned.into_iter().enumerate().map(message).collect(),
             submitted: 0,
+            expected: scenario.messages_for(from),
             read: Vec::new(),
+            read_at: None,
             outbox: VecDeque::new(),
             has_dropped_outbox: false,
             has_failed_with_outbox: false,
@@ -97,9 +106,15 @@ impl<'a> Closure<'a> {
     }
 
     fn step(&mut self, now: Duration, random: &mut Rng) {
-        let has_sent_all = self.submitted == self.messages.len();
         let has_read_all = self.has_inbox_ended && self.inbox.is_empty();
-        let is_reading = !has_read_all && self.fault != Some(Fault::NeverReads);
+        let wanted = self.wanted();
+        let wants_more = wanted.is_none_or(|wanted| self.read.len() < wanted);
+        let is_reading = wants_more && !has_read_all;
+        let is_short = has_read_all && self.read.len() < self.expected;
+        if is_short && self.server.style == Style::Forward && self.fault.is_none() {
+            self.messages.truncate(self.submitted);
+        }
+        let has_sent_all = self.submitted == self.messages.len();
         let keeps_outbox = self.fault == Some(Fault::KeepsOutbox);
         let is_complete = has_sent_all && !is_reading;
         let is_due = |steps| self.steps >= steps || is_complete;
@@ -107,6 +122,13 @@ impl<'a> Closure<'a> {
             Some(Fault::Crash(steps)) if is_due(steps) => return self.state = State::Crashed,
             Some(Fault::Error(steps, cleanup)) if is_due(steps) => return self.fail(now + cleanup),
             _ => {}
+        }
+
+        let counts =
+            self.server.reading == Reading::Counting || self.fault == Some(Fault::Miscounts);
+        if counts && wants_more && has_read_all {
+            self.drop_outbox_in_error();
+            return self.state = State::OutOfMessages;
         }
 
         if has_sent_all && !keeps_outbox && (self.server.style != Style::Forward || !is_reading) {
@@ -121,8 +143,29 @@ impl<'a> Closure<'a> {
             self.state = State::Succeeded;
         } else if !has_sent_all && (prefers_sending || !is_reading) {
             self.send(now);
-        } else if let Some(message) = self.inbox.pop_front() {
+        } else {
+            self.receive(now);
+        }
+    }
+
+    /// Returns after how many messages it stops reading, unless it reads to the end.
+    fn wanted(&self) -> Option<usize> {
+        match (self.fault, self.server.reading) {
+            (Some(Fault::NeverReads), _) => Some(0),
+            (Some(Fault::Miscounts), _) => Some(self.expected + 1),
+            (_, Reading::Counting) => Some(self.expected),
+            (_, Reading::AtMost(count)) => Some(count),
+            (_, Reading::ToTheEnd) => None,
+        }
+    }
+
+    fn receive(&mut self, now: Duration) {
+        if self.read_at.is_some_and(|read_at| now < read_at + self.server.read_time) {
+            return;
+        }
+        if let Some(message) = self.inbox.pop_front() {
             self.read.push(message);
+            self.read_at = Some(now);
             self.steps += 1;
         }
     }
@@ -138,8 +181,12 @@ impl<'a> Closure<'a> {
     }
 
     fn fail(&mut self, returns_at: Duration) {
+        self.drop_outbox_in_error();
+        self.state = State::Failing(returns_at);
+    }
+
+    fn drop_outbox_in_error(&mut self) {
         self.has_failed_with_outbox = !self.has_dropped_outbox;
         self.has_dropped_outbox = true;
-        self.state = State::Failing(returns_at);
     }
 }

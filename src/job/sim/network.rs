@@ -25,7 +25,7 @@ pub(super) enum Packet {
     Status(Status),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(super) enum Event {
     Up(Pid, Incarnation),
     Away(Pid),
@@ -33,6 +33,8 @@ pub(super) enum Event {
     Refusals(Pid, Duration),
     Left(Pid),
     TooLarge,
+    /// A status for the peer has returned, because it is too large by this many bytes.
+    Oversized(Pid, Status, usize),
 }
 
 pub(super) struct Network<'a> {
@@ -118,8 +120,15 @@ impl<'a> Network<'a> {
         self.server(from).streams[index(to)][stream].queue.push_back((arrival, packet));
     }
 
-    pub(super) fn step(&mut self, now: Duration, random: &mut Rng) {
+    /// Advances by `step`, to the time `now`.
+    pub(super) fn step(&mut self, step: Duration, now: Duration, random: &mut Rng) {
         for pid in self.scenario.pids() {
+            if self.scenario.is_suspended(pid, now) {
+                if let Some(server) = &mut self.servers[index(pid)] {
+                    server.skip(step);
+                }
+                continue;
+            }
             let Some(mut server) = self.servers[index(pid)].take() else { continue };
             let is_flushed = server.streams.iter().flatten().all(|stream| stream.queue.is_empty());
             let stops = server.stops_at.is_some_and(|limit| is_flushed || now >= limit);
@@ -131,7 +140,8 @@ impl<'a> Network<'a> {
 
                 // Connections take their time.
                 let Some(other) = &mut self.servers[index(peer)] else { continue };
-                if outage.is_some() || random.u8(..4) == 0 {
+                if outage.is_some() || self.scenario.is_suspended(peer, now) || random.u8(..4) == 0
+                {
                     continue;
                 }
                 other.hear(pid, server.incarnation, now);
@@ -161,6 +171,16 @@ impl<'a> Network<'a> {
 }
 
 impl Server {
+    /// A server does not count the time for which it is suspended.
+    fn skip(&mut self, pause: Duration) {
+        self.stops_at = self.stops_at.map(|time| time + pause);
+        for detector in &mut self.detectors {
+            detector.heard_at += pause;
+            detector.confirmed_at += pause;
+            detector.refuses_since = None;
+        }
+    }
+
     fn hear(&mut self, peer: Pid, process: Incarnation, now: Duration) {
         let detector = &mut self.detectors[index(peer)];
         if detector.process != Some(process) {

@@ -1,34 +1,42 @@
 //! One call of `Job::run`: a protocol, its closure, and a relay between them and the network.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fastrand::Rng;
 
 use crate::id::{Incarnation, Pid};
+use crate::job::clock::Clock;
 use crate::job::error::Failure;
-use crate::job::protocol::{Channels, Protocol};
+use crate::job::protocol::{Channels, Protocol, Return, STUCK_TIME, Settings};
 use crate::job::sim::closure::{Closure, Message, State};
 use crate::job::sim::network::{Event, Network, Packet};
-use crate::job::sim::scenario::{Fault, LONGEST_PAUSE, Scenario, TIMEOUT, includes, up_to};
-use crate::job::status::{Outcome, Plan, View};
+use crate::job::sim::scenario::{
+    Fault, LONGEST_PAUSE, Reading, Scenario, TIMEOUT, includes, up_to,
+};
+use crate::job::status::{Outcome, Plan, Status, View};
 
 pub(super) struct Process<'a> {
     scenario: &'a Scenario,
     pub(super) pid: Pid,
     pub(super) plan: Plan,
     pub(super) fault: Option<Fault>,
-    started_at: Duration,
+    pub(super) started_at: Duration,
+    clock: Clock,
     paused_until: Duration,
     pub(super) protocol: Protocol,
     pub(super) closure: Closure<'a>,
     /// The view that it has announced last.
     pub(super) view: View,
+    /// Whether its view is final.
     pub(super) has_begun: bool,
+    pub(super) has_called_closure: bool,
+    has_returned: bool,
     /// The message that waits for credit.
     next: Option<Message>,
     has_lost_a_message: bool,
-    /// Whether its full outbox has ever waited for a server on a cycle with it.
-    pub(super) has_waited_for_cycle: bool,
+    /// The servers whose credit it has ever waited for, while its closure was stuck in `send`.
+    pub(super) was_stuck_behind: BTreeSet<Pid>,
     /// What `run` has returned.
     pub(super) result: Option<Outcome>,
 }
@@ -48,26 +56,29 @@ impl<'a> Process<'a> {
         if fault == Some(Fault::OtherOrder) {
             plan.servers.reverse();
         }
+        let settings = Settings {
+            plan: plan.clone(),
+            sources: server.sources.clone(),
+            timeout: TIMEOUT,
+            allows_unread: matches!(server.reading, Reading::AtMost(_)),
+        };
         Self {
             scenario,
             pid,
-            protocol: Protocol::new(
-                pid,
-                incarnation,
-                plan.clone(),
-                server.sources.clone(),
-                TIMEOUT,
-            ),
+            protocol: Protocol::new(pid, incarnation, settings),
             plan,
             fault,
             started_at: now,
+            clock: Clock::default(),
             paused_until: now,
-            closure: Closure::new(pid, incarnation, server, fault),
+            closure: Closure::new(pid, incarnation, scenario, fault),
             view: View::from([(pid, incarnation)]),
             has_begun: false,
+            has_called_closure: false,
+            has_returned: false,
             next: None,
             has_lost_a_message: false,
-            has_waited_for_cycle: false,
+            was_stuck_behind: BTreeSet::new(),
             result: None,
         }
     }
@@ -85,7 +96,7 @@ impl<'a> Process<'a> {
         if random.u8(..50) == 0 {
             self.paused_until = now + up_to(LONGEST_PAUSE, random);
         }
-        let age = now - self.started_at;
+        let age = self.clock.read(now - self.started_at);
         let server = network.server(self.pid);
         let mut is_busy = !server.inbox.is_empty();
         // Events may arrive just after the relay has looked for them.
@@ -99,22 +110,20 @@ impl<'a> Process<'a> {
                 Packet::Status(status) => self.protocol.handle_status(from, status),
             }
         }
-        match self.closure.state {
-            State::Succeeded => self.protocol.handle_return(Ok(()), age),
-            State::Failed => {
-                let failure = Failure::new(self.pid, "failed: disk full");
-                self.protocol.handle_return(Err(failure), age);
-            }
-            State::Running | State::Failing(_) | State::Crashed => {}
+        if !self.has_returned {
+            self.collect_result(age);
         }
         self.send_messages(network, now, random);
+        if self.closure.has_dropped_outbox && self.next.is_none() {
+            self.protocol.handle_outbox_end(age);
+        }
 
         let channels = Channels {
             unread: self.closure.inbox.len(),
             waiting_for: self.next.map(|message| message.to),
             is_outbox_full: self.closure.is_outbox_full(),
         };
-        self.note_waiting(channels);
+        self.note_waiting(channels, now);
         self.protocol.advance(channels, age);
         for (peer, status) in self.protocol.poll_statuses() {
             if random.u8(..20) == 0 && self.has_begun {
@@ -122,14 +131,15 @@ impl<'a> Process<'a> {
                 continue;
             }
             self.view.clone_from(&status.view);
-            network.send(self.pid, peer, Packet::Status(status), now, random);
+            self.send_status(peer, status, network, now, random);
             is_busy = true;
         }
 
         self.has_begun |= self.protocol.is_running();
         self.closure.has_inbox_ended = self.protocol.has_inbox_ended();
-        if self.protocol.outcome().is_some() {
-            self.closure.is_cut_off = true;
+        self.has_called_closure |= self.protocol.may_call_closure();
+        self.closure.is_cut_off = self.protocol.outcome().is_some();
+        if self.protocol.discards_inbox() {
             self.closure.inbox.clear();
         }
         self.result = self.protocol.poll_exit(age);
@@ -143,6 +153,41 @@ impl<'a> Process<'a> {
             Event::Refusals(peer, time) => self.protocol.handle_refusals(peer, time),
             Event::Left(peer) => self.protocol.handle_left(peer, "stopped".to_owned()),
             Event::TooLarge => self.protocol.fail(Failure::new(self.pid, "too large"), age),
+            Event::Oversized(peer, status, excess) => {
+                self.protocol.handle_oversized_status(peer, &status, excess, age);
+            }
+        }
+    }
+
+    fn collect_result(&mut self, age: Duration) {
+        let failure = |reason: &str| Failure::new(self.pid, reason);
+        let result = match self.closure.state {
+            State::Running | State::Failing(_) | State::Crashed => return,
+            State::Succeeded if self.closure.has_dropped_outbox => Return::Success,
+            State::Succeeded => Return::Failure(failure("has an outbox that outlives its closure")),
+            State::Failed => Return::Failure(failure(&format!("failed: disk full{:200}", ""))),
+            State::OutOfMessages => Return::RecvError(failure("failed: disconnected channel")),
+        };
+        self.has_returned = true;
+        self.protocol.handle_return(result, age);
+    }
+
+    fn send_status(
+        &self,
+        peer: Pid,
+        status: Status,
+        network: &mut Network<'_>,
+        now: Duration,
+        random: &mut Rng,
+    ) {
+        let excess = match &status.outcome {
+            Some(Err(failure)) => failure.reason_len().saturating_sub(self.scenario.max_reason),
+            _ => 0,
+        };
+        if excess > 0 {
+            network.server(self.pid).events.push_back(Event::Oversized(peer, status, excess));
+        } else {
+            network.send(self.pid, peer, Packet::Status(status), now, random);
         }
     }
 
@@ -172,22 +217,18 @@ impl<'a> Process<'a> {
                 }
             }
         }
-        let age = now - self.started_at;
-        if self.closure.has_dropped_outbox {
-            self.protocol.handle_outbox_end(age);
-        } else {
-            self.protocol.handle_empty_outbox(age);
-        }
     }
 
-    fn note_waiting(&mut self, channels: Channels) {
+    fn note_waiting(&mut self, channels: Channels, now: Duration) {
         let Some(to) = channels.waiting_for else { return };
-        if channels.is_outbox_full && !self.has_waited_for_cycle {
-            self.has_waited_for_cycle = self.scenario.pids().any(|server| {
-                includes(self.pid, to, server)
-                    && !self.protocol.may_send(server.into())
-                    && self.scenario.share_a_cycle(self.pid, server)
-            });
+        let is_reading = self.closure.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
+        if is_reading || !channels.is_outbox_full || channels.unread == 0 {
+            return;
+        }
+        for server in self.scenario.pids() {
+            if includes(self.pid, to, server) && !self.protocol.may_send(server.into()) {
+                self.was_stuck_behind.insert(server);
+            }
         }
     }
 }

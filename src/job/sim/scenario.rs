@@ -7,6 +7,7 @@ use fastrand::Rng;
 
 use crate::id::Pid;
 use crate::job::credits::WINDOW;
+use crate::job::protocol::{BLAME_TIME, SENT_DELAY};
 use crate::job::roster::REFUSAL_TIMEOUT;
 use crate::message::Recipient;
 
@@ -32,6 +33,10 @@ pub(super) struct Scenario {
     pub(super) outages: Vec<Outage>,
     /// Each kills a process at some time. It restarts shortly afterwards.
     pub(super) kills: Vec<(Pid, Duration)>,
+    /// Each stops all threads of a server for some time, and delays its next start.
+    pub(super) suspensions: Vec<(Pid, Range<Duration>)>,
+    /// How many bytes `max_message` leaves for the reason of a failure.
+    pub(super) max_reason: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -49,6 +54,9 @@ pub(super) struct Server {
     pub(super) starts_at: Duration,
     pub(super) sources: Vec<Pid>,
     pub(super) style: Style,
+    pub(super) reading: Reading,
+    /// How long the closure needs for each message that it reads.
+    pub(super) read_time: Duration,
     /// The recipient and the size of each message.
     pub(super) messages: Vec<(Recipient, usize)>,
     pub(super) outbox_capacity: usize,
@@ -64,8 +72,19 @@ pub(super) enum Style {
     SendFirst,
     /// Sends and reads on two threads.
     Threads,
-    /// Sends a message for each one that it reads, and the rest when the inbox has ended.
+    /// Sends a message for each one that it reads, and the rest when it has read all. If its inbox
+    /// ends early, it sends less without noticing.
     Forward,
+}
+
+/// When a closure stops reading.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Reading {
+    ToTheEnd,
+    /// Knows how many messages to expect, and fails with a `RecvError` if the inbox ends before.
+    Counting,
+    /// Reads at most this many messages, in a job with `allow_unread`.
+    AtMost(usize),
 }
 
 /// Faults with a number strike after as many steps of the closure, or just before it would return.
@@ -79,9 +98,13 @@ pub(super) enum Fault {
     /// The server returns the first message to a peer.
     TooLarge,
     NeverReads,
+    /// The closure expects one message more than it gets.
+    Miscounts,
     KeepsOutbox,
     OtherOrder,
     NeverStarts,
+    /// A plain `Server` takes the place of the job.
+    RunsNoJob,
 }
 
 impl Fault {
@@ -93,10 +116,16 @@ impl Fault {
             Self::Misaddressed(_) => "sent a message to server",
             Self::TooLarge => "too large",
             Self::NeverReads => "unread",
+            Self::Miscounts => "disconnected channel",
             Self::KeepsOutbox => "outlives",
             Self::OtherOrder => "the same configuration",
-            Self::NeverStarts => "did not join",
+            Self::NeverStarts | Self::RunsNoJob => "did not join",
         }
+    }
+
+    /// Returns whether the server never takes part in a job.
+    pub(super) fn is_absence(self) -> bool {
+        matches!(self, Self::NeverStarts | Self::RunsNoJob)
     }
 }
 
@@ -118,22 +147,57 @@ impl Scenario {
         for _ in 0..total {
             graph.push(Vec::from_iter(pids(total).filter(|_| random.f32() < density)));
         }
-        let mut scenario = Self {
+        let servers = pids(total).map(|pid| Server::draw(pid, &graph, random)).collect();
+        let mut scenario = Self::without_faults(servers, random);
+        scenario.rounds = random.u32(1..=3);
+        match random.u8(..6) {
+            0 => scenario.add_harmless_outages(random),
+            1 => scenario.add_harmless_suspension(random),
+            2 | 3 => scenario.add_one_fault(random),
+            _ => scenario.add_many_faults(random),
+        }
+        scenario
+    }
+
+    /// Draws a boss that deals out tasks on one thread, and reads the results slowly on another.
+    /// Each of its two workers gets 16 windows of tasks, and returns as much.
+    pub(super) fn draw_slow_boss(random: &mut Rng) -> Self {
+        let [boss, first, second] = [0, 1, 2].map(Pid::new);
+        let to = |pid| (Recipient::Peer(pid), WINDOW as usize / 4);
+        let server = |sources, style, messages, read_time| Server {
+            starts_at: Duration::ZERO,
+            sources,
+            style,
+            reading: Reading::ToTheEnd,
+            read_time,
+            messages,
+            outbox_capacity: 2,
+            speed: 10,
+            faults: Vec::new(),
+        };
+        let tasks = [to(first), to(second)].repeat(64);
+        let read_time = Duration::from_millis(if random.bool() { 2 } else { 100 });
+        let servers = vec![
+            server(vec![first, second], Style::Threads, tasks, read_time),
+            server(vec![boss], Style::Forward, vec![to(boss); 64], Duration::ZERO),
+            server(vec![boss], Style::Forward, vec![to(boss); 64], Duration::ZERO),
+        ];
+        Self::without_faults(servers, random)
+    }
+
+    fn without_faults(servers: Vec<Server>, random: &mut Rng) -> Self {
+        Self {
             expectation: Expectation::Success,
-            servers: pids(total).map(|pid| Server::draw(pid, &graph, random)).collect(),
-            rounds: random.u32(1..=3),
+            servers,
+            rounds: 1,
             retries: 0,
             has_run_ids: random.bool(),
             latency: Duration::from_millis([1, 30, 300][random.usize(..3)]),
             outages: Vec::new(),
             kills: Vec::new(),
-        };
-        match random.u8(..3) {
-            0 => scenario.add_harmless_faults(random),
-            1 => scenario.add_one_fault(random),
-            _ => scenario.add_many_faults(random),
+            suspensions: Vec::new(),
+            max_reason: usize::MAX,
         }
-        scenario
     }
 
     pub(super) fn pids(&self) -> impl Iterator<Item = Pid> + use<> {
@@ -148,24 +212,47 @@ impl Scenario {
         Pid::new(random.u32(..self.servers.len() as u32))
     }
 
-    /// Returns whether messages can get from one server to the other and back.
-    pub(super) fn share_a_cycle(&self, a: Pid, b: Pid) -> bool {
-        let steps = self.servers.len();
-        self.leads(a, b, steps) && self.leads(b, a, steps)
+    pub(super) fn is_suspended(&self, pid: Pid, now: Duration) -> bool {
+        self.suspensions.iter().any(|(server, during)| *server == pid && during.contains(&now))
     }
 
-    fn leads(&self, from: Pid, to: Pid, steps: usize) -> bool {
-        let sources = &self.server(to).sources;
-        let is_indirect = || sources.iter().any(|&via| self.leads(from, via, steps - 1));
-        sources.contains(&from) || steps > 1 && is_indirect()
+    /// Returns how many messages a server gets if all goes well.
+    pub(super) fn messages_for(&self, to: Pid) -> usize {
+        self.pids().map(|from| self.messages_between(from, to)).sum()
     }
 
-    fn add_harmless_faults(&mut self, random: &mut Rng) {
+    fn messages_between(&self, from: Pid, to: Pid) -> usize {
+        let messages = self.server(from).messages.iter();
+        messages.filter(|&&(recipient, _)| includes(from, recipient, to)).count()
+    }
+
+    fn add_harmless_kills(&mut self, random: &mut Rng) {
         // No job can begin before the last server starts.
         let last_start = self.servers.iter().map(|server| server.starts_at).max().unwrap();
         for _ in 0..random.u8(..3) {
             self.kills.push((self.any_pid(random), up_to(last_start, random)));
         }
+    }
+
+    /// Suspends one server for less than the timeout, or all of them for any time.
+    fn add_harmless_suspension(&mut self, random: &mut Rng) {
+        self.add_harmless_kills(random);
+        let start = up_to(LATEST_START * 2, random);
+        if random.bool() {
+            let during = start..start + up_to(TIMEOUT / 2, random);
+            self.suspensions.push((self.any_pid(random), during));
+            return;
+        }
+        let length = up_to(TIMEOUT * 2, random);
+        for pid in self.pids() {
+            // The signals do not arrive at the same moment.
+            let start = start + up_to(LONGEST_PAUSE, random);
+            self.suspensions.push((pid, start..start + length));
+        }
+    }
+
+    fn add_harmless_outages(&mut self, random: &mut Rng) {
+        self.add_harmless_kills(random);
         let start = up_to(LATEST_START * 2, random);
         let refuses = random.bool();
         let longest = if refuses { REFUSAL_TIMEOUT - LONGEST_PAUSE } else { TIMEOUT / 2 };
@@ -180,13 +267,22 @@ impl Scenario {
         let fault = self.draw_fault(culprit, random);
         self.servers[index(culprit)].faults.push(Some(fault));
         self.expectation = Expectation::Blame(culprit, fault);
-        self.retries = u32::from(fault != Fault::NeverStarts && random.bool());
+        self.retries = u32::from(!fault.is_absence() && random.bool());
+        if matches!(fault, Fault::Error(..)) {
+            self.max_reason = random.usize("failed: disk full".len()..300);
+        }
     }
 
     fn add_many_faults(&mut self, random: &mut Rng) {
         self.expectation = Expectation::Anything;
         self.retries = random.u32(..4);
+        self.max_reason = random.usize(..300);
         let period = LATEST_START * random.u32(1..8);
+        if random.bool() {
+            let start = up_to(period, random);
+            let during = start..start + up_to(TIMEOUT * 2, random);
+            self.suspensions.push((self.any_pid(random), during));
+        }
         for _ in 0..random.u8(..4) {
             let pid = self.any_pid(random);
             let fault = random.bool().then(|| self.draw_fault(pid, random));
@@ -214,9 +310,13 @@ impl Scenario {
 
     /// Draws a fault that is certain to strike this server.
     fn draw_fault(&self, pid: Pid, random: &mut Rng) -> Fault {
+        let longest_cleanup = if random.bool() { SENT_DELAY * 2 } else { BLAME_TIME / 3 };
+        let cleanup = up_to(longest_cleanup, random);
+        let steps = if random.bool() { 0 } else { random.u32(..30) };
         let mut faults = vec![
-            Fault::Error(random.u32(..30), up_to(Duration::from_millis(100), random)),
-            Fault::Crash(random.u32(..30)),
+            Fault::Error(steps, cleanup),
+            Fault::Error(random.u32(..30), cleanup),
+            Fault::Crash(steps),
         ];
         if may_keep_outbox(pid, &self.server(pid).sources) {
             faults.push(Fault::KeepsOutbox);
@@ -224,20 +324,19 @@ impl Scenario {
         let unlisted = Pid::new(99);
         let non_reader = self.pids().find(|&other| !self.server(other).sources.contains(&pid));
         faults.push(Fault::Misaddressed(non_reader.unwrap_or(unlisted)));
-        if self.pids().any(|other| other != pid && self.sends(pid, other)) {
+        if self.pids().any(|other| other != pid && self.messages_between(pid, other) > 0) {
             faults.push(Fault::TooLarge);
         }
-        if self.pids().any(|other| self.sends(other, pid)) {
-            faults.push(Fault::NeverReads);
+        if !matches!(self.server(pid).reading, Reading::AtMost(_)) {
+            faults.push(Fault::Miscounts);
+            if self.messages_for(pid) > 0 {
+                faults.push(Fault::NeverReads);
+            }
         }
         if self.servers.len() > 1 {
-            faults.extend([Fault::OtherOrder, Fault::NeverStarts]);
+            faults.extend([Fault::OtherOrder, Fault::NeverStarts, Fault::RunsNoJob]);
         }
         faults[random.usize(..faults.len())]
-    }
-
-    fn sends(&self, from: Pid, to: Pid) -> bool {
-        self.server(from).messages.iter().any(|&(recipient, _)| includes(from, recipient, to))
     }
 }
 
@@ -263,10 +362,17 @@ impl Server {
             1 | 2 if may_keep_outbox(pid, &sources) => Style::Forward,
             _ => Style::SendFirst,
         };
+        let reading = match random.u8(..5) {
+            0 => Reading::AtMost(random.usize(..10)),
+            1 | 2 => Reading::Counting,
+            _ => Reading::ToTheEnd,
+        };
         Self {
             starts_at: up_to(LATEST_START, random),
             sources,
             style,
+            reading,
+            read_time: Duration::from_millis(if random.u8(..8) == 0 { 50 } else { 0 }),
             messages,
             outbox_capacity: random.usize(1..5),
             speed: random.usize(1..12),

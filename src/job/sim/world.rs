@@ -1,5 +1,6 @@
 //! Starts, kills and restarts the processes of a scenario, and checks what they do.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -12,11 +13,14 @@ use crate::job::protocol::SENT_DELAY;
 use crate::job::sim::closure::{Message, State};
 use crate::job::sim::network::Network;
 use crate::job::sim::process::Process;
-use crate::job::sim::scenario::{Expectation, Fault, Scenario, TIMEOUT, includes, index, up_to};
+use crate::job::sim::scenario::{
+    Expectation, Fault, Reading, Scenario, TIMEOUT, includes, index, up_to,
+};
 use crate::job::status::Outcome;
 
-/// No process runs longer. It may wait out the timeout to meet, in an outage, and to leave.
-const LONGEST_JOB: Duration = TIMEOUT.saturating_mul(6);
+/// No process runs longer. It may wait out the timeout to meet, in an outage, and to leave, and it
+/// may be suspended.
+const LONGEST_JOB: Duration = TIMEOUT.saturating_mul(8);
 
 const LONGEST_RESTART: Duration = Duration::from_secs(1);
 
@@ -29,6 +33,8 @@ pub(super) struct World<'a> {
     processes: Vec<Process<'a>>,
     supervisors: Vec<Supervisor>,
     kills: Vec<(Pid, Duration)>,
+    /// The most that any inbox has held from one source, without its newest message.
+    pub(super) largest_backlog: u64,
 }
 
 /// Runs the jobs of one server.
@@ -60,6 +66,7 @@ impl<'a> World<'a> {
             processes: Vec::new(),
             supervisors,
             kills: scenario.kills.clone(),
+            largest_backlog: 0,
         }
     }
 
@@ -69,15 +76,19 @@ impl<'a> World<'a> {
         while self.supervisors.iter().any(|supervisor| supervisor.starts_at.is_some()) {
             // Hurry while everybody waits.
             let longest_step = Duration::from_millis(if quiet_steps < 3 { 20 } else { 300 });
-            self.now += up_to(longest_step, &mut self.random);
+            let step = up_to(longest_step, &mut self.random);
+            self.now += step;
             quiet_steps += 1;
 
             while let Some(due) = self.kills.iter().position(|&(_, time)| time <= self.now) {
                 let (pid, _) = self.kills.swap_remove(due);
                 self.kill(pid);
             }
-            self.network.step(self.now, &mut self.random);
+            self.network.step(step, self.now, &mut self.random);
             for pid in self.scenario.pids() {
+                if self.scenario.is_suspended(pid, self.now) {
+                    continue;
+                }
                 self.start_if_due(pid);
                 if self.step(pid) {
                     quiet_steps = 0;
@@ -93,15 +104,18 @@ impl<'a> World<'a> {
             return;
         }
         let fault = self.scenario.server(pid).faults.get(supervisor.starts).copied().flatten();
-        if fault == Some(Fault::NeverStarts) {
+        if fault == Some(Fault::RunsNoJob) {
+            // No process of a job has this incarnation.
+            self.network.start(pid, incarnation(u64::from(u32::MAX - pid.as_u32())));
+        }
+        if fault.is_some_and(Fault::is_absence) {
             supervisor.starts_at = None;
             return;
         }
         supervisor.starts += 1;
         supervisor.starts_at = Some(self.now);
         supervisor.current = Some(self.processes.len());
-        let number = IncarnationNumber::from_wire(self.processes.len() as u64 + 1).unwrap();
-        let incarnation = Incarnation::of(number);
+        let incarnation = incarnation(self.processes.len() as u64 + 1);
         trace(self.now, format_args!("server {pid} starts as {incarnation:?}, with {fault:?}"));
         self.network.start(pid, incarnation);
         let round = supervisor.round;
@@ -127,10 +141,10 @@ impl<'a> World<'a> {
         assert!(self.now < started_at + LONGEST_JOB, "server {pid} hangs");
 
         let process = &mut self.processes[current];
-        let had_begun = process.has_begun;
+        let had_begun = process.has_called_closure;
         let had_inbox_ended = process.closure.has_inbox_ended;
         let has_worked = had_begun && process.closure.run(self.now, &mut self.random);
-        if process.closure.state == State::Crashed && self.may_crash() {
+        if process.closure.state == State::Crashed {
             self.kill(pid);
             if self.scenario.retries == 0 && self.random.bool() {
                 self.supervisors[index(pid)].starts_at = None;
@@ -141,12 +155,12 @@ impl<'a> World<'a> {
             self.processes[current].turn(&mut self.network, self.now, &mut self.random);
 
         let process = &self.processes[current];
-        if process.has_begun && !had_begun {
+        if process.has_called_closure && !had_begun {
             trace(self.now, format_args!("server {pid} begins with {:?}", process.view));
             self.check_beginning(process);
         }
         if process.protocol.is_running() {
-            self.check_inbox_size(process);
+            self.largest_backlog = self.largest_backlog.max(self.check_inbox_size(process));
             if process.closure.has_inbox_ended && !had_inbox_ended {
                 self.check_inbox_end(process);
             }
@@ -156,12 +170,6 @@ impl<'a> World<'a> {
             self.conclude(pid, result);
         }
         has_worked || has_relayed
-    }
-
-    /// A server that has not begun would wait for a restart, instead of naming the crashed one.
-    fn may_crash(&self) -> bool {
-        let has_begun = |it: &Supervisor| it.current.is_some_and(|at| self.processes[at].has_begun);
-        self.scenario.expectation == Expectation::Anything || self.supervisors.iter().all(has_begun)
     }
 
     /// Ends a process, and plans the next round or a retry.
@@ -188,21 +196,39 @@ impl<'a> World<'a> {
         &self.processes[number as usize - 1]
     }
 
-    /// Promise 3: all servers have started, with the same plan.
+    /// Promise 3: all servers have started with the same plan, and would notice a crash.
     fn check_beginning(&self, process: &Process<'_>) {
         for server in self.scenario.pids() {
-            assert_eq!(self.partner(process, server).plan, process.plan);
+            let partner = self.partner(process, server);
+            assert_eq!(partner.plan, process.plan);
+            assert!(partner.has_begun, "server {server} is still meeting");
         }
     }
 
-    fn check_inbox_size(&self, process: &Process<'_>) {
+    /// Only a deadlock lets an inbox grow. Returns the largest backlog of one source.
+    fn check_inbox_size(&self, process: &Process<'_>) -> u64 {
+        let mut largest = 0;
         for source in self.scenario.pids() {
             let unread = process.closure.inbox.iter().filter(|message| message.from == source);
             let all_but_newest: u64 = unread.rev().skip(1).map(|it| weight(it.size)).sum();
-            let may_grow =
-                || process.has_waited_for_cycle && self.scenario.share_a_cycle(process.pid, source);
+            let may_grow = || self.were_deadlocked(process, source);
             assert!(all_but_newest < WINDOW || may_grow(), "server {source} exceeds its credit");
+            largest = largest.max(all_but_newest);
         }
+        largest
+    }
+
+    /// Returns whether a reader and its source are on a cycle of servers that were each stuck
+    /// behind the next one.
+    fn were_deadlocked(&self, reader: &Process<'_>, source: Pid) -> bool {
+        let mut ahead = BTreeSet::from([reader.pid]);
+        for _ in self.scenario.pids() {
+            for server in ahead.clone() {
+                ahead.extend(&self.partner(reader, server).was_stuck_behind);
+            }
+        }
+        ahead.contains(&source)
+            && self.partner(reader, source).was_stuck_behind.contains(&reader.pid)
     }
 
     /// Promise 4: the inbox ends after the last message of each source.
@@ -210,20 +236,19 @@ impl<'a> World<'a> {
         for &source in &self.scenario.server(process.pid).sources {
             let source = self.partner(process, source);
             assert!(source.closure.has_dropped_outbox, "the inbox ends early");
-            if source.closure.state == State::Succeeded {
+            if source.closure.state == State::Succeeded && !process.protocol.discards_inbox() {
                 let arrived = process.closure.read.iter().chain(&process.closure.inbox);
                 assert_eq!(from(source, arrived), meant_for(process, source));
             }
-            if let Some(Fault::Error(_, cleanup)) = source.fault {
-                let was_failing = source.closure.has_failed_with_outbox;
-                assert!(!was_failing || cleanup >= SENT_DELAY, "an error looks like an end");
-            }
+            let is_slow = matches!(source.fault, Some(Fault::Error(_, time)) if time >= SENT_DELAY);
+            let was_failing = source.closure.has_failed_with_outbox;
+            assert!(!was_failing || is_slow, "an error looks like an end");
         }
     }
 
     fn check_end(&self, process: &Process<'_>) {
         // Even in a run that fails, a closure reads only messages of this run, without gaps.
-        for server in self.scenario.pids().filter(|_| process.has_begun) {
+        for server in self.scenario.pids().filter(|_| process.has_called_closure) {
             let source = self.partner(process, server);
             let read = from(source, &process.closure.read);
             let has_gap = source.fault == Some(Fault::TooLarge);
@@ -231,20 +256,26 @@ impl<'a> World<'a> {
             assert!(read.is_empty() || source.view == process.view, "two runs mix");
         }
         self.check_origin_of_outcome(process);
+        if matches!(self.scenario.expectation, Expectation::Blame(_, fault) if fault.is_absence()) {
+            assert!(self.now - process.started_at < TIMEOUT * 3 / 2, "the timeout counts twice");
+        }
         // Promise 2: a failure ends the channels.
         assert!(process.closure.has_inbox_ended && process.closure.is_cut_off);
         if process.result != Some(Ok(())) {
             return;
         }
-        // Promise 1: every closure has succeeded, and has read every message.
+        // Promise 1: every closure has succeeded, and has read every message that it wants.
         for server in self.scenario.pids() {
             let reader = self.partner(process, server);
             assert_eq!(reader.view, process.view);
             assert_eq!(reader.closure.state, State::Succeeded);
-            for server in self.scenario.pids() {
-                let source = self.partner(process, server);
-                assert_eq!(from(source, &reader.closure.read), meant_for(reader, source));
-            }
+            // The closure has read without gaps, so the number says whether it has read all.
+            let all = self.scenario.messages_for(server);
+            let wanted = match self.scenario.server(server).reading {
+                Reading::AtMost(count) => count.min(all),
+                Reading::ToTheEnd | Reading::Counting => all,
+            };
+            assert_eq!(reader.closure.read.len(), wanted, "at server {server}");
         }
     }
 
@@ -268,8 +299,10 @@ impl<'a> World<'a> {
             match self.scenario.expectation {
                 Expectation::Anything => {}
                 Expectation::Success => assert_eq!(results, successes, "at server {pid}"),
-                Expectation::Blame(culprit, Fault::Crash(_) | Fault::NeverStarts)
-                    if pid == culprit => {}
+                Expectation::Blame(
+                    culprit,
+                    Fault::Crash(_) | Fault::NeverStarts | Fault::RunsNoJob,
+                ) if pid == culprit => {}
                 Expectation::Blame(culprit, fault) => {
                     let failure = results[0].as_ref().unwrap_err();
                     assert!(failure.to_string().contains(fault.symptom()), "{pid}: {failure}");
@@ -282,6 +315,10 @@ impl<'a> World<'a> {
             }
         }
     }
+}
+
+fn incarnation(number: u64) -> Incarnation {
+    Incarnation::of(IncarnationNumber::from_wire(number).unwrap())
 }
 
 /// Selects the messages from any process of the source's server.

@@ -1,0 +1,26 @@
+//! The clock of a job, which stands still while the process is suspended.
+
+use std::time::Duration;
+
+/// The most that the clock advances between two readings. The relay reads it at least ten times a
+/// second, so a longer gap means that the process did not run.
+pub(super) const LONGEST_STEP: Duration = Duration::from_millis(500);
+
+/// Measures for how long the process has run. A suspended process cannot hear its peers, and they
+/// are often suspended too, so that time must not count towards any timeout.
+#[derive(Debug, Default)]
+pub(super) struct Clock {
+    /// The real time of the last reading.
+    read_at: Duration,
+    now: Duration,
+}
+
+impl Clock {
+    /// Converts the real time since the start into the time of the job.
+    pub(super) fn read(&mut self, elapsed: Duration) -> Duration {
+        let step = elapsed.saturating_sub(self.read_at);
+        self.read_at = elapsed;
+        self.now += step.min(LONGEST_STEP);
+        self.now
+    }
+}
