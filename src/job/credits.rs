@@ -3,8 +3,7 @@
 //! A server sends only what its reader has allowed. The reader can therefore always empty the inbox
 //! of its `Server`, and a status never waits there behind messages that the closure does not read.
 //!
-//! A reader gives its first credit when it begins, and only to its sources. So no message arrives
-//! before the reader's view is final.
+//! Each source begins with credit for one [`WINDOW`], which needs no message.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,7 +14,7 @@ use crate::message::Recipient;
 /// the window.
 pub(super) const WINDOW: u64 = 4 << 20;
 
-/// Credit is given in steps of at least this weight, because each step costs a status.
+/// Credit is given in steps of at least this weight, because each step costs a message.
 const STEP: u64 = WINDOW / 4;
 
 /// Returns about how many bytes a message of this size takes in an inbox.
@@ -36,7 +35,7 @@ pub(super) struct Credits {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Account {
     pub(super) sent: u64,
-    /// The credit that we have got.
+    /// The credit that we have got. It is 0 unless that server reads from us.
     allowed: u64,
     pub(super) received: u64,
     read: u64,
@@ -45,8 +44,6 @@ pub(super) struct Account {
     /// The weight of unread messages at which that server has to wait. It is 0 unless we read from
     /// that server.
     window: u64,
-    /// Whether that server reads from us.
-    is_reader: bool,
 }
 
 impl Credits {
@@ -55,11 +52,16 @@ impl Credits {
         Self { pid, accounts, unread: VecDeque::new() }
     }
 
-    /// Learns whom we read from, and who reads from us. Nothing is granted before this call.
+    /// Learns whom we read from, and who reads from us. Nobody has credit before this call.
     pub(super) fn open(&mut self, sources: &[Pid], readers: &[Pid]) {
         for (server, account) in &mut self.accounts {
-            account.window = if sources.contains(server) { WINDOW } else { 0 };
-            account.is_reader = readers.contains(server);
+            if sources.contains(server) {
+                account.window = WINDOW;
+                account.granted = WINDOW;
+            }
+            if readers.contains(server) {
+                account.allowed = WINDOW;
+            }
         }
     }
 
@@ -79,7 +81,7 @@ impl Credits {
     pub(super) fn non_reader(&self, to: Recipient) -> Option<Pid> {
         match to {
             Recipient::Peer(peer) if !self.accounts.contains_key(&peer) => Some(peer),
-            _ => self.recipients(to).find(|(_, it)| !it.is_reader).map(|(&server, _)| server),
+            _ => self.recipients(to).find(|(_, it)| !it.is_reader()).map(|(&server, _)| server),
         }
     }
 
@@ -110,7 +112,7 @@ impl Credits {
     }
 
     pub(super) fn handle_credit(&mut self, from: Pid, credit: u64) {
-        self.update(from, |account| account.allowed = credit);
+        self.update(from, |account| account.allowed = account.allowed.max(credit));
     }
 
     pub(super) fn handle_received(&mut self, from: Pid, size: usize) {
@@ -181,6 +183,10 @@ impl Credits {
 impl Account {
     fn has_credit(&self) -> bool {
         self.sent < self.allowed
+    }
+
+    fn is_reader(&self) -> bool {
+        self.allowed > 0
     }
 
     fn is_source(&self) -> bool {

@@ -12,7 +12,7 @@ use crate::id::{Incarnation, Pid, list};
 use crate::job::credits::Credits;
 use crate::job::error::Failure;
 use crate::job::roster::Roster;
-use crate::job::status::{Outcome, Plan, Stage, Status};
+use crate::job::status::{Control, Outcome, Plan, Stage, Status};
 use crate::message::Recipient;
 
 /// How much later the peers learn of a dropped outbox, unless the closure has returned. A closure
@@ -64,6 +64,8 @@ pub(super) struct Protocol {
     lagging_since: Option<Duration>,
     /// The peers that need a new status.
     due: BTreeSet<Pid>,
+    /// The peers that have yet to learn of new credit.
+    credited: BTreeSet<Pid>,
     /// How many bytes of a failure's reason fit into a status.
     max_reason: usize,
     closure: Closure,
@@ -119,6 +121,7 @@ impl Protocol {
             outcome: None,
             lagging_since: None,
             due: BTreeSet::new(),
+            credited: BTreeSet::new(),
             max_reason: MAX_REASON,
             closure: Closure::Running,
             outbox_ended_at: None,
@@ -162,16 +165,27 @@ impl Protocol {
         self.roster.handle_gone(peer, cause);
     }
 
-    pub(super) fn handle_status(&mut self, from: Pid, status: Status) {
-        if self.roster.accepts(from, &status) {
-            self.credits.handle_credit(from, status.credit);
-            self.roster.store(from, status);
+    pub(super) fn handle_control(&mut self, from: Pid, process: Incarnation, control: Control) {
+        match control {
+            Control::Status(status) if self.roster.accepts(from, &status) => {
+                self.roster.store(from, status);
+            }
+            Control::Credit(credit) if self.takes_part(from, process) => {
+                self.credits.handle_credit(from, credit);
+            }
+            // It belongs to another run.
+            Control::Status(_) | Control::Credit(_) => {}
         }
+    }
+
+    /// Returns whether this run is under way, and includes that process.
+    fn takes_part(&self, server: Pid, process: Incarnation) -> bool {
+        self.is_running() && self.roster.contains(server, process)
     }
 
     /// Returns whether a message of `size` bytes belongs to this run, and so goes into the inbox.
     pub(super) fn handle_message(&mut self, from: Pid, process: Incarnation, size: usize) -> bool {
-        let belongs = self.is_running() && self.roster.contains(from, process);
+        let belongs = self.takes_part(from, process);
         if belongs {
             self.credits.handle_received(from, size);
             self.starved_since = None;
@@ -294,7 +308,7 @@ impl Protocol {
         self.note_waiting(channels, now);
         self.resolve_deadlock();
         let credited = self.credits.grant();
-        self.due.extend(credited.into_iter().filter(|&source| source != self.pid));
+        self.credited.extend(credited.into_iter().filter(|&source| source != self.pid));
 
         if self.stage == Stage::Working && self.sent_at().is_some_and(|due| now >= due) {
             self.enter(Stage::Sent);
@@ -420,8 +434,8 @@ impl Protocol {
         self.stage > Stage::Meeting && self.outcome.is_none()
     }
 
-    /// Returns whether the closure may begin. It waits until the view of every peer is final,
-    /// because a peer that is still meeting would take a crash of this process for a late start.
+    /// Returns whether the closure may begin. It waits until the view of every peer is final. A
+    /// peer that is still meeting would drop its messages, and take its crash for a late start.
     pub(super) fn may_call_closure(&self) -> bool {
         self.is_running() && self.roster.have_all_reached(Stage::Working)
     }
@@ -450,15 +464,24 @@ impl Protocol {
         (!is_needed || now - *since >= timeout).then(|| outcome.clone())
     }
 
-    /// Returns the statuses to send, each with its recipient.
-    pub(super) fn poll_statuses(&mut self) -> Vec<(Pid, Status)> {
-        let due = mem::take(&mut self.due);
-        due.into_iter().map(|peer| (peer, self.status_for(peer))).collect()
+    /// Returns the control messages to send, each with its recipient.
+    pub(super) fn poll_controls(&mut self) -> Vec<(Pid, Control)> {
+        let mut controls = Vec::new();
+        for peer in mem::take(&mut self.due) {
+            controls.push((peer, Control::Status(self.status_for(peer))));
+        }
+        for peer in mem::take(&mut self.credited) {
+            controls.push((peer, Control::Credit(self.credits.account(peer).granted)));
+        }
+        controls
     }
 
-    /// Records that a polled status could not be sent.
-    pub(super) fn handle_unsent_status(&mut self, peer: Pid) {
-        self.due.insert(peer);
+    /// Records that a polled control message could not be sent.
+    pub(super) fn handle_unsent(&mut self, peer: Pid, control: &Control) {
+        match control {
+            Control::Status(_) => self.due.insert(peer),
+            Control::Credit(_) => self.credited.insert(peer),
+        };
     }
 
     /// Records that a status has exceeded the `max_message` of a server by `excess` bytes.
@@ -485,15 +508,13 @@ impl Protocol {
     }
 
     fn status_for(&self, peer: Pid) -> Status {
-        let account = self.credits.account(peer);
         let shorten = |failure: Failure| failure.shortened(self.max_reason);
         Status {
             plan: self.settings.plan.clone(),
             view: self.roster.view().clone(),
             sources: self.settings.sources.clone(),
             stage: self.stage,
-            sent: account.sent,
-            credit: account.granted,
+            sent: self.credits.account(peer).sent,
             waits_for: self.waits_for.clone(),
             outcome: self.outcome().cloned().map(|outcome| outcome.map_err(shorten)),
         }

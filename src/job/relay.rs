@@ -13,7 +13,7 @@ use crate::id::Pid;
 use crate::job::clock::Clock;
 use crate::job::error::Failure;
 use crate::job::protocol::{Channels, Protocol, Return};
-use crate::job::status::Outcome;
+use crate::job::status::{Control, Outcome};
 use crate::job::wire;
 use crate::message::{Envelope, Recipient};
 use crate::server::{Mailbox, Server};
@@ -165,7 +165,7 @@ impl Relay {
             is_outbox_full: self.outbox.as_ref().is_some_and(Receiver::is_full),
         };
         self.protocol.advance(channels, now);
-        self.send_statuses(now);
+        self.send_controls(now);
         self.update_closure();
         if let Some(warning) = self.protocol.poll_warning(now) {
             warn_loudly(&warning);
@@ -194,8 +194,8 @@ impl Relay {
         reason: ReturnReason,
         now: Duration,
     ) {
-        match (reason, wire::decode_status(envelope)) {
-            (ReturnReason::TooLarge { limit, .. }, Some(status)) => {
+        match (reason, wire::decode_control(envelope)) {
+            (ReturnReason::TooLarge { limit, .. }, Some(Control::Status(status))) => {
                 let excess = envelope.msg.len().saturating_sub(limit as usize);
                 self.protocol.handle_oversized_status(peer, &status, excess, now);
             }
@@ -242,10 +242,10 @@ impl Relay {
 
     fn receive(&mut self, envelope: Envelope) {
         let from = envelope.from;
-        if wire::is_status(&envelope) {
+        if wire::is_control(&envelope) {
             // A peer that sends something else runs no job, and will be reported as not joining.
-            if let Some(status) = wire::decode_status(&envelope) {
-                self.protocol.handle_status(from, status);
+            if let Some(control) = wire::decode_control(&envelope) {
+                self.protocol.handle_control(from, envelope.incarnation, control);
             }
         } else if let Some(inbox) = &self.inbox {
             if self.protocol.handle_message(from, envelope.incarnation, envelope.msg.len()) {
@@ -309,18 +309,31 @@ impl Relay {
         Recipient::Peer(self.server.pid())
     }
 
-    fn send_statuses(&mut self, now: Duration) {
-        for (peer, status) in self.protocol.poll_statuses() {
-            let Some(outbox) = self.status_outboxes.get(&peer) else { continue };
-            match wire::encode_status(peer, &status) {
-                Ok(envelope) => {
-                    if outbox.send_timeout(envelope, STATUS_TIMEOUT).is_err() {
-                        self.protocol.handle_unsent_status(peer);
-                    }
-                }
-                Err(error) => self.fail(format!("cannot encode its status: {error}"), now),
+    fn send_controls(&mut self, now: Duration) {
+        for (peer, control) in self.protocol.poll_controls() {
+            let envelope = match wire::encode_control(peer, &control) {
+                Ok(envelope) => envelope,
+                Err(error) => return self.fail(format!("cannot encode its status: {error}"), now),
+            };
+            let is_sent = match control {
+                Control::Status(_) => self.send_ahead(peer, envelope),
+                // Credit follows the messages if it can. To keep a second stream responsive, the
+                // link would split large messages, which halves their rate.
+                Control::Credit(_) => match self.network.outbox.try_send(envelope) {
+                    Ok(()) => true,
+                    Err(refused) => self.send_ahead(peer, refused.into_inner()),
+                },
+            };
+            if !is_sent {
+                self.protocol.handle_unsent(peer, &control);
             }
         }
+    }
+
+    /// Sends an envelope that must not wait behind messages. Returns whether it was sent.
+    fn send_ahead(&self, peer: Pid, envelope: Envelope) -> bool {
+        let outbox = self.status_outboxes.get(&peer);
+        outbox.is_some_and(|outbox| outbox.send_timeout(envelope, STATUS_TIMEOUT).is_ok())
     }
 
     /// Lets the closure begin, and ends its channels.

@@ -299,7 +299,6 @@ mod tests {
             sources: Vec::new(),
             stage: Stage::Working,
             sent: 0,
-            credit: 0,
             waits_for: Vec::new(),
             outcome: Some(Err(Failure::new(TWO, "failed"))),
         }

@@ -1,4 +1,4 @@
-//! The one control message of a job.
+//! The control messages of a job.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,16 @@ use serde::{Deserialize, Serialize};
 use crate::id::{Incarnation, Pid, list};
 use crate::job::error::Failure;
 
-/// Everything that a server has to tell one peer. A later status replaces an earlier one.
+/// A message between the relays of two servers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) enum Control {
+    Status(Status),
+    /// The peer may send another message while its total is below this weight. Credits can overtake
+    /// each other, so the highest one counts.
+    Credit(u64),
+}
+
+/// The state of a server, as one peer needs to know it. A later status replaces an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Status {
     pub(super) plan: Plan,
@@ -18,8 +27,6 @@ pub(super) struct Status {
     /// The total weight of the messages that the sender has sent to this peer. A status can
     /// overtake messages, so this tells the peer whether it has them all.
     pub(super) sent: u64,
-    /// The peer may send another message while its own total is below this weight.
-    pub(super) credit: u64,
     /// The servers whose credit the sender waits for, if it may be part of a deadlock.
     pub(super) waits_for: Vec<Pid>,
     pub(super) outcome: Option<Outcome>,

@@ -1,13 +1,13 @@
-//! Tells the statuses of a job from the messages of its closures, without reserving a `msg_id`.
+//! Tells the control messages of a job from the messages of its closures, without reserving a `msg_id`.
 //!
 //! | `msg_id` | `msg` | meaning |
 //! |---|---|---|
-//! | [`CONTROL`] | JSON | a [`Status`] |
+//! | [`CONTROL`] | JSON | a [`Control`] message |
 //! | [`CONTROL`] | [`ESCAPE`] and a message | a message that happens to have this id |
 //! | any other | a message | a message |
 
 use crate::id::Pid;
-use crate::job::status::Status;
+use crate::job::status::Control;
 use crate::message::Envelope;
 
 const CONTROL: i64 = i64::MIN;
@@ -15,18 +15,17 @@ const CONTROL: i64 = i64::MIN;
 /// No JSON begins with this byte.
 const ESCAPE: u8 = 0;
 
-pub(super) fn encode_status(to: Pid, status: &Status) -> serde_json::Result<Envelope> {
-    Ok(Envelope::json(to, status)?.with_id(CONTROL))
+pub(super) fn encode_control(to: Pid, control: &Control) -> serde_json::Result<Envelope> {
+    Ok(Envelope::json(to, control)?.with_id(CONTROL))
 }
 
-/// Returns whether the envelope contains a status rather than a message.
-pub(super) fn is_status(envelope: &Envelope) -> bool {
+pub(super) fn is_control(envelope: &Envelope) -> bool {
     envelope.msg_id == CONTROL && envelope.msg.first() != Some(&ESCAPE)
 }
 
-/// Returns `None` if the envelope contains a message, or a status that is malformed.
-pub(super) fn decode_status(envelope: &Envelope) -> Option<Status> {
-    if is_status(envelope) { envelope.parse_json().ok() } else { None }
+/// Returns `None` if the envelope contains a message of a closure, or is malformed.
+pub(super) fn decode_control(envelope: &Envelope) -> Option<Control> {
+    if is_control(envelope) { envelope.parse_json().ok() } else { None }
 }
 
 /// Also removes the delivery options, with which the server might return the message.
@@ -39,7 +38,7 @@ pub(super) fn encode_message(envelope: Envelope) -> Envelope {
     plain
 }
 
-/// Decodes an envelope that is not a [status](is_status).
+/// Decodes an envelope that is not a [control message](is_control).
 pub(super) fn decode_message(mut envelope: Envelope) -> Envelope {
     if envelope.msg_id == CONTROL {
         envelope.msg = envelope.msg.slice(1..);

@@ -13,7 +13,7 @@ use crate::id::{Incarnation, Pid};
 use crate::job::LINGER;
 use crate::job::sim::closure::Message;
 use crate::job::sim::scenario::{Scenario, index, up_to};
-use crate::job::status::Status;
+use crate::job::status::{Control, Status};
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_GRACE: Duration = Duration::from_millis(500);
@@ -22,7 +22,8 @@ const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(super) enum Packet {
     Message(Message),
-    Status(Status),
+    /// A control message, and the process that has sent it.
+    Control(Incarnation, Control),
 }
 
 #[derive(Debug)]
@@ -116,7 +117,12 @@ impl<'a> Network<'a> {
         random: &mut Rng,
     ) {
         let arrival = now + up_to(self.scenario.latency, random);
-        let stream = usize::from(matches!(packet, Packet::Status(_)));
+        let is_ahead = match packet {
+            Packet::Message(_) => false,
+            Packet::Control(_, Control::Status(_)) => true,
+            Packet::Control(_, Control::Credit(_)) => random.bool(),
+        };
+        let stream = usize::from(is_ahead);
         self.server(from).streams[index(to)][stream].queue.push_back((arrival, packet));
     }
 

@@ -14,7 +14,7 @@ use crate::job::sim::network::{Event, Network, Packet};
 use crate::job::sim::scenario::{
     Fault, LONGEST_PAUSE, Reading, Scenario, TIMEOUT, includes, up_to,
 };
-use crate::job::status::{Outcome, Plan, Status, View};
+use crate::job::status::{Control, Outcome, Plan, View};
 
 pub(super) struct Process<'a> {
     scenario: &'a Scenario,
@@ -107,7 +107,9 @@ impl<'a> Process<'a> {
         for (from, packet) in server.inbox.drain(..) {
             match packet {
                 Packet::Message(message) => self.receive(message),
-                Packet::Status(status) => self.protocol.handle_status(from, status),
+                Packet::Control(process, control) => {
+                    self.protocol.handle_control(from, process, control);
+                }
             }
         }
         if !self.has_returned {
@@ -125,13 +127,12 @@ impl<'a> Process<'a> {
         };
         self.note_waiting(channels, now);
         self.protocol.advance(channels, age);
-        for (peer, status) in self.protocol.poll_statuses() {
+        for (peer, control) in self.protocol.poll_controls() {
             if random.u8(..20) == 0 && self.has_begun {
-                self.protocol.handle_unsent_status(peer);
+                self.protocol.handle_unsent(peer, &control);
                 continue;
             }
-            self.view.clone_from(&status.view);
-            self.send_status(peer, status, network, now, random);
+            self.send_control(peer, control, network, now, random);
             is_busy = true;
         }
 
@@ -172,23 +173,27 @@ impl<'a> Process<'a> {
         self.protocol.handle_return(result, age);
     }
 
-    fn send_status(
-        &self,
+    fn send_control(
+        &mut self,
         peer: Pid,
-        status: Status,
+        control: Control,
         network: &mut Network<'_>,
         now: Duration,
         random: &mut Rng,
     ) {
-        let excess = match &status.outcome {
-            Some(Err(failure)) => failure.reason_len().saturating_sub(self.scenario.max_reason),
-            _ => 0,
-        };
-        if excess > 0 {
-            network.server(self.pid).events.push_back(Event::Oversized(peer, status, excess));
-        } else {
-            network.send(self.pid, peer, Packet::Status(status), now, random);
+        if let Control::Status(status) = &control {
+            self.view.clone_from(&status.view);
+            let excess = match &status.outcome {
+                Some(Err(failure)) => failure.reason_len().saturating_sub(self.scenario.max_reason),
+                _ => 0,
+            };
+            if excess > 0 {
+                let event = Event::Oversized(peer, status.clone(), excess);
+                return network.server(self.pid).events.push_back(event);
+            }
         }
+        let packet = Packet::Control(self.view[&self.pid], control);
+        network.send(self.pid, peer, packet, now, random);
     }
 
     fn receive(&mut self, message: Message) {
