@@ -164,25 +164,31 @@ impl Scenario {
     pub(super) fn draw_slow_boss(random: &mut Rng) -> Self {
         let [boss, first, second] = [0, 1, 2].map(Pid::new);
         let to = |pid| (Recipient::Peer(pid), WINDOW as usize / 4);
-        let server = |sources, style, messages, read_time| Server {
-            starts_at: Duration::ZERO,
-            sources,
-            style,
-            reading: Reading::ToTheEnd,
-            read_time,
-            messages,
-            outbox_capacity: 2,
-            speed: 10,
-            faults: Vec::new(),
-        };
         let tasks = [to(first), to(second)].repeat(64);
-        let read_time = Duration::from_millis(if random.bool() { 2 } else { 100 });
-        let servers = vec![
-            server(vec![first, second], Style::Threads, tasks, read_time),
-            server(vec![boss], Style::Forward, vec![to(boss); 64], Duration::ZERO),
-            server(vec![boss], Style::Forward, vec![to(boss); 64], Duration::ZERO),
+        let mut servers = vec![
+            Server::plain(vec![first, second], Style::Threads, tasks),
+            Server::plain(vec![boss], Style::Forward, vec![to(boss); 64]),
+            Server::plain(vec![boss], Style::Forward, vec![to(boss); 64]),
         ];
+        servers[0].read_time = Duration::from_millis(if random.bool() { 2 } else { 100 });
         Self::without_faults(servers, random)
+    }
+
+    /// Draws a pipeline whose source fails halfway, and cleans up slowly. The middle stage succeeds
+    /// with what it has got, and the sink runs out of messages.
+    pub(super) fn draw_failing_pipeline(random: &mut Rng) -> Self {
+        let [source, middle, sink] = [0, 1, 2].map(Pid::new);
+        let to = |pid| vec![(Recipient::Peer(pid), 100); 10];
+        let mut servers = vec![
+            Server::plain(Vec::new(), Style::SendFirst, to(middle)),
+            Server::plain(vec![source], Style::Forward, to(sink)),
+            Server::plain(vec![middle], Style::SendFirst, Vec::new()),
+        ];
+        let fault = Fault::Error(5, BLAME_TIME / 3);
+        servers[0].faults.push(Some(fault));
+        servers[2].reading = Reading::Counting;
+        let expectation = Expectation::Blame(source, fault);
+        Self { expectation, ..Self::without_faults(servers, random) }
     }
 
     fn without_faults(servers: Vec<Server>, random: &mut Rng) -> Self {
@@ -341,6 +347,20 @@ impl Scenario {
 }
 
 impl Server {
+    fn plain(sources: Vec<Pid>, style: Style, messages: Vec<(Recipient, usize)>) -> Self {
+        Self {
+            starts_at: Duration::ZERO,
+            sources,
+            style,
+            reading: Reading::ToTheEnd,
+            read_time: Duration::ZERO,
+            messages,
+            outbox_capacity: 2,
+            speed: 10,
+            faults: Vec::new(),
+        }
+    }
+
     fn draw(pid: Pid, graph: &[Vec<Pid>], random: &mut Rng) -> Self {
         let all = || pids(graph.len() as u32);
         let is_reader = |other: &Pid| graph[index(*other)].contains(&pid);
