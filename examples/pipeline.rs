@@ -12,7 +12,7 @@
 
 use std::thread;
 
-use raft_cluster::{Config, Envelope, Job, JobError, Pid};
+use raft_cluster::{BoxError, Config, Envelope, Job, JobError, Mailbox, Pid};
 
 const SOURCE: Pid = Pid::new(1);
 const WORKERS: [Pid; 2] = [Pid::new(2), Pid::new(3)];
@@ -24,41 +24,36 @@ fn main() -> Result<(), JobError> {
     let config = &Config::local(4);
     let total = thread::scope(|scope| {
         // The result of the sink also covers the other servers.
-        scope.spawn(|| deal_numbers(config));
+        scope.spawn(|| Job::new(config, SOURCE, []).run(deal_numbers));
         for pid in WORKERS {
-            scope.spawn(move || square(config, pid));
+            scope.spawn(move || Job::new(config, pid, [SOURCE]).run(square));
         }
-        add_up(config)
+        Job::new(config, SINK, WORKERS).run(add_up)
     })?;
     println!("the squares of 1 to {LAST} add up to {total}");
     Ok(())
 }
 
-fn deal_numbers(config: &Config) -> Result<(), JobError> {
-    Job::new(config, SOURCE, []).run(|mailbox| {
-        for (number, worker) in (1..=LAST).zip(WORKERS.into_iter().cycle()) {
-            mailbox.outbox.send(Envelope::json(worker, &number)?)?;
-        }
-        Ok(())
-    })
+fn deal_numbers(mailbox: Mailbox) -> Result<(), BoxError> {
+    let outbox = mailbox.outbox;
+    for (number, worker) in (1..=LAST).zip(WORKERS.into_iter().cycle()) {
+        outbox.send(Envelope::json(worker, &number)?)?;
+    }
+    Ok(())
 }
 
-fn square(config: &Config, pid: Pid) -> Result<(), JobError> {
-    Job::new(config, pid, [SOURCE]).run(|mailbox| {
-        for task in mailbox.inbox {
-            let number: u64 = task.parse_json()?;
-            mailbox.outbox.send(Envelope::json(SINK, &(number * number))?)?;
-        }
-        Ok(())
-    })
+fn square(mailbox: Mailbox) -> Result<(), BoxError> {
+    for task in mailbox.inbox {
+        let number: u64 = task.parse_json()?;
+        mailbox.outbox.send(Envelope::json(SINK, &(number * number))?)?;
+    }
+    Ok(())
 }
 
-fn add_up(config: &Config) -> Result<u64, JobError> {
-    Job::new(config, SINK, WORKERS).run(|mailbox| {
-        let mut total = 0;
-        for square in mailbox.inbox {
-            total += square.parse_json::<u64>()?;
-        }
-        Ok(total)
-    })
+fn add_up(mailbox: Mailbox) -> Result<u64, BoxError> {
+    let mut total = 0;
+    for square in mailbox.inbox {
+        total += square.parse_json::<u64>()?;
+    }
+    Ok(total)
 }

@@ -1,6 +1,7 @@
 //! A word count in which all servers send to all: `cargo run --example word_count`.
 //!
-//! Each server has a part of the text, and each word has one server that counts it. A slow server
+//! Each server counts the words in its part of the text. Each word has an owner, which adds up the
+//! counts of all servers. So a word crosses the network once, however often it occurs. A slow server
 //! only delays the result. If one fails, the others name it instead of printing wrong counts.
 //!
 //! Without arguments, three servers run within this process. With `--pid`, the process is one server
@@ -10,29 +11,28 @@
 //! cargo run --example word_count -- --pid 1 < README.md
 //! ```
 
-use std::collections::BTreeMap;
-use std::error::Error;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, BufRead};
 use std::{env, thread};
 
-use raft_cluster::{Config, Envelope, Job, JobError, Pid};
+use raft_cluster::{BoxError, Config, Envelope, Job, JobError, Pid};
 
 const PARTS: [&str; 3] = ["to be or not to be\n", "that is the question\n", "to sleep to dream\n"];
 
 fn count_words(config: &Config, pid: Pid, text: impl BufRead) -> Result<(), JobError> {
     let counts = Job::new(config, pid, config.pids()).run(|mailbox| {
         eprintln!("server {pid} has begun");
-        for line in text.lines() {
-            for word in line?.split_whitespace() {
-                mailbox.outbox.send(Envelope::to(owner(word, config.pids()), word.to_owned()))?;
-            }
+        for (word, count) in count_locally(text)? {
+            let owner = owner(&word, config.pids());
+            mailbox.outbox.send(Envelope::json(owner, &(word, count))?)?;
         }
         // The inbox ends once all servers have dropped their outboxes.
         drop(mailbox.outbox);
         let mut counts = BTreeMap::new();
-        for word in mailbox.inbox {
-            *counts.entry(String::from_utf8(word.msg.to_vec())?).or_insert(0) += 1;
+        for envelope in mailbox.inbox {
+            let (word, count): (String, u64) = envelope.parse_json()?;
+            *counts.entry(word).or_insert(0) += count;
         }
         Ok(counts)
     })?;
@@ -44,6 +44,16 @@ fn count_words(config: &Config, pid: Pid, text: impl BufRead) -> Result<(), JobE
     Ok(())
 }
 
+fn count_locally(text: impl BufRead) -> Result<HashMap<String, u64>, BoxError> {
+    let mut counts = HashMap::new();
+    for line in text.lines() {
+        for word in line?.split_whitespace() {
+            *counts.entry(word.to_owned()).or_insert(0) += 1;
+        }
+    }
+    Ok(counts)
+}
+
 /// All servers agree on the owner, as long as they run the same build.
 fn owner(word: &str, pids: &[Pid]) -> Pid {
     let mut hasher = DefaultHasher::new();
@@ -51,7 +61,7 @@ fn owner(word: &str, pids: &[Pid]) -> Pid {
     pids[hasher.finish() as usize % pids.len()]
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<(), BoxError> {
     match &Vec::from_iter(env::args().skip(1))[..] {
         [] => run_all_servers(),
         [flag, pid] if flag == "--pid" => {

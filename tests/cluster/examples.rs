@@ -75,6 +75,11 @@ fn the_pipeline_adds_up_every_result() {
 }
 
 #[test]
+fn the_boss_adds_up_every_result() {
+    assert_eq!(output_of("boss"), ["there are 9592 primes below 100000"]);
+}
+
+#[test]
 fn the_broker_answers_every_question_although_workers_crash() {
     let lines = output_of("broker");
     assert!(lines.iter().filter(|line| line.contains("is gone")).count() >= 4, "{lines:#?}");
