@@ -222,3 +222,47 @@ impl Clues {
         (is_current && !is_beside_peer).then_some(Mistake::Frames(rejected.reason))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixtures::{PEER, at, process};
+
+    const OTHER_NAME: Mistake = Mistake::Frames(Rejection::OtherCluster);
+
+    fn reject_frame(clues: &mut Clues, millis: u64) {
+        let sender = Some(process(9));
+        clues.note_rejection(RejectedFrames::new(Rejection::OtherCluster, sender, at(millis)));
+    }
+
+    fn cause(clues: &Clues) -> Option<Cause> {
+        clues.diagnose(PEER, Condition::NeverAnswered, None, at(60_000)).cause
+    }
+
+    /// Returns the clues about an address that accepts connections, while frames are rejected.
+    fn with_other_name() -> Clues {
+        let mut clues = Clues::new();
+        clues.note_attempt(Ok(()), None, at(1));
+        reject_frame(&mut clues, 2);
+        assert_eq!(cause(&clues), Some(Cause::Mistake(OTHER_NAME)));
+        clues
+    }
+
+    #[test]
+    fn rejected_frames_stop_counting_after_a_whole_connection_without_them() {
+        let mut clues = with_other_name();
+        clues.note_attempt(Ok(()), None, at(3_000));
+        assert_eq!(cause(&clues), Some(Cause::Mistake(OTHER_NAME)));
+        clues.note_attempt(Ok(()), None, at(9_000));
+        assert_eq!(cause(&clues), Some(Cause::Accepts));
+    }
+
+    #[test]
+    fn a_sender_that_outlives_the_listener_was_a_stranger() {
+        let mut clues = with_other_name();
+        clues.note_attempt(Err(ConnectionFailure::Refused), None, at(3));
+        assert_eq!(cause(&clues), Some(Cause::GaveUp(OTHER_NAME)));
+        reject_frame(&mut clues, 1_002);
+        assert_eq!(cause(&clues), Some(Cause::Failure(ConnectionFailure::Refused)));
+    }
+}

@@ -9,7 +9,6 @@ use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
 use super::process::Change;
 use super::runner::{run_seeds, seeds};
 use super::world::World;
-use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::report::Loss;
 use crate::threads::ending::Ending;
@@ -157,13 +156,16 @@ fn a_peer_that_is_removed_and_added_again_has_still_finished() {
     });
 }
 
-/// Server 1 rejects the frames in which server 2 revokes its removal, and sends before the next one.
+/// Server 1 rejects the frames in which server 2 revokes its removal, and ends before the next one.
 #[test]
 fn servers_that_have_removed_and_added_each_other_deliver_again() {
-    with_quiet_servers(|world| {
+    run_seeds(seeds() / 5, |seed| {
+        let mut world = World::new(seed, Plan::undisturbed);
+        world.run_for(HEARTBEAT * 2);
         let start = world.now;
         world.process(TWO).change(ONE, Change::Remove(start + HEARTBEAT), start);
         world.run_for(HEARTBEAT / 2);
+        assert!(world.process(ONE).is_removed_by(TWO));
         let now = world.now;
         world.process(ONE).change(TWO, Change::Remove(start + HEARTBEAT * 3), now);
         world.run_for(HEARTBEAT * 2);
@@ -172,14 +174,12 @@ fn servers_that_have_removed_and_added_each_other_deliver_again() {
         world.run_for(HEARTBEAT);
         assert!(world.process(ONE).lists(TWO) && world.process(TWO).lists(ONE));
 
-        let id = world.process(ONE).id;
-        world.process(ONE).app.extra_writes = 5;
+        end(&mut world, ONE, Ending::Finish);
         world.run_for(HEARTBEAT / 10);
-        end(world, ONE, Ending::Finish);
+        assert!(!has_ended(&world, ONE) && !world.process(ONE).is_removed_by(TWO));
+        let id = world.process(ONE).id;
+        world.end_faults();
         world.expect_within(PEER_TIMEOUT, |world| has_ended(world, ONE));
-        let losses = &world.audit.endings.ended[&id].losses;
-        let blames_removal =
-            |loss: &Loss| matches!(loss, Loss::Returned { reason: ReturnReason::InboxClosed, .. });
-        assert!(!losses.iter().any(blames_removal), "{losses:?}");
+        assert_eq!(world.audit.pending(id, TWO), 0);
     });
 }

@@ -190,6 +190,12 @@ impl Process {
         self.members().any(|member| member == peer)
     }
 
+    /// Whether the output thread believes that the peer has removed this server.
+    pub(crate) fn is_removed_by(&self, peer: Pid) -> bool {
+        let mut links = self.output.logic.iter().flat_map(Output::links);
+        links.any(|link| link.ends().peer == peer && link.is_removed_by_peer())
+    }
+
     pub(super) fn draw_peer(&self, world: &mut Context<'_>) -> Pid {
         self.links[world.rng.usize(..self.links.len())].peer
     }
