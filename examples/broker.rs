@@ -1,15 +1,15 @@
 //! A broker whose workers may crash: `cargo run --example broker`.
 //!
 //! ```text
-//! client ── question ──► broker ── job ──► an idle worker
+//! client ── question ──► broker ── task ──► an idle worker
 //!        ◄── answer ────        ◄─ result ─
 //! ```
 //!
-//! The workers are processes of their own. Each crashes in its tenth job, and is started again. The
-//! broker then passes that job to another worker, so the client notices nothing.
+//! The workers are processes of their own. Each crashes in its tenth task, and is started again. The
+//! broker then passes that task to another worker, so the client notices nothing.
 //!
-//! A worker may also die after it has done a job and before its result arrives. Such a job runs
-//! twice, so jobs must be idempotent.
+//! A worker may also die after it has done a task and before its result arrives. Such a task runs
+//! twice, so tasks must be idempotent.
 //!
 //! To let the example end, a worker exits as soon as the broker is gone, and the broker when the
 //! client has left. In production, both would keep running, and so outlast an outage or a late
@@ -75,13 +75,13 @@ fn run_client(config: &Config) -> Result<()> {
 /// A worker process that is up.
 struct Worker {
     incarnation: Incarnation,
-    /// With one job at a time, faster workers get more jobs, and the broker never blocks on its
+    /// With one task at a time, faster workers get more tasks, and the broker never blocks on its
     /// outbox.
-    job: Option<Job>,
+    task: Option<Task>,
 }
 
 /// A client's question that a worker is working on.
-struct Job {
+struct Task {
     /// The broker's own number for this attempt. The `msg_id` of the question would not do, because
     /// the questions of two clients can have the same one.
     id: i64,
@@ -102,15 +102,15 @@ fn run_broker(config: &Config) -> Result<()> {
             recv(server.events()) -> event => match event? {
                 Event::Left { peer: CLIENT, .. } => return Ok(()),
                 Event::Up { peer, incarnation, .. } if WORKERS.contains(&peer) => {
-                    workers.insert(peer, Worker { incarnation, job: None });
+                    workers.insert(peer, Worker { incarnation, task: None });
                 }
                 Event::Down { peer, .. }
                 | Event::Restarted { peer, .. }
                 | Event::Left { peer, .. }
                 | Event::OneWay { peer, .. } => {
-                    if let Some(job) = workers.remove(&peer).and_then(|worker| worker.job) {
-                        println!("worker {peer} is gone, so its job waits again");
-                        waiting.push_front(job.question);
+                    if let Some(task) = workers.remove(&peer).and_then(|worker| worker.task) {
+                        println!("worker {peer} is gone, so its task waits again");
+                        waiting.push_front(task.question);
                     }
                 }
                 _ => {}
@@ -119,29 +119,29 @@ fn run_broker(config: &Config) -> Result<()> {
                 let envelope = envelope?;
                 if envelope.is_question() {
                     waiting.push_back(envelope);
-                } else if let Some(job) = take_job(&mut workers, &envelope) {
+                } else if let Some(task) = take_task(&mut workers, &envelope) {
                     // This fails only if the client reads no answers, or the result is too large.
-                    if let Err(error) = asker.answer(&job.question, envelope.msg) {
+                    if let Err(error) = asker.answer(&task.question, envelope.msg) {
                         eprintln!("a result was dropped: {error}");
                     }
                 }
             }
         }
-        for (pid, worker) in workers.iter_mut().filter(|(_, worker)| worker.job.is_none()) {
+        for (pid, worker) in workers.iter_mut().filter(|(_, worker)| worker.task.is_none()) {
             let Some(question) = waiting.pop_front() else { break };
             last_id += 1;
             let envelope = Envelope::to(*pid, question.msg.clone()).with_id(last_id);
-            // If this process dies, the broker reassigns the job, so the next one must not get it.
+            // If this process dies, the broker reassigns the task, so the next one must not get it.
             outbox.send(envelope.for_incarnation(worker.incarnation))?;
-            worker.job = Some(Job { id: last_id, question });
+            worker.task = Some(Task { id: last_id, question });
         }
     }
 }
 
-/// Returns the job that a result belongs to, unless that job was reassigned in the meantime.
-fn take_job(workers: &mut BTreeMap<Pid, Worker>, result: &Envelope) -> Option<Job> {
+/// Returns the task that a result belongs to, unless that task was reassigned in the meantime.
+fn take_task(workers: &mut BTreeMap<Pid, Worker>, result: &Envelope) -> Option<Task> {
     let worker = workers.get_mut(&result.from)?;
-    worker.job.take_if(|job| job.id == result.msg_id)
+    worker.task.take_if(|task| task.id == result.msg_id)
 }
 
 /// Runs a worker in a process of its own, and starts it again whenever it crashes.
@@ -156,19 +156,19 @@ fn supervise(config: &Config, pid: Pid) -> Result<()> {
 /// Squares numbers until the broker is gone.
 fn run_worker(config: &Config, pid: Pid) -> Result<()> {
     let (mailbox, server) = Server::start(config, pid)?;
-    let mut jobs = 0;
+    let mut tasks = 0;
     loop {
         select! {
-            recv(mailbox.inbox) -> job => {
-                let job = job?;
-                jobs += 1;
-                if jobs == 10 {
+            recv(mailbox.inbox) -> task => {
+                let task = task?;
+                tasks += 1;
+                if tasks == 10 {
                     process::exit(CRASHED);
                 }
-                let number: u64 = job.parse_json()?;
-                mailbox.outbox.send(job.reply_json(&(number * number))?)?;
+                let number: u64 = task.parse_json()?;
+                mailbox.outbox.send(task.reply_json(&(number * number))?)?;
             }
-            // A job may still be in the inbox, but nobody would receive its result any more.
+            // A task may still be in the inbox, but nobody would receive its result any more.
             recv(server.events()) -> event => match event? {
                 Event::Left { peer: BROKER, .. }
                 | Event::Down { peer: BROKER, .. }

@@ -26,7 +26,7 @@ use crate::id::{Pid, list};
 use crate::job::error::{Failure, with_causes};
 use crate::job::protocol::{Protocol, Return, Settings};
 use crate::job::relay::Relay;
-use crate::job::status::Plan;
+use crate::job::status::Manifest;
 use crate::link::OnOutage;
 use crate::message::Envelope;
 use crate::server::{Builder, Mailbox, Server};
@@ -112,7 +112,7 @@ impl<'a> Job<'a> {
     /// sender.
     pub fn new(config: &'a Config, pid: Pid, sources: impl AsRef<[Pid]>) -> Self {
         let settings = Settings {
-            plan: Plan { servers: config.pids().to_vec(), run_id: None },
+            manifest: Manifest { servers: config.pids().to_vec(), run_id: None },
             sources: sources.as_ref().to_vec(),
             timeout: Duration::from_secs(60),
             allows_unread: false,
@@ -145,7 +145,7 @@ impl<'a> Job<'a> {
     /// without ids they can mix. Give each of them a [cluster name](crate::ConfigBuilder::cluster)
     /// of its own.
     pub fn run_id(mut self, run_id: impl Into<String>) -> Self {
-        self.settings.plan.run_id = Some(run_id.into());
+        self.settings.manifest.run_id = Some(run_id.into());
         self
     }
 
@@ -249,7 +249,7 @@ impl<'a> Job<'a> {
     /// Starts the server and the relay. Returns the mailbox for the closure.
     fn start(self) -> Result<(Mailbox, relay::Handle), BoxError> {
         let Self { builder, pid, settings } = self;
-        let servers = &settings.plan.servers;
+        let servers = &settings.manifest.servers;
         if let Some(source) = settings.sources.iter().find(|source| !servers.contains(source)) {
             let listed = list(servers);
             return Err(format!("its source {source} is not among the servers {listed}").into());

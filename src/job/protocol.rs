@@ -12,7 +12,7 @@ use crate::id::{Incarnation, Pid, list};
 use crate::job::credits::Credits;
 use crate::job::error::Failure;
 use crate::job::roster::Roster;
-use crate::job::status::{Control, Outcome, Plan, Stage, Status};
+use crate::job::status::{Control, Manifest, Outcome, Stage, Status};
 use crate::message::Recipient;
 
 /// How much later the peers learn of a dropped outbox, unless the closure has returned. A closure
@@ -45,7 +45,7 @@ const SHORT_TICK: Duration = Duration::from_millis(2);
 /// What the application has chosen for one server.
 #[derive(Clone, Debug)]
 pub(super) struct Settings {
-    pub(super) plan: Plan,
+    pub(super) manifest: Manifest,
     pub(super) sources: Vec<Pid>,
     pub(super) timeout: Duration,
     pub(super) allows_unread: bool,
@@ -114,8 +114,8 @@ impl Protocol {
     pub(super) fn new(pid: Pid, incarnation: Incarnation, settings: Settings) -> Self {
         Self {
             pid,
-            roster: Roster::new(pid, incarnation, &settings.plan.servers),
-            credits: Credits::new(pid, &settings.plan.servers),
+            roster: Roster::new(pid, incarnation, &settings.manifest.servers),
+            credits: Credits::new(pid, &settings.manifest.servers),
             settings,
             stage: Stage::Meeting,
             outcome: None,
@@ -264,7 +264,7 @@ impl Protocol {
 
     fn meet(&mut self, now: Duration) {
         let is_overdue = now >= self.settings.timeout;
-        if let Some(mismatch) = self.roster.mismatch(&self.settings.plan) {
+        if let Some(mismatch) = self.roster.mismatch(&self.settings.manifest) {
             // Wait for the servers that start later, so that they learn the reason too.
             if self.roster.is_complete() || is_overdue {
                 self.fail(mismatch, now);
@@ -378,7 +378,7 @@ impl Protocol {
         let reason = if let Some(to) =
             channels.waiting_for.and_then(|to| self.credits.non_reader(to))
         {
-            if self.settings.plan.servers.contains(&to) {
+            if self.settings.manifest.servers.contains(&to) {
                 format!(
                     "sent a message to server {to}, which does not read from it; add {own} to the \
                      sources of {to}"
@@ -422,7 +422,7 @@ impl Protocol {
     }
 
     fn has_received_all(&self) -> bool {
-        self.settings.plan.servers.iter().all(|&server| self.has_received_all_from(server))
+        self.settings.manifest.servers.iter().all(|&server| self.has_received_all_from(server))
     }
 
     fn open_sources(&self) -> impl Iterator<Item = Pid> {
@@ -510,7 +510,7 @@ impl Protocol {
     fn status_for(&self, peer: Pid) -> Status {
         let shorten = |failure: Failure| failure.shortened(self.max_reason);
         Status {
-            plan: self.settings.plan.clone(),
+            manifest: self.settings.manifest.clone(),
             view: self.roster.view().clone(),
             sources: self.settings.sources.clone(),
             stage: self.stage,

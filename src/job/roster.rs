@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::id::{Incarnation, Pid};
 use crate::job::error::Failure;
-use crate::job::status::{Outcome, Plan, Stage, Status, View};
+use crate::job::status::{Manifest, Outcome, Stage, Status, View};
 
 /// How long a port may refuse connections before its process counts as crashed. It gets some time,
 /// because a firewall can refuse them too.
@@ -27,7 +27,7 @@ pub(super) struct Roster {
 
 #[derive(Debug)]
 struct Peer {
-    presence: Presence,
+    attendance: Attendance,
     /// The last status that was meant for this process. A status and the event about its sender
     /// arrive in any order, so the sender need not be in the view: see [`Roster::status`].
     status: Option<Status>,
@@ -35,7 +35,7 @@ struct Peer {
 
 /// Each `cause` is a sentence for the error message, such as "peer 2 is down".
 #[derive(Debug)]
-enum Presence {
+enum Attendance {
     Up,
     /// The peer was not heard yet, is down, or does not hear this server.
     Away {
@@ -53,8 +53,8 @@ impl Roster {
         let mut peers = BTreeMap::new();
         for &peer in servers.iter().filter(|&&server| server != pid) {
             let cause = format!("peer {peer} has not been heard yet");
-            let presence = Presence::Away { cause, since: Duration::ZERO };
-            peers.insert(peer, Peer { presence, status: None });
+            let attendance = Attendance::Away { cause, since: Duration::ZERO };
+            peers.insert(peer, Peer { attendance, status: None });
         }
         Self { pid, view: View::from([(pid, incarnation)]), is_final: false, peers }
     }
@@ -82,7 +82,7 @@ impl Roster {
     }
 
     pub(super) fn away(&self) -> impl Iterator<Item = Pid> {
-        let is_away = |peer: &Peer| matches!(peer.presence, Presence::Away { .. });
+        let is_away = |peer: &Peer| matches!(peer.attendance, Attendance::Away { .. });
         self.peers.iter().filter_map(move |(&pid, peer)| is_away(peer).then_some(pid))
     }
 
@@ -97,34 +97,34 @@ impl Roster {
             return false;
         }
         let Some(peer) = self.peers.get_mut(&pid) else { return false };
-        peer.presence = Presence::Up;
+        peer.attendance = Attendance::Up;
         self.view.insert(pid, incarnation);
         is_new
     }
 
     pub(super) fn handle_away(&mut self, pid: Pid, new_cause: String, now: Duration) {
-        let Some(Peer { presence, .. }) = self.peers.get_mut(&pid) else { return };
-        match presence {
-            Presence::Up => {
-                *presence = Presence::Away { cause: new_cause, since: now };
+        let Some(Peer { attendance, .. }) = self.peers.get_mut(&pid) else { return };
+        match attendance {
+            Attendance::Up => {
+                *attendance = Attendance::Away { cause: new_cause, since: now };
             }
-            Presence::Away { cause, .. } => *cause = new_cause,
-            Presence::Gone { .. } => {}
+            Attendance::Away { cause, .. } => *cause = new_cause,
+            Attendance::Gone { .. } => {}
         }
     }
 
     pub(super) fn handle_refusals(&mut self, pid: Pid, refused_for: Duration) {
-        let Some(Peer { presence, .. }) = self.peers.get_mut(&pid) else { return };
-        let Presence::Away { cause, .. } = presence else { return };
+        let Some(Peer { attendance, .. }) = self.peers.get_mut(&pid) else { return };
+        let Attendance::Away { cause, .. } = attendance else { return };
         // Until the view is final, a closed port only means that the peer has yet to start.
         if self.is_final && refused_for >= REFUSAL_TIMEOUT {
-            *presence = Presence::Gone { cause: mem::take(cause) };
+            *attendance = Attendance::Gone { cause: mem::take(cause) };
         }
     }
 
     pub(super) fn handle_gone(&mut self, pid: Pid, cause: String) {
         if let Some(peer) = self.peers.get_mut(&pid) {
-            peer.presence = Presence::Gone { cause };
+            peer.attendance = Attendance::Gone { cause };
         }
     }
 
@@ -193,21 +193,21 @@ impl Roster {
         })
     }
 
-    /// Returns the failure of a peer whose plan differs from ours.
-    pub(super) fn mismatch(&self, plan: &Plan) -> Option<Failure> {
-        let (peer, status) = self.statuses().find(|(_, status)| status.plan != *plan)?;
+    /// Returns the failure of a peer whose manifest differs from ours.
+    pub(super) fn mismatch(&self, manifest: &Manifest) -> Option<Failure> {
+        let (peer, status) = self.statuses().find(|(_, status)| status.manifest != *manifest)?;
         let reason = format!(
             "has {}, but server {} has {}; give all servers the same configuration and run id",
-            status.plan.difference_from(plan),
+            status.manifest.difference_from(manifest),
             self.pid,
-            plan.difference_from(&status.plan)
+            manifest.difference_from(&status.manifest)
         );
         Some(Failure::new(peer, reason))
     }
 
     /// Returns whether all peers are up, and have announced the view that we have.
     pub(super) fn have_all_met(&self) -> bool {
-        let is_up = |peer: &Peer| matches!(peer.presence, Presence::Up);
+        let is_up = |peer: &Peer| matches!(peer.attendance, Attendance::Up);
         self.peers.values().all(is_up) && self.first_with_other_view().is_none()
     }
 
@@ -218,9 +218,11 @@ impl Roster {
 
     /// Says why the servers have not met within the timeout.
     pub(super) fn no_show(&self, timeout: Duration) -> Option<Failure> {
-        let absent = self.peers.iter().filter_map(|(&pid, peer)| match &peer.presence {
-            Presence::Up => None,
-            Presence::Away { cause, .. } | Presence::Gone { cause } => Some((pid, cause.as_str())),
+        let absent = self.peers.iter().filter_map(|(&pid, peer)| match &peer.attendance {
+            Attendance::Up => None,
+            Attendance::Away { cause, .. } | Attendance::Gone { cause } => {
+                Some((pid, cause.as_str()))
+            }
         });
         let (absent, causes): (Vec<Pid>, Vec<&str>) = absent.unzip();
         let (server, cause) = match absent.first() {
@@ -236,14 +238,14 @@ impl Roster {
 
     /// Returns the failure of a peer that is gone, or has been away for the timeout.
     pub(super) fn loss(&self, now: Duration, timeout: Duration) -> Option<Failure> {
-        self.peers.iter().find_map(|(&pid, peer)| match &peer.presence {
-            Presence::Gone { cause } => Some(Failure::new(pid, format!("is gone: {cause}"))),
-            Presence::Away { cause, since } if now - *since >= timeout => {
+        self.peers.iter().find_map(|(&pid, peer)| match &peer.attendance {
+            Attendance::Gone { cause } => Some(Failure::new(pid, format!("is gone: {cause}"))),
+            Attendance::Away { cause, since } if now - *since >= timeout => {
                 let own = self.pid;
                 let reason = format!("was out of reach of server {own} for {timeout:?}: {cause}");
                 Some(Failure::new(pid, reason))
             }
-            Presence::Away { .. } | Presence::Up => None,
+            Attendance::Away { .. } | Attendance::Up => None,
         })
     }
 
@@ -251,10 +253,10 @@ impl Roster {
     /// failure, a peer that is away is not worth the wait: it will fail anyway when it finds us gone.
     pub(super) fn uninformed(&self, outcome: &Outcome) -> impl Iterator<Item = Pid> {
         self.peers.iter().filter_map(move |(&pid, peer)| {
-            let is_worth_waiting = match peer.presence {
-                Presence::Up => true,
-                Presence::Away { .. } => outcome.is_ok(),
-                Presence::Gone { .. } => false,
+            let is_worth_waiting = match peer.attendance {
+                Attendance::Up => true,
+                Attendance::Away { .. } => outcome.is_ok(),
+                Attendance::Gone { .. } => false,
             };
             let is_over = |status: &Status| status.outcome.is_some() || self.conflicts_with(status);
             (is_worth_waiting && !self.status(pid).is_some_and(is_over)).then_some(pid)
@@ -294,7 +296,7 @@ mod tests {
 
     fn failed_in(processes: [u64; 3]) -> Status {
         Status {
-            plan: Plan { servers: SERVERS.to_vec(), run_id: None },
+            manifest: Manifest { servers: SERVERS.to_vec(), run_id: None },
             view: SERVERS.into_iter().zip(processes.map(process)).collect(),
             sources: Vec::new(),
             stage: Stage::Working,
@@ -324,12 +326,12 @@ mod tests {
 
     #[test]
     fn the_plan_of_a_replaced_process_does_not_count() {
-        let plan = Plan { servers: SERVERS.to_vec(), run_id: Some("Monday".to_owned()) };
+        let manifest = Manifest { servers: SERVERS.to_vec(), run_id: Some("Monday".to_owned()) };
         let mut roster = roster([10, 20, 30]);
         roster.store(TWO, failed_in([10, 20, 30]));
-        assert!(roster.mismatch(&plan).is_some());
+        assert!(roster.mismatch(&manifest).is_some());
         roster.handle_up(TWO, process(21));
-        assert_eq!(roster.mismatch(&plan), None);
+        assert_eq!(roster.mismatch(&manifest), None);
     }
 
     #[test]

@@ -19,7 +19,7 @@ pub(super) enum Control {
 /// The state of a server, as one peer needs to know it. A later status replaces an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Status {
-    pub(super) plan: Plan,
+    pub(super) manifest: Manifest,
     pub(super) view: View,
     /// The servers that the sender reads from.
     pub(super) sources: Vec<Pid>,
@@ -34,14 +34,14 @@ pub(super) struct Status {
 
 /// What all servers of a job must agree on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Plan {
+pub(super) struct Manifest {
     /// In the order of the configuration, since programs often divide their work by it.
     pub(super) servers: Vec<Pid>,
     pub(super) run_id: Option<String>,
 }
 
-impl Plan {
-    /// Describes the part of this plan that differs from the other one.
+impl Manifest {
+    /// Describes the part of this manifest that differs from the other one.
     pub(super) fn difference_from(&self, other: &Self) -> String {
         if self.servers != other.servers {
             return format!("the servers [{}]", list(&self.servers));

@@ -17,7 +17,7 @@ pub(crate) struct PeerStatus {
     /// statuses.
     pub(crate) came_up: bool,
     /// Whether the peer has restarted or started late, and has not heard this server yet.
-    pub(crate) is_half_back: bool,
+    pub(crate) is_unreached_since_start: bool,
     /// Whether the peer is up, but has not heard this server for the peer timeout.
     pub(crate) is_one_way: bool,
     /// The time at which the last frame from the peer arrived.
@@ -47,7 +47,7 @@ impl PeerStatus {
             incarnation: None,
             presence: Presence::Awaited,
             came_up: false,
-            is_half_back: false,
+            is_unreached_since_start: false,
             is_one_way: false,
             heard_at: now,
             confirmed_at: now,
@@ -81,7 +81,7 @@ pub(crate) enum Presence {
 impl Presence {
     /// Returns whether frames from the peer are currently arriving. While they are not, this server
     /// sends the peer only heartbeats.
-    pub(crate) fn listens(self) -> bool {
+    pub(crate) fn is_heard(self) -> bool {
         matches!(self, Self::Up | Self::Left)
     }
 

@@ -63,12 +63,12 @@ pub(crate) struct Delivery(u8);
 
 impl Delivery {
     /// [`Envelope::for_incarnation`](crate::Envelope::for_incarnation)
-    pub(crate) const BOUND: Self = Self(1 << 3);
+    pub(crate) const FOR_INCARNATION: Self = Self(1 << 3);
     /// [`Envelope::or_return`](crate::Envelope::or_return)
     pub(crate) const OR_RETURN: Self = Self(1 << 4);
 
     pub(crate) const NONE: Self = Self(0);
-    const ALL: Self = Self::BOUND.or(Self::OR_RETURN);
+    const ALL: Self = Self::FOR_INCARNATION.or(Self::OR_RETURN);
 
     /// Returns the options as bits 3 and 4 of a byte.
     #[inline]
@@ -92,8 +92,8 @@ impl Delivery {
         self.0 & wanted.0 != 0
     }
 
-    pub(crate) const fn is_bound(self) -> bool {
-        self.has_any_of(Self::BOUND)
+    pub(crate) const fn is_for_incarnation(self) -> bool {
+        self.has_any_of(Self::FOR_INCARNATION)
     }
 
     pub(crate) const fn never_waits(self) -> bool {
@@ -102,6 +102,6 @@ impl Delivery {
 
     /// Returns whether only one process of the peer may receive the envelope.
     pub(crate) const fn is_for_one_process(self) -> bool {
-        self.has_any_of(Self::BOUND.or(Self::OR_RETURN))
+        self.has_any_of(Self::FOR_INCARNATION.or(Self::OR_RETURN))
     }
 }

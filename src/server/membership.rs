@@ -86,7 +86,7 @@ impl Membership {
         clock: Clock,
         scope: Scope,
     ) -> Self {
-        let own = shared.plan.own;
+        let own = shared.options.own;
         Self { own, current: Mutex::new(current), dialer, shared, changes, clock, scope }
     }
 

@@ -20,7 +20,7 @@ use crate::server::outboxes::Outboxes;
 use crate::server::{Asker, Monitor};
 use crate::threads::clock::Clock;
 use crate::threads::feedback::Feedback;
-use crate::threads::shared::{Plan, Shared};
+use crate::threads::shared::{ServerOptions, Shared};
 use crate::transport::Outlet;
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet};
 
@@ -97,8 +97,8 @@ pub(crate) fn single(msg: &[u8]) -> Payload {
     Payload::single(kind, Delivery::NONE, Bytes::copy_from_slice(msg))
 }
 
-pub(crate) fn plan() -> Plan {
-    Plan {
+pub(crate) fn options() -> ServerOptions {
+    ServerOptions {
         own: OWN,
         peers: vec![PEER],
         cluster: ClusterId::new(None),
@@ -114,7 +114,7 @@ pub(crate) fn plan() -> Plan {
 /// Assembles a server. Also returns the network's ends of the outlet to its first peer, and of its
 /// inlet.
 pub(crate) fn assemble(
-    plan: Plan,
+    options: ServerOptions,
     feedback: (Sender<Feedback>, Receiver<Feedback>),
     now: Duration,
 ) -> (ServerParts, Departures, Arrivals) {
@@ -123,12 +123,12 @@ pub(crate) fn assemble(
     let inlet = Box::new(inlet);
     let waker = Box::new(waker);
     let mut outlets: Vec<Box<dyn Outlet>> = vec![Box::new(outlet)];
-    for _ in 1..plan.peers.len() {
+    for _ in 1..options.peers.len() {
         let (outlet, _departures) = MemoryOutlet::new();
         outlets.push(Box::new(outlet));
     }
     let transport = Transport { outlets, inlet, waker, notified: never(), feedback };
-    (ServerParts::new(plan, transport, now), departures, arrivals)
+    (ServerParts::new(options, transport, now), departures, arrivals)
 }
 
 /// Checks a property with many random generators. The output of a failed test ends with the seed.
@@ -141,7 +141,7 @@ pub(crate) fn for_each_seed(check: impl Fn(&mut Rng)) {
 
 /// Returns an asker of an assembled server.
 pub(crate) fn asker(shared: &Shared, outboxes: &Arc<Outboxes>) -> Asker {
-    let Plan { own, incarnation, .. } = shared.plan;
+    let ServerOptions { own, incarnation, .. } = shared.options;
     let counters = Arc::clone(&shared.counters);
     let monitor = Monitor::new(own, Incarnation::of(incarnation), counters, Clock::start());
     Asker::new(Arc::clone(&shared.questions), Arc::clone(outboxes), monitor)

@@ -1,4 +1,12 @@
 //! Detects pauses of the process.
+//!
+//! After a pause, each thread moves its own timers, through the methods called `handle_pause`. A
+//! new timer that measures a peer needs such a method too.
+//!
+//! One clock that skips pauses would need fewer of them, but both threads would have to share it.
+//! A thread that stalls alone, for example in a subscriber of the log, would then either stop the
+//! other thread's heartbeats, or blame its own delay on the peers. The timestamps in frames would
+//! jump too, and mislead the congestion control.
 
 mod run_delay;
 

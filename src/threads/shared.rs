@@ -13,7 +13,7 @@ use crate::threads::rejections::RejectionReporter;
 
 /// The validated options of a server.
 #[derive(Clone, Debug)]
-pub(crate) struct Plan {
+pub(crate) struct ServerOptions {
     pub(crate) own: Pid,
     pub(crate) peers: Vec<Pid>,
     pub(crate) cluster: ClusterId,
@@ -27,7 +27,7 @@ pub(crate) struct Plan {
 
 /// Provides the options and the shared state to both threads, and to peers that are added later.
 pub(crate) struct Shared {
-    pub(crate) plan: Plan,
+    pub(crate) options: ServerOptions,
     pub(crate) counters: Arc<Counters>,
     pub(crate) questions: Arc<Questions>,
     /// The channel of events to the application. The reference is weak, so that the channel closes
@@ -37,7 +37,7 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(super) fn ends(&self, peer: Pid) -> Ends {
-        let Plan { own, cluster, incarnation, .. } = self.plan;
+        let ServerOptions { own, cluster, incarnation, .. } = self.options;
         Ends { cluster, own, peer, incarnation }
     }
 

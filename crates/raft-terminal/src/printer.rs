@@ -42,7 +42,7 @@ pub static STDERR: Printer = Printer::new("stderr", |bytes| io::stderr().write_a
 pub struct Printer {
     name: &'static str,
     write: fn(&[u8]) -> io::Result<()>,
-    queue: OnceLock<Sender<Job>>,
+    queue: OnceLock<Sender<Request>>,
     /// How many lines have been dropped since the last warning about dropped lines.
     dropped: AtomicU64,
 }
@@ -52,7 +52,7 @@ pub struct Printer {
 #[derive(Debug)]
 pub struct Details<'a>(&'a Printer);
 
-enum Job {
+enum Request {
     Print(Vec<u8>),
     /// Asks the printing thread to drop this sender once it has written all earlier lines, which
     /// wakes `drain`.
@@ -70,8 +70,8 @@ impl Printer {
     ///
     /// If the thread cannot start.
     pub fn start(&'static self) -> io::Result<()> {
-        let (queue, jobs) = bounded(CAPACITY);
-        thread::Builder::new().name(self.name.to_owned()).spawn(move || self.run(&jobs))?;
+        let (queue, requests) = bounded(CAPACITY);
+        thread::Builder::new().name(self.name.to_owned()).spawn(move || self.run(&requests))?;
         // If the printer has already been started, `set` fails and the new sender is dropped, which
         // ends the thread that was just spawned.
         let _ = self.queue.set(queue);
@@ -93,7 +93,7 @@ impl Printer {
         let Some(queue) = self.queue.get() else { return };
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         let (sender, drained) = bounded(0);
-        if queue.send_deadline(Job::Drain(sender), deadline).is_ok() {
+        if queue.send_deadline(Request::Drain(sender), deadline).is_ok() {
             // Both a disconnection and a timeout end the wait.
             let _ = drained.recv_deadline(deadline);
         }
@@ -103,23 +103,23 @@ impl Printer {
     /// has not been started, writes the line directly.
     fn submit(&self, mut line: Vec<u8>, capacity: usize) {
         let Some(queue) = self.queue.get() else { return self.write_out(&mut line) };
-        if queue.len() >= capacity || queue.try_send(Job::Print(line)).is_err() {
+        if queue.len() >= capacity || queue.try_send(Request::Print(line)).is_err() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    fn run(&self, jobs: &Receiver<Job>) {
+    fn run(&self, requests: &Receiver<Request>) {
         let mut batch = Vec::new();
-        for first in jobs {
-            for job in iter::once(first).chain(jobs.try_iter().take(CAPACITY)) {
-                match job {
-                    Job::Print(line) => {
+        for first in requests {
+            for request in iter::once(first).chain(requests.try_iter().take(CAPACITY)) {
+                match request {
+                    Request::Print(line) => {
                         if batch.len() + line.len() > BATCH_BYTES {
                             self.write_out(&mut batch);
                         }
                         batch.extend(line);
                     }
-                    Job::Drain(sender) => {
+                    Request::Drain(sender) => {
                         self.write_out(&mut batch);
                         drop(sender);
                     }
@@ -191,7 +191,7 @@ mod tests {
         drop(blockade);
 
         let (sender, drained) = bounded(0);
-        PRINTER.queue.get().unwrap().send(Job::Drain(sender)).unwrap();
+        PRINTER.queue.get().unwrap().send(Request::Drain(sender)).unwrap();
         drained.recv().unwrap_err();
         let printed = String::from_utf8(STREAM.lock().unwrap().clone()).unwrap();
         assert!(printed.contains("a detail\n0\n1\n2\n"));

@@ -14,12 +14,12 @@ use crate::job::sim::network::{Event, Network, Packet};
 use crate::job::sim::scenario::{
     Fault, LONGEST_PAUSE, Reading, Scenario, TIMEOUT, includes, up_to,
 };
-use crate::job::status::{Control, Outcome, Plan, View};
+use crate::job::status::{Control, Manifest, Outcome, View};
 
 pub(super) struct Process<'a> {
     scenario: &'a Scenario,
     pub(super) pid: Pid,
-    pub(super) plan: Plan,
+    pub(super) manifest: Manifest,
     pub(super) fault: Option<Fault>,
     pub(super) started_at: Duration,
     clock: Clock,
@@ -52,12 +52,12 @@ impl<'a> Process<'a> {
     ) -> Self {
         let server = scenario.server(pid);
         let run_id = scenario.has_run_ids.then(|| round.to_string());
-        let mut plan = Plan { servers: scenario.pids().collect(), run_id };
+        let mut manifest = Manifest { servers: scenario.pids().collect(), run_id };
         if fault == Some(Fault::OtherOrder) {
-            plan.servers.reverse();
+            manifest.servers.reverse();
         }
         let settings = Settings {
-            plan: plan.clone(),
+            manifest: manifest.clone(),
             sources: server.sources.clone(),
             timeout: TIMEOUT,
             allows_unread: matches!(server.reading, Reading::AtMost(_)),
@@ -66,7 +66,7 @@ impl<'a> Process<'a> {
             scenario,
             pid,
             protocol: Protocol::new(pid, incarnation, settings),
-            plan,
+            manifest,
             fault,
             started_at: now,
             clock: Clock::default(),

@@ -196,11 +196,11 @@ impl<'a> World<'a> {
         &self.processes[number as usize - 1]
     }
 
-    /// Promise 3: all servers have started with the same plan, and would notice a crash.
+    /// Promise 3: all servers have started with the same manifest, and would notice a crash.
     fn check_beginning(&self, process: &Process<'_>) {
         for server in self.scenario.pids() {
             let partner = self.partner(process, server);
-            assert_eq!(partner.plan, process.plan);
+            assert_eq!(partner.manifest, process.manifest);
             assert!(partner.has_begun, "server {server} is still meeting");
         }
     }

@@ -206,7 +206,7 @@ impl FailureDetector {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);
         let was_silent = silence.saturating_add(grace / 2) >= refused_for;
-        if self.presence.listens() && refused_for >= grace && was_silent {
+        if self.presence.is_heard() && refused_for >= grace && was_silent {
             self.mark_down()
         } else {
             Transition::None
@@ -236,7 +236,7 @@ impl FailureDetector {
     /// Returns the time at which the peer will count as down or gone, unless another of its frames
     /// arrives first.
     fn down_at(&self) -> Option<Duration> {
-        self.presence.listens().then(|| self.heard_at + self.peer_timeout)
+        self.presence.is_heard().then(|| self.heard_at + self.peer_timeout)
     }
 
     /// Returns the time at which to report the peer as absent, if no frame has arrived from it yet.

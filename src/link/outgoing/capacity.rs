@@ -148,7 +148,8 @@ mod tests {
 
     #[test]
     fn an_envelope_for_one_process_waits_only_if_that_process_may_come_back() {
-        let verdict = |state| without_space(state, OnOutage::Wait).verdict(Delivery::BOUND);
+        let verdict =
+            |state| without_space(state, OnOutage::Wait).verdict(Delivery::FOR_INCARNATION);
         assert_eq!(verdict(Away), Verdict::Wait);
         assert_eq!(verdict(Closed), Verdict::Return(ReturnReason::InboxClosed));
         assert_eq!(verdict(Stopped), Verdict::Return(ReturnReason::InboxClosed));

@@ -41,8 +41,8 @@ impl Outgoing {
     }
 
     /// Whether the peer has restarted or started late, and has not heard this server yet.
-    pub(crate) fn is_peer_half_back(&self) -> bool {
-        self.peer.status().is_half_back
+    pub(crate) fn is_peer_unreached_since_start(&self) -> bool {
+        self.peer.status().is_unreached_since_start
     }
 
     /// Returns the retransmission epoch of the mailbox's stream. Epochs are numbered from 1.
@@ -63,7 +63,7 @@ impl Outgoing {
     }
 
     /// Returns the peer's current process, or `None` if no frames are arriving from the peer.
-    pub(crate) fn listener(&self) -> Option<IncarnationNumber> {
-        if self.peer.listens() { self.peer_process() } else { None }
+    pub(crate) fn heard_process(&self) -> Option<IncarnationNumber> {
+        if self.peer.is_heard() { self.peer_process() } else { None }
     }
 }

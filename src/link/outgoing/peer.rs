@@ -50,7 +50,7 @@ impl PeerView {
 
     pub(super) fn handle_status(&mut self, status: &PeerStatus) -> PeerChange {
         let before = &self.status;
-        let is_heard_again = !before.presence.listens() && status.presence.listens();
+        let is_heard_again = !before.presence.is_heard() && status.presence.is_heard();
         let change = PeerChange {
             restarted: before.incarnation != status.incarnation,
             returned: is_heard_again || status.came_up,
@@ -81,7 +81,7 @@ impl PeerView {
 
     pub(super) fn availability(&self, now: Duration) -> Availability {
         let is_reachable = self.is_reachable(now);
-        let is_two_way = is_reachable && self.listens();
+        let is_two_way = is_reachable && self.is_heard();
         let is_awaited = is_reachable && self.status.presence == Presence::Awaited;
         match self.inbox() {
             InboxState::Open if is_two_way => Availability::Receiving,
@@ -94,14 +94,14 @@ impl PeerView {
     }
 
     /// Returns whether frames from the peer are currently arriving.
-    pub(super) fn listens(&self) -> bool {
-        self.status.presence.listens()
+    pub(super) fn is_heard(&self) -> bool {
+        self.status.presence.is_heard()
     }
 
     /// Returns whether payloads are worth sending: frames from the peer are arriving, and its inbox
     /// is open.
     pub(super) fn accepts_payloads(&self) -> bool {
-        self.listens() && self.is_open()
+        self.is_heard() && self.is_open()
     }
 
     /// Returns whether frames from this server have reached the peer within the last peer timeout.
@@ -142,7 +142,7 @@ impl PeerView {
     /// Returns whether the peer is heard, but has not confirmed that it has this server's last
     /// acknowledgement.
     pub(super) fn lacks_confirmation_of_last_ack(&self) -> bool {
-        self.listens() && !self.has_last_ack && !self.is_disconnected()
+        self.is_heard() && !self.has_last_ack && !self.is_disconnected()
     }
 
     pub(super) fn state(&self) -> PeerState {

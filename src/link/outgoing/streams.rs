@@ -190,9 +190,9 @@ impl Streams {
 
     /// Drops every envelope that is restricted to a single process of the peer. This is called when
     /// the peer's process has closed its inbox, so those envelopes can never be delivered.
-    pub(super) fn drop_bound_to_closed(&mut self) {
+    pub(super) fn drop_for_one_process(&mut self) {
         for queue in self.queues.used_mut() {
-            queue.drop_bound_to_closed();
+            queue.drop_for_one_process();
         }
     }
 

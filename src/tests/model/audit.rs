@@ -66,7 +66,7 @@ impl Audit {
         // In the scopes in which the sender ends, its peer is lost only if it restarts and then
         // hears nothing.
         let stops = matches!(report.ending, Some(Ending::Drop | Ending::Shutdown));
-        let may_give_up = stops || report.is_peer_half_back;
+        let may_give_up = stops || report.is_peer_unreached_since_start;
         self.require(unacknowledged == 0 || may_give_up, "gave up on a peer that is up");
     }
 

@@ -63,7 +63,7 @@ impl Recovery {
 
     /// Whether a server sends to the current process of its peer.
     fn hears_peer(&self, side: Side) -> bool {
-        self.servers[side].listener() == Some(self.incarnations[side.other()])
+        self.servers[side].heard_process() == Some(self.incarnations[side.other()])
     }
 
     /// Whether both servers hear each other, or one of them ended.
@@ -114,10 +114,13 @@ impl Recovery {
 
     fn run_due_threads(&mut self, side: Side) {
         if self.servers[side].is_output_due(self.now) {
-            let listener = self.servers[side].listener();
+            let heard_process = self.servers[side].heard_process();
             let effects = self.servers[side].turn_output(self.now);
             let receiver = Some(self.incarnations[Side::Receiver]);
-            if side == Side::Sender && listener == receiver && effects.listener == receiver {
+            if side == Side::Sender
+                && heard_process == receiver
+                && effects.heard_process == receiver
+            {
                 self.audit.check_acknowledged_by_current_receiver(&effects);
             }
             self.apply(side, effects);

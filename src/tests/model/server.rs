@@ -63,8 +63,8 @@ impl Server {
     }
 
     /// The process of the peer that payloads are sent to, if there is one.
-    pub(super) fn listener(&self) -> Option<IncarnationNumber> {
-        self.output.as_ref()?.link.listener()
+    pub(super) fn heard_process(&self) -> Option<IncarnationNumber> {
+        self.output.as_ref()?.link.heard_process()
     }
 
     /// Whether the output thread will never get the input thread's current status.

@@ -84,8 +84,10 @@ impl State {
         let transition = search.cache.turn(&self.servers[side], turn, after, &search.scope);
         let before = std::mem::replace(&mut self.servers[side], transition.server.clone());
         let effects = &transition.effects;
-        let listener = transition.server.listener();
-        if listener.is_some() && (listener != before.listener() || effects.reconnected) {
+        let heard_process = transition.server.heard_process();
+        if heard_process.is_some()
+            && (heard_process != before.heard_process() || effects.reconnected)
+        {
             self.audit.require(resends_all(effects), "no immediate resend after a possible loss");
         }
         self.audit.require(!transition.has_lost_status, "the output thread misses a status");

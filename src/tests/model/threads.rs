@@ -16,7 +16,7 @@ use crate::threads::ending::Ending;
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
-use crate::threads::shared::Plan;
+use crate::threads::shared::ServerOptions;
 use crate::transport::memory::{Arrivals, Departures, Sent};
 
 /// The threads of a server, and the channel ends that the application and the network hold.
@@ -47,7 +47,7 @@ pub(super) struct Effects {
     /// How many envelopes are unacknowledged after a turn of the output thread.
     pub(super) unacknowledged: Option<u64>,
     /// The process of the peer that the output thread sends payloads to after its turn.
-    pub(super) listener: Option<IncarnationNumber>,
+    pub(super) heard_process: Option<IncarnationNumber>,
     /// What the server reported, if it ended.
     pub(super) report: Option<Report>,
 }
@@ -57,7 +57,7 @@ pub(super) struct Effects {
 pub(super) struct Report {
     pub(super) ending: Option<Ending>,
     /// Whether the peer had restarted, and had not heard the server yet.
-    pub(super) is_peer_half_back: bool,
+    pub(super) is_peer_unreached_since_start: bool,
     pub(super) undelivered: u64,
     pub(super) losses: Vec<Loss>,
 }
@@ -77,17 +77,17 @@ impl Threads {
             feedback_sender.try_send(Feedback { peer, status }).unwrap();
         }
         let frames = FrameSizes { min: scope.max_frame, max: scope.max_frame };
-        let plan = Plan {
+        let options = ServerOptions {
             own: side.pid(),
             peers: vec![peer],
             incarnation,
             limits: Limits { window: 1 << 20, min_window: 1 << 20, frames, ..Limits::TEST },
             inbox_capacity: 1,
             linger: scope.linger,
-            ..fixtures::plan()
+            ..fixtures::options()
         };
         let (parts, departures, arrivals) =
-            fixtures::assemble(plan, (feedback_sender, feedback.clone()), now);
+            fixtures::assemble(options, (feedback_sender, feedback.clone()), now);
         Self {
             output: Some(parts.output),
             input: Some(parts.input),
@@ -105,8 +105,8 @@ impl Threads {
     }
 
     /// The process of the peer that payloads are sent to, if there is one.
-    pub(super) fn listener(&self) -> Option<IncarnationNumber> {
-        self.output.as_ref()?.link().listener()
+    pub(super) fn heard_process(&self) -> Option<IncarnationNumber> {
+        self.output.as_ref()?.link().heard_process()
     }
 
     /// When a thread runs even if nothing happens before.
@@ -139,17 +139,18 @@ impl Threads {
         let unsent = self.outbox.as_ref().map_or(0, Sender::len) as u64;
         let unacknowledged = Some(unsent + stats.queued + stats.in_flight);
         let mut effects =
-            Effects { unacknowledged, listener: self.listener(), ..Effects::default() };
+            Effects { unacknowledged, heard_process: self.heard_process(), ..Effects::default() };
         match next {
             output::Next::Again => self.output_wait.until = now,
             output::Next::Wait(wait) => self.output_wait = wait,
             output::Next::End => {
                 let output = self.output.take().expect("the output thread runs");
                 let ending = output.ending();
-                let is_peer_half_back = output.link().is_peer_half_back();
+                let is_peer_unreached_since_start = output.link().is_peer_unreached_since_start();
                 let output::OutputReport { peers, losses, .. } = output.end(now);
                 let undelivered = peers[0].undelivered.len() as u64;
-                effects.report = Some(Report { ending, is_peer_half_back, undelivered, losses });
+                effects.report =
+                    Some(Report { ending, is_peer_unreached_since_start, undelivered, losses });
             }
         }
         for sent in self.departures.try_iter() {

@@ -101,7 +101,7 @@ impl Mode {
     pub(super) fn of(envelope: &Envelope) -> Self {
         match envelope.delivery {
             delivery if delivery.never_waits() => Self::OrReturn,
-            delivery if delivery.is_bound() => Self::ForIncarnation(envelope.bound_to),
+            delivery if delivery.is_for_incarnation() => Self::ForIncarnation(envelope.bound_to),
             _ => Self::Plain,
         }
     }

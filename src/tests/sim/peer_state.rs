@@ -86,7 +86,7 @@ enum State {
 
 impl Peer {
     /// Whether the peer has restarted or started late, and has not heard this process yet.
-    fn is_half_back(&self) -> bool {
+    fn is_unreached_since_start(&self) -> bool {
         let was_away = self.is_absent || !self.replaced.is_empty();
         was_away && !self.is_aware
     }
@@ -147,7 +147,7 @@ impl PeerStates {
                 _ if peer.has_finished => false,
                 State::Unknown => peer.is_absent,
                 State::Restarted | State::Up | State::OneWay => {
-                    peer.has_ended || peer.is_half_back()
+                    peer.has_ended || peer.is_unreached_since_start()
                 }
                 State::Down | State::Left => true,
             };

@@ -35,7 +35,7 @@ use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::peer_state::PeerStates;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, NEVER, Plan, up_to};
 use crate::threads::ending::Ending;
-use crate::threads::shared::Plan as ServerPlan;
+use crate::threads::shared::ServerOptions;
 use crate::threads::{input, output};
 use crate::transport::memory::MemoryInlet;
 use crate::transport::memory::network::Route;
@@ -66,7 +66,7 @@ impl Process {
         }
         let (feedback, feedback_ends) = FeedbackTap::new(plan.feedback);
         let name = (mistake == Some(Mistake::ClusterName)).then(|| format!("typo of {id}"));
-        let server_plan = ServerPlan {
+        let options = ServerOptions {
             own: pid,
             peers: peers.clone(),
             cluster: ClusterId::new(name.as_deref()),
@@ -80,7 +80,7 @@ impl Process {
         let inlet = Box::new(inlet);
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
-        let parts = ServerParts::new(server_plan, transport, now);
+        let parts = ServerParts::new(options, transport, now);
         network.listen(pid, arrivals.clone(), mistake, now);
         Self {
             pid,

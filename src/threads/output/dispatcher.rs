@@ -86,19 +86,23 @@ pub(super) enum Needed {
 
 impl Dispatcher {
     /// Creates the dispatcher. `outlets` must contain one outlet for each peer, in the order of
-    /// `shared.plan.peers`.
+    /// `shared.options.peers`.
     pub(crate) fn new(
         shared: &Shared,
         outlets: Vec<Box<dyn Outlet>>,
         feedback: Receiver<Feedback>,
         now: Duration,
     ) -> Self {
-        let plan = &shared.plan;
+        let options = &shared.options;
         let sender = |(peer, outlet): (&Pid, _)| PeerSender::new(shared, *peer, outlet, now);
-        let peers = Peers::new(plan.peers.iter().zip(outlets).map(sender).collect());
+        let peers = Peers::new(options.peers.iter().zip(outlets).map(sender).collect());
         Self {
-            own: plan.own,
-            packer: Packer::new(peers.len(), plan.limits.window, plan.limits.max_message as usize),
+            own: options.own,
+            packer: Packer::new(
+                peers.len(),
+                options.limits.window,
+                options.limits.max_message as usize,
+            ),
             capacities: vec![Capacity::UNMEASURED; peers.len()],
             peers,
             any_full: false,
@@ -296,7 +300,9 @@ impl Dispatcher {
         if self.any_unavailable {
             self.refresh_capacities(stream, now);
         }
-        if envelope.delivery.is_bound() && !self.is_for_current_process(envelope, addressee) {
+        if envelope.delivery.is_for_incarnation()
+            && !self.is_for_current_process(envelope, addressee)
+        {
             self.flush(stream, now);
             // The peer may have restarted, and the application may already be replying to the new
             // process, while the news of the restart is still in the feedback channel. Read the
@@ -368,8 +374,11 @@ impl Dispatcher {
             let link = &mut self.peers[peer].link;
             let kind = Kind::Single { to, msg_id, role: role.sent() };
             let payload = Payload::single(kind, delivery, msg.clone());
-            let bound_to =
-                if delivery.is_bound() { envelope.bound_to.number() } else { link.peer_process() };
+            let bound_to = if delivery.is_for_incarnation() {
+                envelope.bound_to.number()
+            } else {
+                link.peer_process()
+            };
             match link.verdict(envelope, stream, now) {
                 Verdict::Queue | Verdict::Wait => link.push(payload, stream, bound_to, now),
                 Verdict::Return(reason) => {

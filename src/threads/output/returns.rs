@@ -32,7 +32,7 @@ struct Count {
 
 impl Returns {
     pub(super) fn new(shared: &Shared) -> Self {
-        let window = shared.plan.limits.window;
+        let window = shared.options.limits.window;
         Self {
             events: shared.sink(Quota::Windows(window.max(MIN_RETURNED))),
             questions: Arc::clone(&shared.questions),

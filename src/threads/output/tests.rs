@@ -10,8 +10,8 @@ use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
-use crate::tests::fixtures::{PEER, asker, assemble, at, plan, process};
-use crate::threads::shared::Plan;
+use crate::tests::fixtures::{PEER, asker, assemble, at, options, process};
+use crate::threads::shared::ServerOptions;
 use crate::transport::memory::Departures;
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -20,8 +20,8 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 /// that it sends.
 fn server(outbox_capacity: usize) -> (ServerParts, Departures) {
     let limits = Limits { window: 2 << 20, max_message: 1 << 20, ..Limits::TEST };
-    let plan = Plan { limits, outbox_capacity, ..plan() };
-    let (parts, departures, _) = assemble(plan, crossbeam_channel::unbounded(), at(0));
+    let options = ServerOptions { limits, outbox_capacity, ..options() };
+    let (parts, departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
     (parts, departures)
 }
 
@@ -122,7 +122,7 @@ fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_tur
     let reply =
         |number| Envelope::to(PEER, "reply").for_incarnation(Incarnation::of(process(number)));
     let (feedback, feedback_end) = crossbeam_channel::unbounded();
-    let (mut server, _departures, _) = assemble(plan(), (feedback.clone(), feedback_end), at(0));
+    let (mut server, _departures, _) = assemble(options(), (feedback.clone(), feedback_end), at(0));
     feedback.send(news(8, Presence::Up)).unwrap();
     assert!(server.output.take_news(HEARTBEAT).is_continue());
     feedback.send(news(9, Presence::Up)).unwrap();
@@ -140,8 +140,8 @@ fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_tur
 #[test]
 fn a_blocked_reply_stops_waiting_when_its_process_is_replaced() {
     let limits = Limits { window: 1 << 20, max_message: 1 << 20, ..Limits::TEST };
-    let plan = Plan { limits, ..plan() };
-    let (mut server, _departures, _) = assemble(plan, crossbeam_channel::unbounded(), at(0));
+    let options = ServerOptions { limits, ..options() };
+    let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
     server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
     // The first message fills the window so far that no batch fits any more.
     let reply = Envelope::to(PEER, "reply").for_incarnation(Incarnation::of(process(8)));
@@ -157,9 +157,9 @@ fn a_blocked_reply_stops_waiting_when_its_process_is_replaced() {
 /// While any peer is unreachable, the thread looks for news before each envelope.
 #[test]
 fn a_reply_does_not_go_to_a_new_process_while_another_peer_is_away() {
-    let plan = Plan { peers: vec![PEER, Pid::new(3)], ..plan() };
+    let options = ServerOptions { peers: vec![PEER, Pid::new(3)], ..options() };
     let (feedback, feedback_end) = crossbeam_channel::unbounded();
-    let (mut server, _departures, _) = assemble(plan, (feedback.clone(), feedback_end), at(0));
+    let (mut server, _departures, _) = assemble(options, (feedback.clone(), feedback_end), at(0));
     feedback.send(news(8, Presence::Up)).unwrap();
     assert!(server.output.take_news(HEARTBEAT).is_continue());
     feedback.send(news(9, Presence::Up)).unwrap();

@@ -21,13 +21,13 @@ const CAPACITY: usize = 256;
 /// exits when the last clone of the launcher is dropped.
 #[derive(Clone)]
 pub(crate) struct Launcher {
-    standby: Sender<Job>,
+    standby: Sender<Launch>,
     /// Wakes the output thread when an attempt ends.
     notify: Sender<()>,
 }
 
 #[derive(Clone)]
-struct Job {
+struct Launch {
     attempt: Attempt,
     timeouts: Timeouts,
     scope: Scope,
@@ -37,10 +37,10 @@ struct Job {
 
 impl Launcher {
     pub(crate) fn new(notify: Sender<()>) -> io::Result<Self> {
-        let (standby, jobs) = bounded::<Job>(CAPACITY);
+        let (standby, launches) = bounded::<Launch>(CAPACITY);
         spawn("connect-standby", move || {
-            for job in jobs {
-                job.run();
+            for launch in launches {
+                launch.run();
             }
         })?;
         Ok(Self { standby, notify })
@@ -53,20 +53,20 @@ impl Launcher {
         let (outcome, receiver) = bounded(1);
         let name = format!("connect-{}", attempt.peer);
         let notify = self.notify.clone();
-        let job = Job { attempt, timeouts, scope: Scope::current(), outcome, notify };
-        // `spawn` consumes its closure even if it fails, so give it a copy and keep the job for the
+        let launch = Launch { attempt, timeouts, scope: Scope::current(), outcome, notify };
+        // `spawn` consumes its closure even if it fails, so give it a copy and keep the launch for the
         // standby thread.
-        let copy = job.clone();
+        let copy = launch.clone();
         if spawn(&name, move || copy.run()).is_err() {
-            // If the queue is full, the job is dropped. The outlet then finds `receiver`
+            // If the queue is full, the launch is dropped. The outlet then finds `receiver`
             // disconnected, and reports a failure.
-            let _ = self.standby.try_send(job);
+            let _ = self.standby.try_send(launch);
         }
         receiver
     }
 }
 
-impl Job {
+impl Launch {
     fn run(self) {
         let outcome = self.scope.within(|| self.attempt.run(self.timeouts));
         // Sending fails if the server has stopped or has started a newer attempt. The outcome is

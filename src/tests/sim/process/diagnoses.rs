@@ -108,7 +108,7 @@ impl Process {
     pub(super) fn note_foreign_frame(&mut self, header: &Header, now: Duration) {
         let (peer, fact) = if header.incarnation.to_wire() == self.id {
             (header.to, Fact::OwnAddress)
-        } else if header.cluster != self.shared.plan.cluster && header.from != self.pid {
+        } else if header.cluster != self.shared.options.cluster && header.from != self.pid {
             (header.from, Fact::OtherClusterName)
         } else {
             return;

@@ -70,7 +70,7 @@ impl Process {
             let peer = link.ends().peer;
             let receives =
                 matches!(link.availability(now), Availability::Receiving | Availability::Awaited);
-            if receives && !link.is_peer_half_back() {
+            if receives && !link.is_peer_unreached_since_start() {
                 self.unavailable_since.remove(&peer);
             } else {
                 self.unavailable_since.entry(peer).or_insert(now);

@@ -7,7 +7,7 @@ use crossbeam_channel::{bounded, unbounded};
 use super::*;
 use crate::link::Limits;
 use crate::server::assembly::ServerParts;
-use crate::tests::fixtures::{assemble, pack, plan};
+use crate::tests::fixtures::{assemble, options, pack};
 
 pub(super) const HEARTBEAT: Duration = at(1_000);
 
@@ -85,9 +85,10 @@ impl Bench {
         let Bounds { inbox, window, idle_timeout, heartbeat, .. } = *bounds;
         let limits = Limits { window, heartbeat, ..Limits::TEST };
         let peers = bounds.peers.to_vec();
-        let plan = Plan { peers, limits, inbox_capacity: inbox, idle_timeout, ..plan() };
+        let options =
+            ServerOptions { peers, limits, inbox_capacity: inbox, idle_timeout, ..options() };
         let (feedback_end, feedback) = bounded(bounds.feedback);
-        let (parts, ..) = assemble(plan, (feedback_end, feedback.clone()), at(0));
+        let (parts, ..) = assemble(options, (feedback_end, feedback.clone()), at(0));
         let ServerParts { mut input, mailbox, events, .. } = parts;
 
         let (frames, arrivals) = unbounded();
