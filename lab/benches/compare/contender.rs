@@ -23,8 +23,10 @@ const LARGE_BLOCK_BYTES: usize = 4 << 20;
 pub enum Contender {
     /// `raft-cluster` with its default options.
     Library,
-    WithKeys,
+    /// The same with `BusyPoll::Never`.
     Sleep,
+    Tls,
+    TlsSleep,
     /// A DEALER socket for each peer, and a loop that sends.
     Libzmq,
     /// The sockets of `Libzmq`, with many messages in each frame.
@@ -41,9 +43,10 @@ pub enum Contender {
 impl Contender {
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Library => "no keys",
-            Self::WithKeys => "keys",
-            Self::Sleep => "no keys, `BusyPoll::Never`",
+            Self::Library => "without TLS",
+            Self::Sleep => "without TLS, `BusyPoll::Never`",
+            Self::Tls => "with TLS",
+            Self::TlsSleep => "with TLS, `BusyPoll::Never`",
             Self::Libzmq | Self::LibzmqPair => "raw libzmq",
             Self::LibzmqBatching => "libzmq, batched by hand",
             Self::LibzmqBehindThreads => "libzmq behind two threads",
@@ -58,8 +61,9 @@ impl Contender {
         let servers = Servers::on_loopback(layout.servers);
         match self {
             Self::Library => library(layout, &servers, BusyPoll::default()),
-            Self::WithKeys => library(layout, &servers.with_keys(), BusyPoll::default()),
             Self::Sleep => library(layout, &servers, BusyPoll::Never),
+            Self::Tls => library(layout, &servers.with_keys(), BusyPoll::default()),
+            Self::TlsSleep => library(layout, &servers.with_keys(), BusyPoll::Never),
             Self::Libzmq => libzmq::connect(layout, &servers),
             Self::LibzmqBatching => batching::connect(layout, &servers),
             Self::LibzmqPair => libzmq::connect_pair(layout, &servers),

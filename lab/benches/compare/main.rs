@@ -34,17 +34,17 @@ const PLOT: Plot = Plot {
         ("broadcast to 4 peers, 1 KiB", "1 KiB to four peers: deliveries per second"),
         ("broadcast to 4 peers, 64 KiB", "64 KiB to four peers: deliveries per second"),
         ("broadcast to 4 peers, 4 MiB", "4 MiB to four peers: deliveries per second"),
-        ("line of 1 Gbit/s, 64 B", "64 B over a line of 1 Gbit/s: bits per second"),
+        ("link of 1 Gbit/s, 64 B", "64 B over a link of 1 Gbit/s: bits per second"),
         ("one round trip after the other: median", "One round trip: less is better"),
     ],
-    ours: &[(Contender::Library.name(), "raft-cluster"), (Contender::WithKeys.name(), "with keys")],
+    ours: &[(Contender::Library.name(), "raft-cluster"), (Contender::Tls.name(), "with TLS")],
     theirs: &[
         (Contender::Libzmq.name(), "raw libzmq"),
         (Contender::LibzmqBatching.name(), "batched by hand"),
     ],
 };
 
-/// Turns the loopback interface into a line of 1 Gbit/s, with the packet size of Ethernet.
+/// Turns the loopback interface into a link of 1 Gbit/s, with the packet size of Ethernet.
 const LIMIT_LOOPBACK: &str = "ip link set lo mtu 1500
     tc qdisc add dev lo root tbf rate 1gbit burst 256kb latency 400ms";
 
@@ -60,11 +60,11 @@ struct Args {
     /// The approximate duration of a turn
     #[arg(long, value_name = "S", default_value_t = 0.2)]
     seconds: f64,
-    /// Also measure over a line of 1 Gbit/s. Needs root
+    /// Also measure over a link of 1 Gbit/s. Needs root
     #[arg(long)]
-    line: bool,
+    gigabit: bool,
     /// Draw the main rows into this SVG file
-    #[arg(long, value_name = "FILE", requires = "line", conflicts_with = "rows")]
+    #[arg(long, value_name = "FILE", requires = "gigabit", conflicts_with = "rows")]
     plot: Option<PathBuf>,
     /// Passed by `cargo bench`
     #[arg(long, hide = true)]
@@ -82,8 +82,8 @@ fn main() -> Result<()> {
     }
     let args = Args::parse();
     let mut rows = throughput_rows();
-    if args.line {
-        rows.extend(line_rows());
+    if args.gigabit {
+        rows.extend(gigabit_rows());
     }
     rows.extend(latency_rows());
     rows.retain(|row| row.name.contains(&args.rows));
@@ -111,7 +111,7 @@ fn compare_with_raw_libzmq(rows: &[Row], args: &Args) -> Result<()> {
         println!("All settings of the rivals:\n\n{table}");
         rivals::keep_fastest_settings(table)
     };
-    println!("Deliveries per second, bits of payload per second on a line, and times:\n\n{table}");
+    println!("Deliveries per second, bits of payload per second on a link, and times:\n\n{table}");
     if let Some(path) = &args.plot {
         PLOT.draw(&table, path)?;
     }
@@ -132,7 +132,7 @@ fn measure(rows: &[Row], baseline: Contender, args: &Args) -> Result<Table> {
                 let mut worker = spawn(*traffic, contender, args.seconds)?;
                 for (figure, sample) in worker.receive::<Vec<(String, Sample)>>()? {
                     let row = match traffic {
-                        Traffic::Flood(_) | Traffic::Line { .. } | Traffic::Barrier { .. } => {
+                        Traffic::Flood(_) | Traffic::Gigabit { .. } | Traffic::Barrier { .. } => {
                             name.clone()
                         }
                         Traffic::Paced { .. } | Traffic::PingPong => format!("{name}: {figure}"),
@@ -147,7 +147,7 @@ fn measure(rows: &[Row], baseline: Contender, args: &Args) -> Result<Table> {
 
 fn spawn(traffic: Traffic, contender: Contender, seconds: f64) -> Result<Worker> {
     let spawn = || Worker::spawn(&(traffic, contender, seconds));
-    let Traffic::Line { .. } = traffic else { return spawn() };
+    let Traffic::Gigabit { .. } = traffic else { return spawn() };
     let network = Namespace::new()?;
     network.run(LIMIT_LOOPBACK)?;
     network.enter(spawn)
@@ -171,10 +171,10 @@ fn throughput_rows() -> Vec<Row> {
     ]
 }
 
-fn line_rows() -> [Row; 3] {
+fn gigabit_rows() -> [Row; 3] {
     [("64 B", 64), ("1 KiB", 1 << 10), ("64 KiB", 64 << 10)].map(|(size, message_bytes)| Row {
-        name: format!("line of 1 Gbit/s, {size}"),
-        traffic: Traffic::Line { message_bytes },
+        name: format!("link of 1 Gbit/s, {size}"),
+        traffic: Traffic::Gigabit { message_bytes },
     })
 }
 
@@ -200,17 +200,18 @@ fn barrier_rows() -> Vec<Row> {
 /// Returns the contenders in the order of their columns.
 fn contenders(traffic: Traffic) -> Vec<Contender> {
     let mut contenders = match traffic {
-        // With keys, 33 servers in one process need about a thousand handshakes for each turn.
+        // With TLS, 33 servers in one process need about a thousand handshakes for each turn.
         Traffic::Flood(Layout { servers: 33.., .. }) => vec![Contender::Library],
-        Traffic::Flood(_) | Traffic::Line { .. } => vec![Contender::Library, Contender::WithKeys],
+        Traffic::Flood(_) | Traffic::Gigabit { .. } => vec![Contender::Library, Contender::Tls],
         Traffic::Paced { .. } | Traffic::PingPong | Traffic::Barrier { .. } => vec![
             Contender::Library,
             Contender::Sleep,
-            Contender::WithKeys,
+            Contender::Tls,
+            Contender::TlsSleep,
             Contender::LibzmqBehindThreads,
         ],
     };
-    let is_throughput = matches!(traffic, Traffic::Flood(_) | Traffic::Line { .. });
+    let is_throughput = matches!(traffic, Traffic::Flood(_) | Traffic::Gigabit { .. });
     if is_throughput && traffic.layout().message_bytes <= batching::MAX_MESSAGE_BYTES {
         contenders.push(Contender::LibzmqBatching);
     }
@@ -229,7 +230,7 @@ fn rivals_for(traffic: Traffic) -> &'static [rivals::Rival] {
     use rivals::{BATCHING, LOW_LATENCY, ONE_WAY, TWO_WAY};
 
     match traffic {
-        Traffic::Flood(Layout { senders: 1, .. }) | Traffic::Line { .. } => &[BATCHING, ONE_WAY],
+        Traffic::Flood(Layout { senders: 1, .. }) | Traffic::Gigabit { .. } => &[BATCHING, ONE_WAY],
         // Without batches, zenoh cannot keep up with such rates.
         Traffic::Flood(_) | Traffic::Paced { per_second: 100_000.. } => {
             &[BATCHING, ONE_WAY, TWO_WAY]

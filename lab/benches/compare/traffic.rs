@@ -23,8 +23,8 @@ const MIN_BARRIERS: u64 = 50;
 pub enum Traffic {
     /// Each sender sends at full speed.
     Flood(Layout),
-    /// One server sends to another at full speed, over a line of 1 Gbit/s.
-    Line { message_bytes: usize },
+    /// One server sends to another at full speed, over a link of 1 Gbit/s.
+    Gigabit { message_bytes: usize },
     /// Round trips begin at a fixed rate.
     Paced { per_second: u32 },
     /// Each round trip begins when the previous one ends.
@@ -39,7 +39,7 @@ impl Traffic {
     pub fn layout(self) -> Layout {
         match self {
             Self::Flood(layout) => layout,
-            Self::Line { message_bytes } => Layout { servers: 2, senders: 1, message_bytes },
+            Self::Gigabit { message_bytes } => Layout { servers: 2, senders: 1, message_bytes },
             Self::PingPong | Self::Paced { .. } => PAIR,
             Self::Barrier { servers } => Layout { servers, senders: servers, message_bytes: 1 },
         }
@@ -53,7 +53,7 @@ impl Traffic {
                 let deliveries = deliveries_per_second(&mut endpoints, layout, seconds);
                 vec![("deliveries per second", Sample::PerSecond(deliveries))]
             }
-            Self::Line { message_bytes } => {
+            Self::Gigabit { message_bytes } => {
                 let deliveries = deliveries_per_second(&mut endpoints, layout, seconds);
                 let bits = deliveries * 8.0 * message_bytes as f64;
                 vec![("bits per second", Sample::PerSecond(bits))]
