@@ -35,11 +35,11 @@ pub use error::ConfigError;
 /// use raft_cluster::{Config, Pid};
 ///
 /// let config: Config = r#"{"object": {"total": 2, "cluster": "orders", "Servers": [
-///     {"mypid": 1, "url": "127.0.0.1:34465", "info": {"clients": "db-1:8080"}},
+///     {"mypid": 1, "url": "127.0.0.1:4001", "info": {"clients": "db-1:8080"}},
 ///     {"mypid": 2, "url": "ipc:///run/orders/2"}]}}"#
 ///     .parse()?;
 /// assert_eq!(config.pids(), [Pid::new(1), Pid::new(2)]);
-/// assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:34465"));
+/// assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:4001"));
 /// assert_eq!(config.cluster(), Some("orders"));
 /// assert_eq!(config.info(Pid::new(1)).unwrap()["clients"], "db-1:8080");
 /// # Ok::<(), raft_cluster::ConfigError>(())
@@ -62,7 +62,7 @@ pub use error::ConfigError;
 /// key rotation.
 ///
 /// Each server needs its own pid, key and url. Peers must be able to connect to the url, so it
-/// cannot contain a wildcard or port 0. Write IPv6 addresses in brackets: `[::1]:34465`. Host names
+/// cannot contain a wildcard or port 0. Write IPv6 addresses in brackets: `[::1]:4001`. Host names
 /// are not looked up here, so `localhost` and `127.0.0.1` count as two addresses.
 ///
 /// A server with the url `ipc:///path` also creates and locks the file `/path.lock`. No other

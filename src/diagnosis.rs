@@ -177,7 +177,7 @@ impl fmt::Display for Mistake {
         match *self {
             Self::Keys(mismatch) => ConnectionFailure::Keys(mismatch).fmt(f),
             Self::LeadsBack => f.write_str("that address leads back to this server"),
-            // Without keys, nothing proves that this is the server at the peer's url.
+            // Without TLS, nothing proves that this is the server at the peer's url.
             Self::Frames(Rejection::OtherCluster) => {
                 f.write_str("a server with its pid has another cluster name")
             }

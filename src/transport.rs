@@ -4,8 +4,8 @@
 //! [`Outlet`] to each peer. The input thread receives through one [`Inlet`]. The output thread
 //! wakes the input thread through a [`Waker`].
 //!
-//! There are three transports. Between machines, a cluster without keys uses `zmq`, and a cluster
-//! with keys uses `tls`. [`memory`] carries frames between servers of one
+//! There are three transports. Between machines, a cluster without TLS uses `zmq`, and a cluster
+//! with TLS uses `tls`. [`memory`] carries frames between servers of one
 //! process, and simulates the faults of a network.
 //!
 //! A transport may lose, duplicate and reorder frames. The link layer above it repairs these

@@ -15,10 +15,10 @@ use crate::key::PublicKey;
 ///
 /// let config = Config::builder()
 ///     .cluster("orders")
-///     .server(Pid::new(1), "127.0.0.1:34465")
+///     .server(Pid::new(1), "127.0.0.1:4001")
 ///     .entry(ServerEntry::new(Pid::new(2), "ipc:///run/orders/2").info(["rack", "7"]))
 ///     .build()?;
-/// assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:34465"));
+/// assert_eq!(config.url(Pid::new(1)), Some("tcp://127.0.0.1:4001"));
 /// # Ok::<(), raft_cluster::ConfigError>(())
 /// ```
 #[derive(Clone, Debug, Default)]
@@ -53,7 +53,7 @@ impl ServerEntry {
         Self { pid, url: url.into(), listen: None, public_keys: Vec::new(), info: None }
     }
 
-    /// Sets where the server [listens](Config::listen), such as `0.0.0.0:34465`.
+    /// Sets where the server [listens](Config::listen), such as `0.0.0.0:4001`.
     pub fn listen(mut self, address: impl Into<String>) -> Self {
         self.listen = Some(address.into());
         self

@@ -1,4 +1,4 @@
-//! The transport of a cluster with keys: [TLS](protocol) on plain TCP and Unix sockets.
+//! The transport of a cluster with TLS: [TLS](protocol) on plain TCP and Unix sockets.
 //!
 //! Each connection carries frames in one direction only. The output thread encrypts and writes. The
 //! input thread accepts, reads and decrypts. The output thread cannot wait for socket events, so

@@ -1,4 +1,4 @@
-//! The transport of a cluster without keys, over libzmq. No other module uses the crate `zmq`.
+//! The transport of a cluster without TLS, over libzmq. No other module uses the crate `zmq`.
 //!
 //! A server has one inlet, which is bound to its url, and one outlet for each peer. Each connection
 //! carries frames in one direction only. Both ends are DEALER sockets.

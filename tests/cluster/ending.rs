@@ -189,6 +189,22 @@ fn a_goodbye_says_stopped_after_a_drop_or_a_panic() {
     }
 }
 
+#[test]
+fn a_goodbye_says_finished_if_a_panic_drops_the_outbox_first() {
+    fn work(_mailbox: Mailbox) {
+        panic!("this panic is part of a test");
+    }
+
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (_two, server_two)] = cluster.start_all();
+    let program = thread::spawn(move || {
+        let _server = server_one;
+        work(one);
+    });
+    assert!(has_finished(&server_two));
+    assert!(program.join().is_err());
+}
+
 /// The second message waits in the outbox, because the window is full until server 2 starts.
 #[test]
 fn a_goodbye_says_finished_if_the_outbox_was_dropped_first_although_it_held_messages() {

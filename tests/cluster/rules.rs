@@ -68,8 +68,8 @@ fn the_rules_name_a_faulty_server() {
 #[ignore = "needs promtool; `.ci/run` runs it"]
 fn the_rules_name_a_faulty_link() {
     for (fault, state, symptom) in [
-        ("line cut", THREE_IS_DOWN, (1, "peer_state", "peer='3',state='up'", CONSTANT)),
-        ("lossy line", THREE_IS_UP, RESENDS),
+        ("link cut", THREE_IS_DOWN, (1, "peer_state", "peer='3',state='up'", CONSTANT)),
+        ("lossy link", THREE_IS_UP, RESENDS),
         ("window full", THREE_IS_UP, (2, "peer_blocked_seconds_total", "peer='3'", RISING)),
     ] {
         let culprit = format!("fault='{fault}',pid='2',peer='3'");

@@ -37,7 +37,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", default_value = "./config.json")]
     pub config: PathBuf,
 
-    /// Where the server listens, such as 0.0.0.0:34465. This overrides the configuration.
+    /// Where the server listens, such as 0.0.0.0:4001. This overrides the configuration.
     #[arg(long, value_name = "ADDR", conflicts_with = "all")]
     pub listen: Option<String>,
 

@@ -1,4 +1,4 @@
-//! Receives the frames of all peers in a cluster without keys.
+//! Receives the frames of all peers in a cluster without TLS.
 
 use std::io;
 use std::net::IpAddr;
