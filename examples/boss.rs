@@ -1,7 +1,7 @@
 //! A boss whose workers ask for their tasks: `cargo run --example boss`.
 //!
-//! Each result also asks for the next task. A fast worker therefore gets more tasks than a slow one,
-//! and no inbox holds more than one message for each worker.
+//! When a worker sends a result, the boss responds with the next task. A fast worker therefore gets
+//! more tasks than a slow one, and no inbox holds more than one message for each worker.
 //!
 //! The servers are threads here, and would be processes in production.
 
@@ -19,7 +19,7 @@ const TASK_SIZE: u64 = 1_000;
 fn main() -> Result<(), JobError> {
     let config = &Config::local(3);
     let primes = thread::scope(|scope| {
-        // The result of the boss also covers the workers.
+        // The workers' results can be ignored: if a worker fails, the boss's `run` fails too.
         for pid in WORKERS {
             scope.spawn(move || Job::new(config, pid, [BOSS]).run(work));
         }
@@ -38,7 +38,8 @@ fn deal_tasks(mailbox: Mailbox) -> Result<usize, BoxError> {
         mailbox.outbox.send(Envelope::json(request.from, &task)?)?;
     }
 
-    // This ends the inboxes of the workers. When they have returned, our own inbox ends too.
+    // Dropping the outbox ends the workers' inboxes. Once their closures have returned, the boss's
+    // inbox ends too.
     drop(mailbox.outbox);
     for last_result in mailbox.inbox {
         primes += last_result.parse_json::<usize>()?;
@@ -47,7 +48,7 @@ fn deal_tasks(mailbox: Mailbox) -> Result<usize, BoxError> {
 }
 
 fn work(mailbox: Mailbox) -> Result<(), BoxError> {
-    // An empty result asks for the first task.
+    // The boss sends a task only in response to a result, so start by reporting 0 primes.
     mailbox.outbox.send(Envelope::json(BOSS, &0)?)?;
     for task in mailbox.inbox {
         let numbers: Range<u64> = task.parse_json()?;

@@ -12,8 +12,8 @@
 //! twice, so tasks must be idempotent.
 //!
 //! To let the example end, a worker exits as soon as the broker is gone, and the broker when the
-//! client has left. In production, both would keep running, and so outlast an outage or a late
-//! start. The client would ask again after an error.
+//! client has left. In production, workers and broker would keep running, to survive an outage or a
+//! late start, and the client would retry after an error.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -75,15 +75,15 @@ fn run_client(config: &Config) -> Result<()> {
 /// A worker process that is up.
 struct Worker {
     incarnation: Incarnation,
-    /// With one task at a time, faster workers get more tasks, and the broker never blocks on its
-    /// outbox.
+    /// The task that the worker is running. It gets only one at a time, so faster workers get more
+    /// tasks, and the broker never blocks on its outbox.
     task: Option<Task>,
 }
 
 /// A client's question that a worker is working on.
 struct Task {
-    /// The broker's own number for this attempt. The `msg_id` of the question would not do, because
-    /// the questions of two clients can have the same one.
+    /// The id that the broker assigns each time it hands out the task. The broker cannot use the
+    /// question's `msg_id`, because questions from two clients can have the same `msg_id`.
     id: i64,
     question: Envelope,
 }
@@ -97,8 +97,9 @@ fn run_broker(config: &Config) -> Result<()> {
     let mut last_id = 0;
     loop {
         select! {
-            // Only events add and remove workers. If workers registered with a message, the `Down`
-            // of an old process could be handled after the message of its successor.
+            // Track workers by events only. If a worker registered with a message instead, the
+            // broker could handle a restarted worker's registration before the `Down` event of its
+            // old process, and then wrongly remove it.
             recv(server.events()) -> event => match event? {
                 Event::Left { peer: CLIENT, .. } => return Ok(()),
                 Event::Up { peer, incarnation, .. } if WORKERS.contains(&peer) => {
@@ -131,7 +132,8 @@ fn run_broker(config: &Config) -> Result<()> {
             let Some(question) = waiting.pop_front() else { break };
             last_id += 1;
             let envelope = Envelope::to(*pid, question.msg.clone()).with_id(last_id);
-            // If this process dies, the broker reassigns the task, so the next one must not get it.
+            // If the worker dies, the broker reassigns the task. `for_incarnation` keeps the
+            // restarted worker from receiving it too.
             outbox.send(envelope.for_incarnation(worker.incarnation))?;
             worker.task = Some(Task { id: last_id, question });
         }

@@ -1,8 +1,8 @@
 //! Elects a leader by heartbeats: `cargo run --example election`.
 //!
 //! The leader is the server with the lowest pid that is alive. The library exchanges the heartbeats
-//! and reports their results as events, so the program needs no messages of its own. To let the
-//! example end, each leader stops after a short term.
+//! and reports as events which peers are up, so the program needs no messages of its own. To let
+//! the example end, each leader stops after a short term.
 //!
 //! During a network partition, each side has a leader. Use this only where that is harmless, such
 //! as for refreshing a cache. A leader that must be unique needs a consensus protocol.
@@ -37,7 +37,8 @@ fn main() -> Result<()> {
 
 fn run(config: &Config, pid: Pid) -> Result<()> {
     let (_mailbox, server) = Server::start(config, pid)?;
-    // Each peer counts as alive until an event says otherwise, or every server would lead at first.
+    // Each peer counts as alive until an event says otherwise. If the set started empty, every
+    // server would begin as the leader.
     let mut alive = BTreeSet::from_iter(server.peers());
     let mut last_leader = None;
     let mut end_of_term = never();

@@ -10,8 +10,9 @@ const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
 
 pub(crate) fn main() -> Result<(), Box<dyn Error>> {
-    // Every server knows the whole cluster. This one is for servers of one host. In production the
-    // configuration is a file (`Config::load`), and each server is a process on a host of its own.
+    // Every server knows the whole cluster. `Config::local` puts all servers on this host. In
+    // production the configuration is a file (`Config::load`), and each server is a process on a
+    // host of its own.
     let config = Config::local(2);
 
     // A mailbox contains two channels: the outbox and the inbox. `Server` is the handle to the
@@ -38,7 +39,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A message is bytes. These are text.
+/// Decodes the bytes of a message as text.
 fn text(envelope: &Envelope) -> String {
     String::from_utf8_lossy(&envelope.msg).into_owned()
 }

@@ -23,7 +23,8 @@ const LAST: u64 = 1_000;
 fn main() -> Result<(), JobError> {
     let config = &Config::local(4);
     let total = thread::scope(|scope| {
-        // The result of the sink also covers the other servers.
+        // The other servers' results can be ignored: if one of them fails, the sink's `run` fails
+        // too.
         scope.spawn(|| Job::new(config, SOURCE, []).run(deal_numbers));
         for pid in WORKERS {
             scope.spawn(move || Job::new(config, pid, [SOURCE]).run(square));

@@ -2,8 +2,8 @@
 //!
 //! The publisher counts votes, and broadcasts each one with a number. It never waits for a
 //! subscriber, so one that is late, slow or cut off misses votes. Such a subscriber asks for the
-//! current tally, and continues with the votes whose numbers follow it. It does the same when the
-//! publisher restarts, since the new process counts from the beginning.
+//! current tally, and continues with the votes whose numbers follow it. A subscriber also asks for
+//! the tally when the publisher restarts, since the new process counts from the beginning.
 //!
 //! The servers are threads here, and would be processes in production.
 
@@ -78,7 +78,8 @@ fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
                     eprintln!("{error}");
                 }
             }
-            // The other events are mostly votes that return, which the snapshots make up for.
+            // Most other events report undelivered votes. They can be ignored, because a subscriber
+            // catches up with a snapshot.
             recv(server.events()) -> event => {
                 if let Event::Left { peer, .. } = event? {
                     subscribers.retain(|subscriber| *subscriber != peer);
@@ -100,7 +101,8 @@ fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
             recv(mailbox.inbox) -> update => {
                 let update = update?;
                 let next = tally.version + 1;
-                // Skip the votes that are part of the snapshot, and those of another process.
+                // Skip votes that the snapshot already includes, and votes from a different process
+                // of the publisher than the one that sent the snapshot.
                 if update.incarnation != source || update.msg_id < next {
                     continue;
                 }
@@ -110,7 +112,8 @@ fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
                     (source, tally) = snapshot(&asker)?;
                 }
             }
-            // If the last votes were missed, no later one reveals the gap, but `Missed` does.
+            // If the newest votes are lost, no later vote reveals the gap, but the `Missed` event
+            // does.
             recv(server.events()) -> event => {
                 if let Event::Missed { .. } | Event::Restarted { peer: PUBLISHER, .. } = event? {
                     (source, tally) = snapshot(&asker)?;
@@ -121,8 +124,8 @@ fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
     Ok(tally)
 }
 
-/// Returns the process of the publisher, and its current tally. This waits until the publisher is
-/// up. Its answer arrives even if votes fill the inbox.
+/// Asks the publisher for its current tally, and also returns which of its processes answered.
+/// Waits until the publisher is up. The answer arrives even if votes fill the inbox.
 fn snapshot(asker: &Asker) -> Result<(Incarnation, Tally)> {
     let answer = asker.ask(PUBLISHER, "", TIMEOUT)?;
     Ok((answer.incarnation, answer.parse_json()?))

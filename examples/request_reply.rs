@@ -3,8 +3,9 @@
 //! Two servers ask each other at the same time, from several threads. Then one of them leaves
 //! without an answer.
 //!
-//! The thread that reads the inbox must never wait for space in an outbox. If two servers answered
-//! that way, each could wait for the other to read, forever. `Asker::answer` never waits.
+//! The thread that reads the inbox must never wait for space in an outbox. If both servers blocked
+//! while sending an answer, each could wait forever for the other to read. `Asker::answer` never
+//! waits.
 
 use std::error::Error;
 use std::thread;
@@ -31,7 +32,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         println!("server 1 got {} right answers", ask_many(&ask_one, TWO));
         println!("server 2 got {} right answers", other.join().unwrap_or_default());
 
-        // Server 2 leaves while it owes an answer. That ends the question at once.
+        // Server 2 leaves while it owes an answer. The pending `ask` then fails at once.
         let question = scope.spawn(|| ask_one.ask(TWO, "keep this", DEADLINE));
         if let Err(error) = ask_one.ask(TWO, "are you there?", DEADLINE) {
             eprintln!("{error}");
@@ -44,7 +45,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         if let Err(error) = ask_one.ask(TWO, "are you back?", Duration::from_millis(100)) {
             println!("server 1 asked a server that is not there: {error}");
         }
-        // The inbox ends with the server, and the thread that reads it with the inbox.
+        // The shutdown ends the inbox, which lets the thread in `serve` return.
         server_one.shutdown();
     });
     Ok(())

@@ -1,8 +1,9 @@
 //! A word count in which all servers send to all: `cargo run --example word_count`.
 //!
-//! Each server counts the words in its part of the text. Each word has an owner, which adds up the
-//! counts of all servers. So a word crosses the network once, however often it occurs. A slow server
-//! only delays the result. If one fails, the others name it instead of printing wrong counts.
+//! Each server counts the words in its part of the text. Each word is assigned to one server, its
+//! owner, which adds up the counts from all servers. So a server sends each word only once, however
+//! often it occurs. A slow server only delays the result. If one fails, the others name it instead
+//! of printing wrong counts.
 //!
 //! Without arguments, three servers run within this process. With `--pid`, the process is one server
 //! of `config.json`, and reads its part from standard input. Start one for each pid:
@@ -54,7 +55,8 @@ fn count_locally(text: impl BufRead) -> Result<HashMap<String, u64>, BoxError> {
     Ok(counts)
 }
 
-/// All servers agree on the owner, as long as they run the same build.
+/// Returns the server that adds up the counts for this word. All servers compute the same hash, as
+/// long as they run the same build.
 fn owner(word: &str, pids: &[Pid]) -> Pid {
     let mut hasher = DefaultHasher::new();
     word.hash(&mut hasher);

@@ -125,8 +125,9 @@ impl Config {
     /// Creates a configuration for tests and demonstrations. It lists the servers 1 to `servers`,
     /// on free ports of `127.0.0.1`.
     ///
-    /// There is at least one server, and at most one for each port. The servers get no keys, so
-    /// they need the default feature `zmq`, except on the network of the feature `testing`.
+    /// There is at least one server, and at most one for each port. The cluster runs without TLS,
+    /// so it needs the default feature `zmq`, unless it uses the simulated network of the feature
+    /// `testing`.
     ///
     /// Tests may call this in parallel. A server needs about 30 file descriptors, so **this raises
     /// the process's soft limit of open files** to 10,240, or to the hard limit if that is lower.
@@ -134,7 +135,8 @@ impl Config {
     /// The ports are reserved for about a minute: during that time, Linux does not assign them to a
     /// socket that asks for an arbitrary free port, such as that of another test. After that, or on
     /// other systems, another program may take a port before the server starts, and the start then
-    /// fails. This cannot happen on the network of the feature `testing`, which uses no ports.
+    /// fails. This cannot happen on the simulated network of the feature `testing`, which uses no
+    /// ports.
     ///
     /// ```
     /// use raft_cluster::{Config, Pid, Server};
@@ -179,11 +181,11 @@ impl Config {
     ///
     /// Without this field, the url decides. If the url contains an address or a path, the server
     /// listens there. If the url contains a host name, the server listens on all addresses of its
-    /// machine. Only `localhost` stands for `127.0.0.1`.
+    /// machine. The exception is `localhost`, for which it listens only on `127.0.0.1`.
     ///
-    /// A container or a machine behind NAT needs the field if the address in its url belongs to its
-    /// router. `0.0.0.0` stands for all IPv4 addresses, and `[::]` for all addresses. Several
-    /// servers may use the same value.
+    /// Set `listen` if the address in the url does not belong to the server's own machine, as in a
+    /// container or behind NAT. `0.0.0.0` stands for all IPv4 addresses, and `[::]` for all
+    /// addresses. Several servers may use the same value.
     pub fn listen(&self, pid: Pid) -> Option<SocketAddr> {
         self.members.get(&pid)?.listen
     }
@@ -196,18 +198,18 @@ impl Config {
         Some(listen.unwrap_or_else(|| listen::of_url(&member.url)))
     }
 
-    /// Returns the public key of a server. While the key is replaced, this is the first of its
+    /// Returns the public key of a server. During a key rotation, this is the first of its
     /// [`public_keys`](Self::public_keys), the old one.
     ///
-    /// Returns `None` if the pid is not listed, or if the cluster has no keys.
+    /// Returns `None` if the pid is not listed, or if the cluster runs without TLS.
     pub fn public_key(&self, pid: Pid) -> Option<PublicKey> {
         self.public_keys(pid).first().copied()
     }
 
-    /// Returns all public keys of a server: one, or the old one and the new one while the key is
-    /// replaced.
+    /// Returns all public keys of a server: one, or the old one and the new one during a key
+    /// rotation.
     ///
-    /// The slice is empty if the pid is not listed, or if the cluster has no keys.
+    /// The slice is empty if the pid is not listed, or if the cluster runs without TLS.
     pub fn public_keys(&self, pid: Pid) -> &[PublicKey] {
         self.members.get(&pid).map_or(&[], |member| &member.public_keys)
     }
@@ -310,7 +312,8 @@ impl Config {
         Ok(())
     }
 
-    /// Rejects a key of another server, since either server could pretend to be the other.
+    /// Rejects a key that is already listed for another server, because the two servers could
+    /// impersonate each other.
     fn reject_taken_key(&self, place: &Place, keys: &[PublicKey]) -> Result<(), ConfigError> {
         for (index, key) in keys.iter().enumerate() {
             let has_it = |(_, member): &(&Pid, &Member)| member.public_keys.contains(key);
@@ -323,7 +326,7 @@ impl Config {
         Ok(())
     }
 
-    /// Rejects a configuration where only some servers have a key. Servers with and without keys
+    /// Rejects a configuration where only some servers have a key. Servers with and without TLS
     /// cannot connect to each other.
     fn require_all_keys_or_none(&self, place: &Place) -> Result<(), ConfigError> {
         let has_none = |pid: &&Pid| self.public_keys(**pid).is_empty();
@@ -338,8 +341,9 @@ impl Config {
         )))
     }
 
-    /// Rejects the address of another server, and the path of its lock file. `listed` is the value
-    /// of the field, and `url` its normalized form.
+    /// Rejects a url that another server already has. Also rejects a pair of `ipc://` urls such as
+    /// `/a` and `/a.lock`, where one server's socket would be the other's lock file. `listed` is
+    /// the value of the field, and `url` its normalized form.
     fn reject_taken_address(
         &self,
         field: Field<'_>,
@@ -379,9 +383,9 @@ fn read_json<'a>(text: &'a str, place: &Place) -> Result<&'a RawValue, ConfigErr
         let message = format!("{place} is empty; it must be a JSON object with the field `object`");
         return Err(ConfigError::new(message));
     }
-    // A raw value may contain errors that only decoding finds, such as half of a surrogate pair.
-    // The whole text is therefore decoded first. After that, the only possible error in a field is
-    // a wrong type.
+    // Parsing into a `RawValue` misses errors that only full decoding finds, such as half of a
+    // surrogate pair. The whole text is therefore decoded first. After that, the only possible
+    // error in a field is a wrong type.
     serde_json::from_str::<Value>(text)
         .and_then(|_| serde_json::from_str(text))
         .map_err(|source| ConfigError::caused_by(source, format!("{place} is not JSON")))

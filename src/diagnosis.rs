@@ -1,5 +1,5 @@
-//! Explains why a server cannot talk to a peer. This file has the words, and [`clues`] decides
-//! which of them are true.
+//! Explains why a server cannot talk to a peer. This file has the wording of each explanation, and
+//! [`clues`] decides which explanation applies.
 
 mod clues;
 
@@ -22,8 +22,8 @@ use crate::stats::{ConnectionFailure, KeyMismatch};
 /// peer 3 at 10.0.0.3:4001 is down: attempts to connect time out
 /// ```
 ///
-/// A diagnosis names only a cause that this server has found during the peer's current absence,
-/// and at its current url. Otherwise it names none.
+/// A diagnosis names a cause only if this server has observed it since the peer last became
+/// unavailable, and at the peer's current url.
 ///
 /// The url comes from this server's configuration. A diagnosis contains no text from the network,
 /// so it is safe to print. Programs can read the same causes from [`Stats`](crate::Stats).
@@ -34,7 +34,7 @@ pub struct Diagnosis {
     condition: Condition,
     cause: Option<Cause>,
     refused_for: Option<Duration>,
-    /// A recent rejection that cannot be traced to a particular peer.
+    /// Why this server recently rejected frames that cannot be traced to a particular peer.
     untraced: Option<Rejection>,
 }
 
@@ -56,13 +56,14 @@ pub(crate) enum Condition {
 /// What this server has found at the url of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Cause {
-    /// The first attempt to connect has not ended yet.
+    /// This server's first attempt to connect to the peer has not ended yet.
     Connecting,
     Failure(ConnectionFailure),
-    /// The address accepts connections, and nothing else is known.
+    /// The peer's address accepts connections, and no reason is known why the peer is unavailable.
     Accepts,
     Mistake(Mistake),
-    /// The server with this mistake no longer listens.
+    /// The server at the peer's url showed this configuration mistake, and has since stopped
+    /// listening.
     GaveUp(Mistake),
 }
 
@@ -70,9 +71,9 @@ enum Cause {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Mistake {
     Keys(KeyMismatch),
-    /// Frames for the peer arrive at this server.
+    /// The peer's url points to this server itself, so frames sent to the peer arrive here.
     LeadsBack,
-    /// This server rejects the frames that have the peer's pid.
+    /// This server rejects the frames that claim to come from the peer.
     Frames(Rejection),
 }
 
@@ -85,9 +86,11 @@ impl Diagnosis {
     /// Returns for how long the peer has been refusing connections, or `None` if the last attempt
     /// to connect was not refused. A peer that was up and keeps refusing has most likely crashed.
     ///
-    /// This is the time from the first to the last refusal of an unbroken series, so it grows with
-    /// each attempt, about once a second. Any other result ends the series, as does a suspension of
-    /// this process. A proxy that accepts a connection and closes it counts as
+    /// The time runs from the first to the latest of the consecutive refusals, so it grows with
+    /// each attempt to connect, about once a second. It is reset by an attempt with any other
+    /// result, and when this server's own process is suspended.
+    ///
+    /// A proxy that accepts a connection and closes it counts as
     /// [refusing](crate::Builder::reconnect_grace).
     pub fn refused_for(&self) -> Option<Duration> {
         self.refused_for
@@ -108,7 +111,8 @@ impl Diagnosis {
         }
     }
 
-    /// Explains a peer whose address accepts connections. This guesses only without a better clue.
+    /// Explains why a peer is unavailable although its address accepts connections. The text
+    /// guesses at a cause only if there is no rejected frame to mention instead.
     fn explain_silence(&self) -> &'static str {
         match self.condition {
             _ if self.untraced.is_some() => "its address accepts connections",
@@ -152,7 +156,8 @@ impl fmt::Debug for Diagnosis {
 }
 
 impl Condition {
-    /// Returns whether the peer has said that it ends. A cause then concerns its next process.
+    /// Returns whether the peer has told this server that it has stopped or finished. Any cause in
+    /// the diagnosis then explains why no restarted process of the peer can be reached.
     fn has_ended(self) -> bool {
         matches!(self, Self::Stopped | Self::Finished)
     }
@@ -177,7 +182,8 @@ impl fmt::Display for Mistake {
         match *self {
             Self::Keys(mismatch) => ConnectionFailure::Keys(mismatch).fmt(f),
             Self::LeadsBack => f.write_str("that address leads back to this server"),
-            // Without TLS, nothing proves that this is the server at the peer's url.
+            // The wording is cautious, because without TLS nothing proves that the frames came from
+            // the server at the peer's url.
             Self::Frames(Rejection::OtherCluster) => {
                 f.write_str("a server with its pid has another cluster name")
             }

@@ -22,12 +22,12 @@ pub fn announce(header: &mut [u8], envelopes: u32, length: u32) {
 pub struct Frame(frame::Frame);
 
 impl Frame {
-    /// Decodes a frame from its two parts. Returns `None` if they are not a valid frame.
+    /// Decodes a frame from its header and body. Returns `None` if they are not a valid frame.
     pub fn decode(header: &[u8], body: Bytes) -> Option<Self> {
         wire::decode(header, body).ok().map(Self)
     }
 
-    /// Encodes the frame into its two parts.
+    /// Encodes the frame into its header and body.
     pub fn encode(self) -> ([u8; HEADER_LEN], Bytes) {
         let Self(frame::Frame { header, payload }) = self;
         (wire::encode_header(&header, &payload), payload.body)
@@ -45,8 +45,8 @@ impl Frame {
     }
 }
 
-/// Splits the plaintext of a TLS connection, which arrives in these pieces. Calls `handle` with the
-/// header and the body of each frame.
+/// Splits the decrypted bytes of a TLS connection into frames. The bytes arrive in the chunks
+/// `pieces`. Calls `handle` with the header and the body of each frame.
 ///
 /// # Errors
 ///

@@ -31,11 +31,12 @@ use crate::link::OnOutage;
 use crate::message::Envelope;
 use crate::server::{Builder, Mailbox, Server};
 
-/// How long the server waits for its last acknowledgements. It can be short, because the protocol
-/// has already waited for the peers to learn the outcome.
+/// The linger time of a job's server: how long its `shutdown` waits for acknowledgements. It can be
+/// short, because the job has already waited for the peers to learn the outcome.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The capacity of the server's own inbox, which the relay always empties.
+/// The capacity of the underlying `Server`'s inbox. The relay thread keeps emptying it into a
+/// separate inbox, which the job's closure reads.
 const INBOX_CAPACITY: usize = 4_096;
 
 /// One server's part in a finite program that all servers of a cluster run together.
@@ -70,31 +71,36 @@ const INBOX_CAPACITY: usize = 4_096;
 ///
 /// # Promises
 ///
-/// 1. **[`run`](Self::run) returns `Ok` only if the closure of every server has, and every message
-///    was read** or [may stay unread](Self::allow_unread). Publish results after that, because
-///    within the closure a failure looks like an early end of the inbox.
-/// 2. An error, panic, crash or restart on one server ends the channels on all, and `run` names a
-///    server that has failed, with its error.
-/// 3. The closure begins when all servers run. Late starts and outages are waited out, for the
-///    [`timeout`](Self::timeout).
-/// 4. The inbox ends when all sources have dropped their outboxes or returned. A server that is its
-///    own source must therefore drop its outbox before it reads to the end.
+/// 1. **[`run`](Self::run) returns `Ok` only if every server's closure has returned `Ok`, and every
+///    message was read** or [may stay unread](Self::allow_unread). Publish results after that,
+///    because within the closure a failure looks like an early end of the inbox.
+/// 2. An error, panic, crash or restart on one server disconnects the inbox and outbox on all
+///    servers. `run` then returns an error that names a failed server and the cause.
+/// 3. The closure is called once all servers are running. The job waits up to its
+///    [`timeout`](Self::timeout) for a server that starts late or is unreachable.
+/// 4. The inbox ends when all sources (the servers that this one reads from) have dropped their
+///    outboxes or returned from their closures. A server that is its own source must therefore drop
+///    its outbox before it reads to the end.
 ///
-/// Servers may send everything before they read, which cannot deadlock. Delivery options such as
-/// [`or_return`](Envelope::or_return) are ignored, since a job delivers every message.
+/// Servers are free to send everything before they read: in a job, that cannot deadlock.
+///
+/// Delivery options such as [`or_return`](Envelope::or_return) are ignored, since a job delivers
+/// every message.
 ///
 /// # Limits
 ///
-/// - Join your threads within the closure, and return their errors. A thread that fails unnoticed
-///   only drops its outbox.
+/// - Join your threads within the closure, and return their errors. Otherwise a failed thread just
+///   drops its outbox, which looks like the regular end of its messages.
 /// - A server that crashes or is cut off after its closure has returned can fail, and so never
 ///   publish its result, although the others succeed.
-/// - An inbox holds 4 MiB and one message from each source. It grows beyond that only to resolve a
-///   deadlock, in which servers wait for each other in `send`, and none of them has read for a
-///   second. An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.
-/// - Runs that follow each other need a [`run_id`](Self::run_id) if a server might skip one. Jobs
-///   that may overlap on the same ports need different
-///   [cluster names](crate::ConfigBuilder::cluster), or they can end each other, or mix.
+/// - For each source, an inbox holds up to 4 MiB plus one message. It grows beyond that only to
+///   resolve a deadlock, in which servers wait for each other in `send`, and none of them has read
+///   for a second.
+/// - An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.
+/// - If a job runs repeatedly and a server might miss a run, set a [`run_id`](Self::run_id).
+/// - Jobs that might run on the same ports at the same time need different [cluster
+///   names](crate::ConfigBuilder::cluster). Otherwise they can make each other fail, or their
+///   servers can mix.
 #[derive(Clone, Debug)]
 #[must_use = "a job does nothing until `run`"]
 pub struct Job<'a> {
@@ -108,8 +114,8 @@ impl<'a> Job<'a> {
     ///
     /// The `sources` are the servers that this one reads from, such as `config.pids()` for all,
     /// `[SOURCE]` in a pipeline, or `[]` for a server that only sends. A server that lists itself
-    /// can send to its own pid. A broadcast omits its sender, so all other servers must list that
-    /// sender.
+    /// can send to its own pid. A broadcast goes to every server except its sender, so all of them
+    /// must list the sender as a source.
     pub fn new(config: &'a Config, pid: Pid, sources: impl AsRef<[Pid]>) -> Self {
         let settings = Settings {
             manifest: Manifest { servers: config.pids().to_vec(), run_id: None },
@@ -121,15 +127,16 @@ impl<'a> Job<'a> {
     }
 
     /// Sets how long to wait for a server that starts late, or is [down](crate::Event::Down). The
-    /// default is 60 s. It does not limit how long a closure may take, and it stands still while
-    /// this process is suspended.
+    /// default is 60 s. Time during which this process is suspended does not count. The timeout
+    /// does not limit how long the job's closure runs.
     ///
-    /// Once the job has begun, a server whose port refuses connections gets only 5 s, because its
-    /// process has most likely crashed.
+    /// Once the job has begun, a server whose port refuses connections has most likely crashed. The
+    /// job then fails after 5 s, without waiting for the rest of the timeout.
     ///
-    /// If the inbox stays empty for this long, the server warns once, and names the sources that
-    /// still hold an outbox. The warning goes to the log if a subscriber of `tracing` takes it, and
-    /// otherwise to standard error.
+    /// If the inbox stays empty for the whole timeout, the job does not fail, because its sources
+    /// may still be computing. The server warns once, and names the sources that still hold an
+    /// outbox. The warning goes to the log if a subscriber of `tracing` takes it, and otherwise to
+    /// standard error.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self
@@ -138,12 +145,13 @@ impl<'a> Job<'a> {
     /// Names this run, for example after its input. The job fails unless all servers give the same
     /// id.
     ///
-    /// Messages of runs that follow each other never mix, even without an id. But a server that has
-    /// missed Monday's run would bring Monday's input into the run that the others start on Tuesday.
+    /// The id protects against a server that is one run behind. Without it, a server that missed
+    /// Monday's run would join the others on Tuesday, and contribute Monday's input. Messages of
+    /// consecutive runs never mix, even without an id.
     ///
-    /// An id does not separate jobs that overlap on the same ports. They can end each other, and
-    /// without ids they can mix. Give each of them a [cluster name](crate::ConfigBuilder::cluster)
-    /// of its own.
+    /// An id does not separate jobs that run on the same ports at the same time. Such jobs can make
+    /// each other fail, and without ids their servers can mix. Give each job a
+    /// [cluster name](crate::ConfigBuilder::cluster) of its own.
     pub fn run_id(mut self, run_id: impl Into<String>) -> Self {
         self.settings.manifest.run_id = Some(run_id.into());
         self
@@ -153,8 +161,8 @@ impl<'a> Job<'a> {
     /// when it has found a solution.
     ///
     /// Once the closure has returned `Ok`, the server discards the rest of its inbox and all that
-    /// arrives later, so its sources never wait for it. They are not told, and still have to return
-    /// by themselves.
+    /// arrives later, so its sources never wait for it. The sources are not told about this, so
+    /// their closures must still end on their own.
     ///
     /// By default, an unread message fails the job, because it usually means that a result is
     /// incomplete.
@@ -185,12 +193,12 @@ impl<'a> Job<'a> {
     /// Starts the server, waits for all others, and calls `work` on this thread. Returns its value
     /// once all servers have succeeded.
     ///
-    /// If the job fails elsewhere, the inbox drops its messages and ends, and `send` fails. This
-    /// call still waits for `work` to return.
+    /// If the job fails on another server, the inbox discards its messages and ends, and `send`
+    /// fails. This call still waits for `work` to return.
     ///
     /// # Errors
     ///
-    /// The error names the first server that this one knew to have failed. A server fails if:
+    /// The error names the server whose failure this server learned of first. A server fails if:
     ///
     /// - its closure returns an error or panics, or its process crashes or restarts;
     /// - it cannot start, or is out of reach for the [`timeout`](Self::timeout);
@@ -201,15 +209,17 @@ impl<'a> Job<'a> {
     /// - its closure leaves a message unread without [`allow_unread`](Self::allow_unread), or an
     ///   outbox outlives the closure.
     ///
-    /// A closure that fails drops its outbox before it returns its error, so the inbox of its reader
-    /// can end first. If `work` returns the error of `recv` unchanged, this call therefore waits up
-    /// to 5 s for the real cause. If it returns an error of its own, or panics, the job may name
-    /// this server instead.
+    /// A failing closure drops its outbox before it returns its error. The server that reads from
+    /// it may therefore see its inbox end, and fail too, before it learns the real cause. So if
+    /// `work` returns the error of `recv` unchanged, this call waits up to 5 s for another server
+    /// to report that cause. If `work` returns a different error, or panics, the job may blame this
+    /// server instead.
     ///
     /// # Panics
     ///
-    /// If `work` panics, the panic continues once the peers have been told. If the job had failed
-    /// before, the panic is probably a consequence, so this returns an error that mentions both.
+    /// If `work` panics, this call tells the peers, and then resumes the panic. But if the job had
+    /// already failed, the panic is probably a consequence, so this call instead returns an error
+    /// that mentions both the failure and the panic.
     pub fn run<T>(self, work: impl FnOnce(Mailbox) -> Result<T, BoxError>) -> Result<T, JobError> {
         let pid = self.pid;
         let own_failure = |reason| Failure::new(pid, reason);
@@ -230,7 +240,8 @@ impl<'a> Job<'a> {
                 let own = own_failure(format!("failed: {}", with_causes(&*error)));
                 let kind = if is_recv_error(&error) { Return::RecvError } else { Return::Failure };
                 let first = relay.fail(kind, &own);
-                // An ended channel is only how the closure has learned of the first failure.
+                // A failure of the job disconnects the closure's channels. A channel error is
+                // therefore only a symptom of that first failure, and is left out of the message.
                 let is_echo = is_recv_error(&error) || error.is::<SendError<Envelope>>();
                 let failure = if first == own || is_echo { first } else { first.and(&own) };
                 Err(JobError::with_closure_error(failure, error))
@@ -246,7 +257,8 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Starts the server and the relay. Returns the mailbox for the closure.
+    /// Starts the server, and the relay thread that forwards messages between the server and the
+    /// closure. Returns the mailbox for the closure.
     fn start(self) -> Result<(Mailbox, relay::Handle), BoxError> {
         let Self { builder, pid, settings } = self;
         let servers = &settings.manifest.servers;

@@ -68,7 +68,8 @@ impl SecretKey {
         let unreadable = |source| KeyFileError::Read { path: path.to_owned(), source };
         let file = File::open(path).map_err(unreadable)?;
         check_permissions(&file, path)?;
-        // With enough capacity from the start, the string never grows and leaves no copy behind.
+        // Allocate enough up front. If the string grew, it would leave a copy of the secret in
+        // freed memory.
         let mut text = Zeroizing::new(String::with_capacity(2 * MAX_FILE_BYTES));
         file.take(MAX_FILE_BYTES as u64).read_to_string(&mut text).map_err(unreadable)?;
         text.parse().map_err(|reason| KeyFileError::NotAKey { path: path.to_owned(), reason })
@@ -156,7 +157,8 @@ pub enum KeyFileError {
     NotAKey {
         /// The file.
         path: PathBuf,
-        /// Why the text is not a key. This is part of the message, so it is not the source.
+        /// Why the text is not a key. The error message already includes it, so `Error::source`
+        /// does not return it.
         reason: KeyError,
     },
     /// The file already exists.
@@ -182,7 +184,7 @@ pub enum KeyFileError {
 #[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "only TLS reads the keys"))]
 pub(crate) struct Keyring {
     pub(crate) secret: SecretKey,
-    /// The keys of each peer: one, or the old one and the new one while it is replaced.
+    /// The keys of each peer: one, or the old one and the new one during a key rotation.
     pub(crate) peers: BTreeMap<Pid, Vec<PublicKey>>,
 }
 
@@ -205,11 +207,11 @@ fn check_permissions(file: &File, path: &Path) -> Result<(), KeyFileError> {
     Ok(())
 }
 
-/// Returns the permission bits that are forbidden on a file with this owner when this user reads
-/// it.
+/// Returns the permission bits that a key file must not have, given the file's `owner` and the
+/// `user` that reads it.
 ///
-/// Kubernetes mounts secrets as files of root. Another user can read them only as a member of their
-/// group.
+/// Normally only the owner may have access. But Kubernetes mounts secrets as files owned by root,
+/// which another user can read only through the file's group. In that case the group may read too.
 fn forbidden(owner: u32, user: u32) -> u32 {
     if owner == 0 && user != 0 { 0o037 } else { 0o077 }
 }

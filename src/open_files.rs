@@ -2,21 +2,22 @@
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The limit for tests. It is the most that macOS grants, and suffices for about a hundred clusters
-/// of three.
+/// The open-file limit that `Config::local` asks for. It is the most that macOS grants, and
+/// suffices for about a hundred test clusters of three servers.
 const FOR_TESTS: u64 = 10_240;
 
 /// Returns how many file descriptors the process may open.
 ///
-/// Unauthenticated connections get a small part of them. Otherwise they could keep the application
-/// from opening its files.
+/// The TLS listener lets unauthenticated connections use only a small share of this limit.
+/// Otherwise they could use up all descriptors, and the application could not open its files.
 #[cfg(feature = "tls")]
 pub(crate) fn limit() -> usize {
     let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// Raises the soft limit for a process that runs many servers, as far as the hard limit allows.
+/// Raises the soft limit of open files to `FOR_TESTS`, so that one process can run many servers, or
+/// as far as the hard limit allows.
 pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.map_or(FOR_TESTS, |maximum| maximum.min(FOR_TESTS));

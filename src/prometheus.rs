@@ -20,12 +20,12 @@
 //! ```
 //!
 //! The names of all metrics begin with `raft_cluster_`. The metrics of a peer carry the label
-//! `peer`, its pid, and disappear when the peer is removed from the configuration. The series of a
-//! time (`last_heard`, `rtt`) is absent until that time is known. `monitoring.md` in the
-//! book lists the metrics, along with alert rules and a complete HTTP server.
+//! `peer`, its pid, and disappear when the peer is removed from the configuration. The series for
+//! `last_heard` and `rtt` are absent until there is a measurement. `monitoring.md` in the book
+//! lists the metrics, along with alert rules and a complete HTTP server.
 
-// The Prometheus project maintains this crate itself. Its collectors read numbers that are counted
-// elsewhere, and it needs no global registry.
+// We use `prometheus_client` because the Prometheus project maintains it, its collectors can export
+// counters that are kept elsewhere, and it needs no global registry.
 pub use prometheus_client;
 
 mod metrics;

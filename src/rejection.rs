@@ -19,8 +19,8 @@ pub enum Rejection {
     /// The sender is not a peer of this server.
     UnknownSender(Pid),
     /// Two processes run as this peer at the same time. This server rejects the frames of the older
-    /// one. Late frames of an older process that this server never heard can cause this briefly,
-    /// too.
+    /// one. This can also occur briefly after the peer has restarted, if delayed frames arrive from
+    /// an earlier process that this server never heard from.
     Conflict(Pid),
     /// The peer sent a message that is larger than this server accepts.
     TooLarge(Pid),
@@ -37,7 +37,7 @@ pub enum Rejection {
         /// The server that the key of the connection belongs to.
         actual: Pid,
     },
-    /// This server uses keys, and the other side of the connection does not. Anyone who reaches the
+    /// This server uses TLS, and the other side of the connection does not. Anyone who reaches the
     /// port can cause this.
     OtherSecurity,
     /// A peer proved its identity, and then rejected the key of this server. Only a listed peer can

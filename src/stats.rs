@@ -20,14 +20,15 @@ pub struct Stats {
     /// If the inbox ends in the middle of a batch, this therefore includes some messages that never
     /// entered it.
     pub messages_received: u64,
-    /// Messages to a pid that is not a peer of this server, or not the peer of their
-    /// [outbox](crate::Server::outbox_to).
+    /// Messages that were addressed to a pid that is not a peer, or were put into the
+    /// [outbox](crate::Server::outbox_to) of a different peer.
     pub no_such_peer: u64,
     /// Envelopes that were lost because the application went on sending while the server
-    /// [ended](crate::Server#ending). They are not returned. A broadcast counts as one.
+    /// [ended](crate::Server#ending). They are not returned to the sender. A broadcast counts as
+    /// one.
     pub discarded: u64,
     /// Undelivered messages to peers that were [removed](crate::Server::reconfigure) since. All of
-    /// them were returned.
+    /// them were returned to the sender.
     pub removed: u64,
     /// Rejected frames and connections by reason.
     pub rejections: Rejections,
@@ -57,10 +58,10 @@ impl Stats {
     }
 
     /// Returns how many messages have left the outboxes and are not acknowledged: those that are
-    /// under way, were returned or were discarded.
+    /// queued or in flight, were returned to the sender, or were discarded.
     ///
-    /// This counts messages of all kinds, so it can be above zero although
-    /// [`finish`](crate::Server::finish) succeeds.
+    /// The result can be above zero although [`finish`](crate::Server::finish) succeeds, because it
+    /// includes messages that `finish` ignores, such as questions and replies.
     pub fn undelivered(&self) -> u64 {
         let without_peer = self.no_such_peer + self.discarded + self.removed;
         let unacknowledged = self.peers.iter().map(|peer| peer.accepted - peer.acknowledged);
@@ -107,37 +108,44 @@ pub struct PeerStats {
     /// peer. Each batch of small messages and each large message counts 128 bytes more.
     pub window_bytes: u64,
     /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the
-    /// stream block. This is the [window](crate::Builder::window). While the peer is up, it can be
-    /// less: what the peer acknowledges within some milliseconds, but at least 1 MiB. Envelopes with
+    /// stream block. The limit is at most the [window](crate::Builder::window). While the peer is
+    /// up, it can be lower, to keep queueing delays short: the bytes that the peer acknowledges
+    /// within some milliseconds, but at least 1 MiB. Envelopes with
     /// [`or_return`](crate::Envelope::or_return) may always use the whole window.
     ///
     /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size,
-    /// and the stream to a peer that is away accepts the message that crosses the limit.
+    /// and while the peer is away, a stream also accepts the one message that takes it over the
+    /// limit.
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
-    /// Messages that entered the peer's inbox. While the peer reads slowly, this grows by whole
-    /// batches. The final statistics count each message.
+    /// Messages that entered the peer's inbox. Small messages travel in batches, and a batch
+    /// normally counts only once all of it has entered. The final statistics also count partly
+    /// delivered batches.
     pub acknowledged: u64,
-    /// The bytes of the accepted messages, plus up to 12 for each message in a batch.
+    /// The bytes of the messages taken from the outboxes, plus up to 12 bytes of overhead for each
+    /// small message that travels in a batch.
     pub accepted_bytes: u64,
-    /// The bytes of the acknowledged messages, counted in the same way.
+    /// The bytes of the acknowledged messages, plus up to 12 bytes of overhead for each small
+    /// message that travels in a batch.
     pub acknowledged_bytes: u64,
     /// How often messages were resent.
     pub resent: u64,
     /// The bytes of all frames sent to this peer, including headers, heartbeats and resent frames.
     /// The overhead of libzmq, TCP and encryption is not included.
     pub bytes_sent: u64,
-    /// The bytes of all frames received from this peer, counted in the same way. Repeated frames
-    /// are included, [rejected](crate::Rejection) frames are not.
+    /// The bytes of all frames received from this peer, including headers, heartbeats and repeated
+    /// frames. [Rejected](crate::Rejection) frames and the overhead of libzmq, TCP and encryption
+    /// are not included.
     pub bytes_received: u64,
     /// Messages that were returned to the application.
     pub returned: ReturnCounts,
     /// Messages received from this peer for the inbox.
     pub received: u64,
-    /// Messages to this server that the peer gave up.
+    /// Messages to this server that the peer gave up on, for example during a long outage.
     pub missed: u64,
-    /// The total time that the peer blocked an outbox of this server, or delayed its end.
+    /// The total time that the peer blocked an outbox of this server, or kept this server waiting
+    /// while it was ending.
     pub blocked: Duration,
     /// Failed attempts to connect to the peer.
     pub connection_failures: ConnectionFailures,
@@ -152,13 +160,14 @@ pub struct ReturnCounts {
     /// The peer was down, and its window was full or the message was sent with
     /// [`or_return`](crate::Envelope::or_return).
     pub peer_down: u64,
-    /// The peer had no space, and the message was sent with
+    /// The peer's send window was full, and the message was sent with
     /// [`or_return`](crate::Envelope::or_return).
     pub window_full: u64,
-    /// The message was for a previous process of the peer.
+    /// The peer had restarted, and the message, such as a reply, was meant only for its old
+    /// process.
     pub restarted: u64,
-    /// The peer had stopped or closed its inbox, and its window was full or the message was for one
-    /// process only. Or the peer had removed this server.
+    /// The peer had stopped or closed its inbox, and its window was full or the message, such as a
+    /// reply, was meant only for that process. Or the peer had removed this server.
     pub inbox_closed: u64,
     /// The peer was removed from the configuration.
     pub removed: u64,
@@ -196,7 +205,7 @@ pub struct Rejections {
     pub unlisted_key: u64,
     /// Frames that a peer sent in the name of another server.
     pub impostor: u64,
-    /// Connections on which only one of the two servers uses keys.
+    /// Connections on which only one of the two servers uses TLS.
     pub other_security: u64,
     /// Connections to a peer that proved its identity, and then rejected the key of this server.
     pub wrong_server_key: u64,
@@ -231,16 +240,17 @@ impl Rejections {
             Rejection::OtherSecurity => &mut self.other_security,
             Rejection::WrongServerKey => &mut self.wrong_server_key,
             Rejection::Handshake => &mut self.handshake,
-            // These rejections were counted with their own reasons.
+            // `Others` only summarizes rejections, each of which was already counted under its real
+            // reason.
             Rejection::Others => return,
         };
         *counter += 1;
     }
 }
 
-/// The number of failed attempts to connect to one peer, by cause. The first attempts follow each
-/// other after 10 ms, 20 ms and so on, later ones after up to a second. They go on after a peer
-/// has left, in case it returns.
+/// The number of failed attempts to connect to one peer, by cause. The pause between attempts grows
+/// from 10 ms to 20 ms and so on, up to a second. The attempts continue after a peer has left, in
+/// case it comes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ConnectionFailures {
@@ -258,8 +268,8 @@ pub struct ConnectionFailures {
     /// The other side closed the connection during the handshake. It is another program or
     /// another server, or the keys of the two servers do not match.
     pub handshake: u64,
-    /// The peer accepted the connection, and then confirmed nothing for some seconds. If this
-    /// repeats, the network may lose large packets, because a part of it has a smaller MTU.
+    /// The peer accepted the connection, but for some seconds there was no sign that frames reach
+    /// it. If this repeats, a part of the network may have a smaller MTU and drop large packets.
     pub silent: u64,
 }
 
@@ -331,16 +341,16 @@ pub(crate) enum ConnectionFailure {
     },
     Handshake,
     Keys(KeyMismatch),
-    /// The server at the address is not the peer. It may be this one.
+    /// The peer's address leads to a different server, possibly to this server itself.
     OtherServer,
     Silent,
 }
 
-/// What a server with keys has found at the address of a peer.
+/// Why a TLS connection to a peer failed to authenticate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "only TLS compares keys"))]
 pub(crate) enum KeyMismatch {
-    /// The other side speaks the protocol of libzmq.
+    /// The other side runs without TLS: it speaks the protocol of libzmq.
     PeerHasNone,
     /// The other side presented a key that is not listed for the peer.
     PeerKeyUnlisted,

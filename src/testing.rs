@@ -132,7 +132,8 @@
 //!
 //! # Limits
 //!
-//! - Nothing is encrypted. Keys are compared with the configuration at the start, and then ignored.
+//! - Nothing is encrypted. A server's key is checked against the configuration when the server
+//!   starts, and then ignored.
 //! - Host names are not resolved. A server is found by its url exactly as it appears in the
 //!   configuration.
 //! - The bandwidth is unlimited: a large message takes no longer than a small one.
@@ -149,7 +150,7 @@ use crate::transport::memory::network::{self, Faults, Route};
 
 /// A simulated network for tests. See the [module documentation](self).
 ///
-/// Clones refer to the same network, which ends once all of them and all its servers are dropped.
+/// Clones refer to the same network, which exists until all clones and all its servers are dropped.
 /// Several clusters can share a network, as long as their urls differ. A fault between two pids
 /// affects all clusters that use these pids.
 #[derive(Clone)]
@@ -159,8 +160,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Creates a network without faults, and prints the seed to stderr. The seed decides which
-    /// frames are lost or delayed once the test asks for it.
+    /// Creates a network without faults, and prints the seed to stderr. Once the test turns on loss
+    /// or delay, the seed decides which frames are lost, and how long each is delayed.
     #[expect(clippy::print_stderr, reason = "a failed test should show its seed")]
     pub fn new(seed: u64) -> Self {
         eprintln!("a network with seed {seed}");

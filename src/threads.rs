@@ -1,7 +1,8 @@
 //! The two threads of a server, and the channels between them.
 //!
 //! The [output] thread moves envelopes from the outboxes to the peers. The [input] thread moves
-//! envelopes from the peers to the inbox, and passes [feedback] to the output thread.
+//! envelopes from the peers to the inbox. It also sends [feedback] to the output thread, such as
+//! the acknowledgements that have arrived.
 //!
 //! Each thread runs a loop, and one iteration of that loop is called a *turn*. A turn does all the
 //! work that is due and never blocks. Because the threads wait only between turns, the simulation

@@ -1,6 +1,6 @@
 //! The log of a server. Only this module uses the crate `tracing`, and only with that feature.
 //!
-//! The server logs changes, but no single messages.
+//! The server logs changes of state, but not individual messages.
 //!
 //! | target | events |
 //! |---|---|
@@ -25,7 +25,8 @@ macro_rules! log {
     };
 }
 
-/// Marks the values as used, without evaluating them.
+/// Logs nothing, because the feature `tracing` is off. It mentions the values without evaluating
+/// them, to avoid warnings about unused variables.
 #[cfg(not(feature = "tracing"))]
 macro_rules! log {
     ($level:ident, $target:literal, $message:literal $(, $name:ident = $(%)? $(?)? $value:expr)*) => {
@@ -49,13 +50,15 @@ pub(crate) fn warn_loudly(warning: &str) {
     let _ = write_without_waiting(io::stderr(), format!("raft-cluster: {warning}\n").as_bytes());
 }
 
-/// Writes as much as the file takes at once.
+/// Writes as many bytes as the file accepts without blocking.
 ///
 /// This bypasses the lock of [`io::Stderr`], which the application may hold while it waits for the
 /// calling thread. It polls instead of setting `O_NONBLOCK`, because that flag would also affect
-/// all other writers. So it can still block if one of them fills the file just after the poll.
+/// all other writers. The write can therefore still block if another writer fills the pipe just
+/// after the poll.
 fn write_without_waiting(file: impl AsFd, mut bytes: &[u8]) -> io::Result<()> {
-    /// A pipe that is ready takes this many bytes on every system: see `PIPE_BUF` in POSIX.
+    /// On every system, a pipe that polls as writable accepts this many bytes without blocking: see
+    /// `PIPE_BUF` in POSIX.
     const PIECE: usize = 512;
 
     while !bytes.is_empty() {
@@ -69,7 +72,8 @@ fn write_without_waiting(file: impl AsFd, mut bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns a field that is displayed, or left out if it is `None`.
+/// Turns an `Option` into a log field, which is formatted with `Display`, or omitted if it is
+/// `None`.
 #[cfg(feature = "tracing")]
 pub(crate) fn optional(value: Option<impl std::fmt::Display>) -> impl tracing::Value {
     value.map(tracing::field::display)
@@ -78,7 +82,8 @@ pub(crate) fn optional(value: Option<impl std::fmt::Display>) -> impl tracing::V
 #[cfg(not(feature = "tracing"))]
 pub(crate) use std::convert::identity as optional;
 
-/// The span of a server, and the subscriber of the thread that started it.
+/// The logging context of a server: its `tracing` span, and the subscriber of the thread that
+/// started the server.
 #[derive(Clone, Debug)]
 pub(crate) struct Scope {
     #[cfg(feature = "tracing")]
@@ -104,8 +109,8 @@ impl Scope {
 
     /// Calls a function within the span.
     ///
-    /// If this thread has no subscriber, it uses that of the thread that started the server. This
-    /// lets a test install a subscriber for its own servers only.
+    /// If the calling thread has no subscriber, this uses the subscriber of the thread that started
+    /// the server. This lets a test install a subscriber for its own servers only.
     pub(crate) fn within<R>(&self, act: impl FnOnce() -> R) -> R {
         use tracing::subscriber::NoSubscriber;
         let act = || self.span.in_scope(act);

@@ -1,15 +1,15 @@
-//! The interface between the threads and the network.
+//! The interface between a server's threads and the network.
 //!
-//! The two threads of a server do not use sockets directly. The output thread sends through an
-//! [`Outlet`] to each peer. The input thread receives through one [`Inlet`]. The output thread
-//! wakes the input thread through a [`Waker`].
+//! The two threads of a server do not use sockets directly. The output thread sends frames through
+//! one [`Outlet`] per peer. The input thread receives the frames of all peers through one
+//! [`Inlet`]. The output thread wakes the input thread through a [`Waker`].
 //!
 //! There are three transports. Between machines, a cluster without TLS uses `zmq`, and a cluster
 //! with TLS uses `tls`. [`memory`] carries frames between servers of one
 //! process, and simulates the faults of a network.
 //!
-//! A transport may lose, duplicate and reorder frames. The link layer above it repairs these
-//! faults. Of the methods in this interface, only [`Inlet::wait`] may block.
+//! A transport may lose, duplicate and reorder frames. The protocol in the `link` module repairs
+//! these faults. Of the methods in this interface, only [`Inlet::wait`] may block.
 
 mod allocator;
 mod connector;
@@ -45,17 +45,18 @@ use crate::stats::ConnectionFailure;
 pub(crate) struct Binding {
     pub(crate) dialer: Box<dyn Dialer>,
     pub(crate) inlet: Box<dyn Inlet>,
-    /// Wakes the input thread while it waits on `inlet`.
+    /// Wakes the input thread while it is blocked waiting for frames.
     pub(crate) waker: Box<dyn Waker>,
-    /// Receives a signal when an outlet needs to be polled, for example because a connection
-    /// attempt has finished. The output thread waits on this channel.
+    /// Wakes the output thread when it needs to poll a peer's connection ([`Outlet`]), for example
+    /// because a connection attempt has finished.
     pub(crate) notified: Receiver<()>,
 }
 
-/// Creates the outlet for each peer, when the server starts and when its configuration changes.
+/// Creates the [`Outlet`] that sends to each peer, when the server starts and when its
+/// configuration changes.
 pub(crate) trait Dialer: Send + Sync {
-    /// Returns an outlet to the peer at `url`. The outlet does not connect until its `connect`
-    /// method is called.
+    /// Returns an outlet, which sends frames to the peer at `url`. It does not connect until its
+    /// `connect` method is called.
     fn outlet(&self, peer: Pid, url: &str, keys: Option<&Arc<Keyring>>) -> Box<dyn Outlet>;
 }
 
@@ -68,8 +69,8 @@ pub(crate) trait Outlet: Send {
     /// Returns the next change in the state of the connection, if there is one.
     fn poll(&mut self, now: Duration) -> Option<ConnectionEvent>;
 
-    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the outlet
-    /// needs to be polled earlier, the transport wakes the output thread.
+    /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the connection
+    /// needs attention earlier, the transport wakes the output thread.
     fn poll_timeout(&self) -> Option<Duration> {
         None
     }
@@ -82,21 +83,21 @@ pub(crate) trait Outlet: Send {
     /// attempt begins with another one.
     fn skip_address(&mut self) {}
 
-    /// Replaces the keys of the cluster. Returns whether the caller must reconnect in order to use
-    /// the new keys.
+    /// Replaces the TLS keys of the cluster. Returns whether the caller must reconnect in order to
+    /// use the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) -> bool {
         false
     }
 
     /// Returns how long the operating system may need to repair a stalled connection, for example
-    /// by switching to smaller packets. The connector waits at least this long before it replaces a
-    /// silent connection.
+    /// by switching to smaller packets. The [`Connector`] waits at least this long before it
+    /// replaces a connection whose frames do not seem to reach the peer.
     fn repair_time(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// Closes the connection. Frames that were already accepted may still be sent for up to
-    /// `linger`.
+    /// Closes the connection. Frames that `send` has already queued may still be transmitted for up
+    /// to `linger`.
     fn close(self: Box<Self>, linger: Duration);
 }
 
@@ -110,8 +111,7 @@ pub(crate) enum ConnectionEvent {
     Failed(ConnectionFailure),
 }
 
-/// Receives the frames of all peers. Every error is fatal: the inlet cannot receive anything
-/// afterwards.
+/// Receives the frames of all peers. Every error is fatal: nothing can be received afterwards.
 pub(crate) trait Inlet: Send {
     /// Returns the next frame, or `None` if none is waiting.
     fn receive(&mut self) -> io::Result<Option<Received>>;
@@ -121,7 +121,8 @@ pub(crate) trait Inlet: Send {
         None
     }
 
-    /// Returns the next connection that the inlet rejected.
+    /// Returns the reason and the remote address for the next incoming connection that was
+    /// rejected, for example because its handshake failed.
     fn poll_rejection(&mut self) -> Option<Rejected> {
         None
     }
@@ -131,21 +132,22 @@ pub(crate) trait Inlet: Send {
     /// [`poll_rejection`](Self::poll_rejection) have returned `None`.
     fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()>;
 
-    /// Replaces the keys of the cluster. From now on, the inlet returns only frames from
+    /// Replaces the TLS keys of the cluster. From now on, `receive` returns only frames from
     /// connections that were authenticated with one of the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) {}
 
-    /// Checks for socket events, or arranges for the next turn to do so, without blocking. After
-    /// each turn of its loop, the input thread must call either this method or
-    /// [`wait`](Self::wait). If it called neither, the inlet would miss the events of its sockets.
+    /// Keeps a busy input thread from missing socket events. After each iteration of its loop, the
+    /// thread must call either [`wait`](Self::wait) or this method, which does not block. This
+    /// method either checks for events at once, or makes the next iteration check for them.
     fn rearm(&mut self) -> io::Result<()> {
         Ok(())
     }
 }
 
-/// Ends the [wait](Inlet::wait) of an inlet from another thread.
+/// Lets another thread wake the input thread, which may be blocked in [`Inlet::wait`].
 pub(crate) trait Waker: Send {
-    /// Ends the current wait. If the inlet is not waiting, its next wait returns at once.
+    /// Makes [`Inlet::wait`] return. If the input thread is not waiting, its next wait returns at
+    /// once.
     fn wake(&self);
 }
 
@@ -153,11 +155,11 @@ pub(crate) trait Waker: Send {
 #[derive(Debug)]
 pub(crate) struct Received {
     pub(crate) frame: Result<Frame, DecodeError>,
-    /// The peer whose key authenticated the connection. `None` if the cluster has no keys.
+    /// The peer whose TLS key authenticated the connection. `None` in a cluster without TLS.
     pub(crate) authenticated: Option<Pid>,
 }
 
-/// A connection that the inlet closed.
+/// Why this server rejected an incoming connection, and where the connection came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rejected {
     pub(crate) reason: Rejection,

@@ -11,7 +11,7 @@ const MAX_PATH_BYTES: usize = 107;
 /// The address of a server. Two spellings of the same address yield the same `url`.
 pub(super) struct Address {
     pub(super) url: String,
-    /// The port, if it is above 65535 in the file.
+    /// Set if the port in the file is above 65535, and so has wrapped around.
     pub(super) wrapped: Option<Port>,
 }
 
@@ -81,9 +81,10 @@ pub(super) enum UrlError {
     PathTooLong { length: usize },
 }
 
-/// Returns whether one url names the path of the other's lock file.
+/// Returns whether one url is the lock file of the other, as `ipc:///a.lock` is for `ipc:///a`.
 pub(super) fn is_lock_of_other(one: &str, other: &str) -> bool {
-    /// The transport appends this to the path of a socket.
+    /// A server that listens on a Unix socket also locks a file whose path is the socket's path
+    /// plus this suffix.
     const SUFFIX: &str = ".lock";
     let is_lock = |lock: &str, url: &str| {
         url.starts_with("ipc://") && lock.strip_suffix(SUFFIX).is_some_and(|path| path == url)
@@ -154,7 +155,8 @@ fn name_or_ipv4_host(text: &str) -> Result<String, UrlError> {
     if text == "*" {
         return Err(UrlError::WildcardHost { host: text.to_owned() });
     }
-    // A final dot keeps the resolver from trying the name with the domains of its search list.
+    // Allow a trailing dot, as in `db.example.`. It tells the resolver not to append its search
+    // domains.
     let name = text.strip_suffix('.').unwrap_or(text);
     if !is_name(name) {
         return Err(UrlError::InvalidHost { host: text.to_owned() });

@@ -59,8 +59,8 @@ impl ServerEntry {
         self
     }
 
-    /// Adds a public key. Call this twice while a key is replaced: first with the old key, then
-    /// with the new one.
+    /// Adds a public key. Call this twice during a key rotation: first with the old key, then with
+    /// the new one.
     pub fn public_key(mut self, key: PublicKey) -> Self {
         self.public_keys.push(key);
         self

@@ -1,4 +1,4 @@
-//! Parses the public keys of a server: one, or the old and the new one while it is replaced.
+//! Parses the public keys of a server: one, or the old and the new one during a key rotation.
 
 use serde_json::value::RawValue;
 

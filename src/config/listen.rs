@@ -1,4 +1,5 @@
-//! Where a server listens. That need not be where its peers find it.
+//! Determines the address on which a server listens. It can differ from the url that its peers
+//! connect to.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -26,9 +27,10 @@ pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
 
 /// Returns where a server with this url listens.
 ///
-/// A host name does not say which addresses belong to the machine. It may stand for 127.0.1.1 on
-/// the machine itself (Debian), for the address of a router, or for an address that changes. The
-/// server therefore listens on all addresses, except that `localhost` is for this machine only.
+/// A host name does not say which addresses belong to the machine. On the machine itself, the name
+/// may resolve to 127.0.1.1 (Debian), to a router's address, or to an address that changes. A
+/// server with a host name therefore listens on all addresses, or only on `127.0.0.1` if the name
+/// is `localhost`.
 pub(super) fn of_url(url: &str) -> String {
     let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
     match authority {

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
-/// The first port that needs no special rights. The search begins here if the system names no free
-/// port.
+/// The first port that needs no special rights. If binding to port 0 yields no new port,
+/// `free_ports` counts up from here instead.
 const FIRST: u16 = 1_024;
 
 /// Returns this many different ports of `127.0.0.1` that are free, as far as the system knows.
 ///
-/// Keeps each port open until all are found, so that the system does not name a port twice. If the
-/// process runs out of sockets, it closes them and continues.
+/// Keeps each port open until all are found, so that the system does not assign a port twice. If
+/// the process runs out of sockets, closes the open ones and continues.
 pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     let mut kept = Vec::new();
     let mut ports = BTreeSet::new();
-    // These ports are tried if the system names no new one.
+    // The fallback for when binding to port 0 fails or yields a port that we already have.
     let mut others = FIRST..=u16::MAX;
     while ports.len() < usize::from(count) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();
@@ -35,11 +35,12 @@ pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     ports
 }
 
-/// Keeps the system from choosing the port of this listener for another socket after it is closed.
+/// Reserves the listener's port, so that the system does not assign it to another socket after the
+/// listener is closed.
 ///
-/// The side that closes a connection first stays in the state `TIME_WAIT` for about a minute.
-/// Meanwhile, the system does not choose its port, but a server can still bind it with
-/// `SO_REUSEADDR`.
+/// This connects to the listener, and closes the accepted side first, which leaves the port in
+/// `TIME_WAIT` for about a minute. Meanwhile, the system does not hand it out as a free port, but a
+/// server can still bind it explicitly with `SO_REUSEADDR`.
 fn reserve(listener: &TcpListener) -> io::Result<()> {
     let client = TcpStream::connect(listener.local_addr()?)?;
     let (accepted, _) = listener.accept()?;

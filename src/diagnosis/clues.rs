@@ -1,13 +1,14 @@
-//! Decides which cause a diagnosis names. The two threads only report what they observe.
+//! Decides which cause a diagnosis names. The input and output threads only report their
+//! observations, which are called clues.
 //!
-//! **A cause belongs to one absence of one peer at one url.** An absence begins when the link last
-//! worked. Each clue has a time, and counts only if it is from the current absence, so nothing
-//! needs to be cleared when the peer returns.
+//! **A cause applies only to the peer's current absence and current url.** An absence begins when
+//! the link last worked. Each clue has a timestamp, and counts only if it falls within the current
+//! absence, so nothing needs to be cleared when the peer comes back.
 //!
-//! **Our own attempts to connect outrank the frames that arrive.** An attempt goes to the peer's
-//! url, whereas any stranger can send a frame with the peer's pid. Rejected frames therefore only
-//! explain why a peer is silent although its address accepts connections, and only if they have
-//! begun during the absence.
+//! **Our own attempts to connect are better evidence than the frames that arrive.** An attempt goes
+//! to the peer's url, whereas any stranger can send a frame with the peer's pid. Rejected frames
+//! therefore serve only to explain why a peer is silent although its address accepts connections,
+//! and only if the first of them arrived during the absence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,10 +18,10 @@ use crate::id::{IncarnationNumber, Pid};
 use crate::rejection::Rejection;
 use crate::stats::ConnectionFailure;
 
-/// For how long a diagnosis mentions a rejection that cannot be traced to a peer.
+/// For how long diagnoses mention a rejected frame that cannot be traced to a particular peer.
 const UNTRACED_LIFETIME: Duration = Duration::from_secs(60);
 
-/// What the two threads have observed of one peer.
+/// What the input and output threads have observed of one peer.
 #[derive(Debug)]
 pub(crate) struct Clues {
     url: Arc<str>,
@@ -31,11 +32,12 @@ pub(crate) struct Clues {
 /// The state of the link, according to the frames that this server has accepted.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Contact {
-    /// `None` while the peer is available.
+    /// In which way the peer is unavailable, or `None` while it is available.
     pub(crate) condition: Option<Condition>,
     /// When the last frame of the peer arrived.
     pub(crate) heard_at: Duration,
-    /// When the peer last heard this server, or came up.
+    /// The latest time at which the peer is known to have received a frame from this server, or at
+    /// which the peer came up.
     pub(crate) confirmed_at: Duration,
 }
 
@@ -43,23 +45,25 @@ pub(crate) struct Contact {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RejectedFrames {
     reason: Rejection,
-    /// `None` if the frames cannot be decoded.
+    /// The process that sent the frames, or `None` if they cannot be decoded.
     sender: Option<IncarnationNumber>,
     first_at: Duration,
     last_at: Duration,
 }
 
-/// What this server has found with its current url and keys for the peer.
+/// What this server has observed since the peer's url or TLS keys last changed.
 #[derive(Debug, Default)]
 struct Findings {
-    /// When this server began to use them.
+    /// When this server began to use the current url and keys.
     since: Duration,
     attempt: Option<Attempt>,
     /// The last frames with the peer's pid that were rejected.
     rejected: Option<RejectedFrames>,
-    /// When a frame for the peer last arrived at this server itself.
+    /// When this server last received a frame that it had itself sent to the peer. This happens if
+    /// the peer's url leads back to this server.
     looped_at: Option<Duration>,
-    /// The mistake of the last listener, while connections have been refused ever since.
+    /// The configuration mistake of the server that last listened at the peer's url. It is kept
+    /// only while every attempt to connect is refused.
     last_mistake: Option<Mistake>,
 }
 
@@ -67,11 +71,12 @@ struct Findings {
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     result: Result<(), ConnectionFailure>,
-    /// If it was refused, the time since the first refusal of an unbroken series.
+    /// If the attempt was refused, the time since the first of the consecutive refusals.
     refused_for: Option<Duration>,
     at: Duration,
-    /// When the attempt before it ended. Frames from before then may be those of an earlier
-    /// listener. A mistake that persists shows again on each connection.
+    /// When the previous attempt to connect ended. Frames that arrived before then do not count as
+    /// evidence, because they may come from a process that no longer listens at the peer's url. If
+    /// a configuration mistake persists, it shows again on each new connection.
     previous_at: Duration,
 }
 
@@ -81,7 +86,7 @@ impl RejectedFrames {
         Self { reason, sender, first_at: now, last_at: now }
     }
 
-    /// Continues the earlier series, if that has the same sender.
+    /// Merges these frames with the `earlier` series, if the same process sent both.
     pub(crate) fn after(self, earlier: Option<Self>) -> Self {
         match earlier {
             Some(Self { sender, first_at, .. }) if sender.is_some() && sender == self.sender => {
@@ -106,7 +111,8 @@ impl Clues {
         self.url = url.into();
     }
 
-    /// Forgets all findings, because the attempts to connect use a new url or new keys from now on.
+    /// Forgets the attempts to connect and the rejected frames, because this server uses a new url
+    /// or new TLS keys for the peer from now on.
     pub(crate) fn start_over(&mut self, now: Duration) {
         self.findings = Findings { since: now, ..Findings::default() };
     }
@@ -125,7 +131,9 @@ impl Clues {
         refused_for: Option<Duration>,
         now: Duration,
     ) {
-        // A server that cannot join soon gives up. Its mistake is still why it never answered.
+        // A misconfigured peer soon gives up and exits, and its address then refuses connections.
+        // So if this attempt was refused, keep any mistake that was diagnosed before, because it
+        // still explains why the peer never answered. Any other result clears the mistake.
         self.findings.last_mistake = match self.cause(Condition::NeverAnswered) {
             _ if result != Err(ConnectionFailure::Refused) => None,
             Some(Cause::Mistake(mistake) | Cause::GaveUp(mistake)) => Some(mistake),
@@ -135,7 +143,7 @@ impl Clues {
         self.findings.attempt = Some(Attempt { result, refused_for, at: now, previous_at });
     }
 
-    /// Records that this server has received its own frame for the peer.
+    /// Records that a frame that this server sent to the peer has arrived at this server itself.
     pub(crate) fn note_loop(&mut self, now: Duration) {
         self.findings.looped_at = Some(now);
     }
@@ -144,14 +152,16 @@ impl Clues {
     pub(crate) fn note_rejection(&mut self, frame: RejectedFrames) {
         let findings = &mut self.findings;
         findings.rejected = Some(frame.after(findings.rejected));
-        // The sender has outlived the listener, so it was a stranger.
+        // `last_mistake` is set only while the peer's url refuses connections, so the server that
+        // listened there has gone. If that server was blamed for rejected frames, this further
+        // frame shows that some other process sends them. Withdraw the blame.
         if matches!(findings.last_mistake, Some(Mistake::Frames(_))) {
             findings.last_mistake = None;
         }
     }
 
-    /// Explains why the peer is in this condition. `untraced` are the last rejected frames that
-    /// point to a mistake, but not to a peer.
+    /// Explains why the peer is in this condition. `untraced` holds the most recent rejected frames
+    /// that suggest a configuration mistake, but cannot be traced to a particular peer.
     pub(crate) fn diagnose(
         &self,
         peer: Pid,
@@ -160,7 +170,10 @@ impl Clues {
         now: Duration,
     ) -> Diagnosis {
         let cause = self.cause(condition);
-        // A peer that never answered may be running with another pid, and so at another url.
+        // Rejected frames from an unidentified sender can explain two cases: the peer is
+        // unavailable although its address accepts connections, or it never answered. In the second
+        // case nothing needs to listen at the peer's url, because the peer may have been started
+        // with another pid, and so at another url.
         let may_explain = condition == Condition::NeverAnswered || cause == Some(Cause::Accepts);
         let is_current = |frames: &RejectedFrames| {
             frames.first_at >= self.absent_since(condition)
@@ -172,7 +185,8 @@ impl Clues {
         Diagnosis { peer, url: Arc::clone(&self.url), condition, cause, refused_for, untraced }
     }
 
-    /// Returns when the absence began.
+    /// Returns the time at which the peer's current absence began: when the link last worked, or
+    /// when the peer's url or keys changed, whichever is later.
     fn absent_since(&self, condition: Condition) -> Duration {
         let worked_at = match condition {
             Condition::NeverAnswered => Duration::ZERO,
@@ -182,13 +196,14 @@ impl Clues {
         worked_at.max(self.findings.since)
     }
 
-    /// Returns the last attempt to connect, if it has ended during the absence.
+    /// Returns the last attempt to connect, if it ended during the peer's current absence.
     fn attempt(&self, condition: Condition) -> Option<Attempt> {
         self.findings.attempt.filter(|attempt| attempt.at >= self.absent_since(condition))
     }
 
     fn cause(&self, condition: Condition) -> Option<Cause> {
-        // These peers have said themselves why they receive nothing.
+        // In these conditions the peer has itself said why it receives nothing, so there is no
+        // further cause to name.
         if matches!(condition, Condition::InboxClosed | Condition::Removed) {
             return None;
         }
@@ -209,13 +224,16 @@ impl Clues {
         }
     }
 
-    /// Returns what the frames say about an address that has accepted this attempt.
+    /// Returns the configuration mistake that received frames reveal, if any, for a peer whose
+    /// address accepted the connection in `attempt`.
     fn mistake(&self, condition: Condition, attempt: Attempt) -> Option<Mistake> {
         if self.findings.looped_at.is_some_and(|at| at >= attempt.previous_at) {
             return Some(Mistake::LeadsBack);
         }
         let rejected = self.findings.rejected?;
-        // Frames that arrive beside those of the peer are not the reason for its absence.
+        // Rejected frames do not explain why the peer is unavailable if the peer's own frames were
+        // being accepted at the same time. That is the case on a one-way link, where the peer's
+        // frames still arrive, and if the rejections began before the peer became unavailable.
         let is_beside_peer =
             condition == Condition::OneWay || rejected.first_at < self.absent_since(condition);
         let is_current = rejected.last_at >= attempt.previous_at;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// The most that the clock advances between two readings. The relay reads it at least ten times a
-/// second, so a longer gap means that the process did not run.
+/// The most that the clock advances between two readings. The job's relay thread reads it at least
+/// ten times a second, so a longer gap means that the process was suspended.
 pub(super) const LONGEST_STEP: Duration = Duration::from_millis(500);
 
 /// Measures for how long the process has run. A suspended process cannot hear its peers, and they
@@ -16,7 +16,9 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Converts the real time since the start into the time of the job.
+    /// Returns `elapsed`, the real time since the start, minus the time for which this server's
+    /// process was suspended. The clock only caps each step at `LONGEST_STEP`, so a suspension
+    /// still advances it by that much.
     pub(super) fn read(&mut self, elapsed: Duration) -> Duration {
         let step = elapsed.saturating_sub(self.read_at);
         self.read_at = elapsed;

@@ -1,20 +1,23 @@
-//! Flow control: limits how much of each source's messages an inbox holds.
+//! Credit-based flow control for jobs: limits how many bytes from each source an inbox holds.
 //!
-//! A server sends only what its reader has allowed. The reader can therefore always empty the inbox
-//! of its `Server`, and a status never waits there behind messages that the closure does not read.
+//! A server sends only as much as the receiver has allowed, which is its *credit*. The receiver can
+//! therefore always empty the inbox of its `Server`, so the job's control messages never get stuck
+//! there behind messages that the application has not read.
 //!
-//! Each source begins with credit for one [`WINDOW`], which needs no message.
+//! Each source starts with one [`WINDOW`] of credit. Both sides know that, so no message has to
+//! grant it.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::id::Pid;
 use crate::message::Recipient;
 
-/// A source may send another message while less than this weight is unread. Only a deadlock widens
-/// the window.
+/// A source is allowed to send another message while the receiver has fewer than this many unread
+/// bytes from it, as counted by [`weight`]. The window grows only to resolve a deadlock.
 pub(super) const WINDOW: u64 = 4 << 20;
 
-/// Credit is given in steps of at least this weight, because each step costs a message.
+/// A receiver grants new credit (permission to send more bytes) in steps of at least this many
+/// bytes, because each grant costs a control message.
 const STEP: u64 = WINDOW / 4;
 
 /// Returns about how many bytes a message of this size takes in an inbox.
@@ -25,24 +28,26 @@ pub(super) fn weight(size: usize) -> u64 {
 #[derive(Debug)]
 pub(super) struct Credits {
     pid: Pid,
-    /// One for each server, including this one.
+    /// The flow-control counters for each server of the job, including this one.
     accounts: BTreeMap<Pid, Account>,
     /// The sender and the weight of each message in the inbox, from the oldest to the newest.
     unread: VecDeque<(Pid, u64)>,
 }
 
-/// The traffic with one server. All numbers are total weights since the beginning.
+/// The flow-control counters for the traffic to and from one server. All are in bytes, as counted
+/// by [`weight`], and all but `window` are totals since the job began.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Account {
     pub(super) sent: u64,
-    /// The credit that we have got. It is 0 unless that server reads from us.
+    /// Our credit: the other server allows us to send to it while `sent` is below this. It is 0
+    /// unless that server reads from us.
     allowed: u64,
     pub(super) received: u64,
     read: u64,
-    /// The credit that we have given.
+    /// The other server's credit: we allow it to send to us while its total is below this.
     pub(super) granted: u64,
-    /// The weight of unread messages at which that server has to wait. It is 0 unless we read from
-    /// that server.
+    /// How many unread bytes the other server may have in our inbox before it has to wait. It is 0
+    /// unless we read from that server.
     window: u64,
 }
 
@@ -52,7 +57,8 @@ impl Credits {
         Self { pid, accounts, unread: VecDeque::new() }
     }
 
-    /// Learns whom we read from, and who reads from us. Nobody has credit before this call.
+    /// Allows each of the `sources` to send us one `WINDOW` of bytes, and allows us to send as much
+    /// to each of the `readers`. Before this call, nobody is allowed to send.
     pub(super) fn open(&mut self, sources: &[Pid], readers: &[Pid]) {
         for (server, account) in &mut self.accounts {
             if sources.contains(server) {
@@ -69,7 +75,8 @@ impl Credits {
         self.accounts.get(&server).copied().unwrap_or_default()
     }
 
-    /// Returns the servers that get a message with this recipient, and their accounts.
+    /// Returns the servers that a message addressed to `to` goes to, each with its flow-control
+    /// counters.
     fn recipients(&self, to: Recipient) -> impl Iterator<Item = (&Pid, &Account)> {
         self.accounts.iter().filter(move |&(&server, _)| match to {
             Recipient::Peer(peer) => server == peer,
@@ -77,7 +84,9 @@ impl Credits {
         })
     }
 
-    /// Returns a recipient that does not read from us, and so will never give credit.
+    /// Returns a recipient that does not list this server as a source, if there is one. A message
+    /// to it could never be sent, because it will never grant the flow-control credit that sending
+    /// requires.
     pub(super) fn non_reader(&self, to: Recipient) -> Option<Pid> {
         match to {
             Recipient::Peer(peer) if !self.accounts.contains_key(&peer) => Some(peer),
@@ -92,7 +101,8 @@ impl Credits {
         }
     }
 
-    /// Returns the servers whose credit a message with this recipient has to wait for.
+    /// Returns the recipients among `to` to which we have sent all the bytes that they allow so
+    /// far.
     pub(super) fn missing_for(&self, to: Recipient) -> Vec<Pid> {
         let missing = self.recipients(to).filter(|(_, account)| !account.has_credit());
         missing.map(|(&server, _)| server).collect()
@@ -143,14 +153,15 @@ impl Credits {
         self.unread.front().map(|&(from, _)| from)
     }
 
-    /// Returns whether a source has used up the credit that we have given.
+    /// Returns whether some source has sent us all the bytes that we allow so far, and has to wait.
     pub(super) fn has_exhausted_source(&self) -> bool {
         self.accounts.values().any(Account::is_exhausted)
     }
 
-    /// Lets a source that has used up its credit send as much again as is unread, which at least
-    /// doubles its window. The window stays wide, so that a program with many large rounds runs
-    /// into a deadlock only once.
+    /// Resolves a deadlock by letting a blocked source have more unread bytes in our inbox. Its new
+    /// limit (`window`) is twice the old one, or twice its unread bytes if that is more. The limit
+    /// never shrinks again, so a program that exchanges much data in each of many rounds hits the
+    /// deadlock only once.
     pub(super) fn widen(&mut self, source: Pid) {
         self.update(source, |account| {
             if account.is_exhausted() {
@@ -159,7 +170,8 @@ impl Credits {
         });
     }
 
-    /// Gives credit for the messages that were read, and returns the sources that got some.
+    /// Allows the sources to send more, to replace the bytes that the application has read. Returns
+    /// the sources whose limit (their credit) has grown.
     pub(super) fn grant(&mut self) -> Vec<Pid> {
         let mut credited = Vec::new();
         for (&server, account) in &mut self.accounts {
@@ -174,7 +186,8 @@ impl Credits {
         credited
     }
 
-    /// Returns whether a source will be owed credit once the closure has read its messages.
+    /// Returns whether some source would be allowed to send more if the application read everything
+    /// in the inbox.
     pub(super) fn awaits_reading(&self) -> bool {
         self.accounts.values().any(|account| account.is_owed_credit(account.received))
     }

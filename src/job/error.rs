@@ -19,12 +19,14 @@ pub type BoxError = Box<dyn Error + Send + Sync>;
 /// Why a [`Job`](crate::Job) has failed.
 ///
 /// The message names a server and says what happened to it, as in "server 2 failed: No space left
-/// on device". If the closure of this server had another error, the message includes that too.
+/// on device". If the closure of this server also failed, with a different error, the message
+/// includes that too.
 #[derive(Clone, thiserror::Error)]
 #[error("{failure}")]
 pub struct JobError {
     failure: Failure,
-    /// This is not the error's `source`, because the message already includes it.
+    /// The error that this server's closure returned, if any. `Error::source` does not return it,
+    /// because the message already includes its text.
     closure_error: Option<Arc<dyn Error + Send + Sync>>,
 }
 
@@ -37,9 +39,11 @@ impl JobError {
         Self { failure, closure_error: Some(error.into()) }
     }
 
-    /// Returns the first server that this one knew to have failed, which may be this one.
+    /// Returns the server whose failure this server learned of first. That may be this server
+    /// itself.
     ///
-    /// The servers of a job can name different ones, for example on the two sides of a partition.
+    /// The servers of a job can disagree about which server failed first, for example on the two
+    /// sides of a partition.
     pub fn server(&self) -> Pid {
         self.failure.server
     }
@@ -79,7 +83,7 @@ impl Failure {
         Self { server, reason: reason.into() }
     }
 
-    /// Mentions a later failure too.
+    /// Appends a later failure to the reason of this one.
     pub(super) fn and(self, later: &Self) -> Self {
         Self::new(
             self.server,
@@ -106,7 +110,7 @@ impl Display for Failure {
     /// Escapes control characters, because the reason may come from the network.
     ///
     /// Writes the message in one piece. Standard error has no buffer, and the servers of a job fail
-    /// at the same moment, so several pieces would mix on a terminal that they share.
+    /// at the same moment, so separate writes would interleave on a shared terminal.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let mut message = format!("server {} ", self.server);
         for character in self.reason.chars() {

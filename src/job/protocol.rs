@@ -15,31 +15,38 @@ use crate::job::roster::Roster;
 use crate::job::status::{Control, Manifest, Outcome, Stage, Status};
 use crate::message::Recipient;
 
-/// How much later the peers learn of a dropped outbox, unless the closure has returned. A closure
-/// that fails drops its outbox just before it returns the error. Without this delay, the inboxes of
-/// the peers would end first, and their closures would fail for the wrong reason.
+/// How long a server waits before it tells its peers that the application has dropped its outbox.
+/// There is no delay once the closure has returned `Ok`.
+///
+/// A failing closure drops its outbox just before it returns the error. Without this delay, the
+/// peers' inboxes would end before the error reaches them, and their closures would fail with a
+/// misleading error.
 pub(super) const SENT_DELAY: Duration = Duration::from_millis(50);
 
-/// How long a closure that has run out of messages waits for the results of the servers upstream.
-/// One of them may have failed, and need more than [`SENT_DELAY`] to clean up.
+/// If the closure fails because its inbox has ended, the server waits up to this long before it
+/// reports that as its own failure. The real cause may be a server upstream whose closure has
+/// failed, but takes longer than [`SENT_DELAY`] to clean up and return its error.
 pub(super) const BLAME_TIME: Duration = Duration::from_secs(5);
 
-/// A closure that has read a message within this time is slow rather than stuck.
+/// Deadlock detection ignores a server whose closure has read a message within this time, because
+/// that closure is only slow.
 pub(super) const STUCK_TIME: Duration = Duration::from_secs(1);
 
-/// How many bytes of a failure's reason travel to the peers at most.
+/// The maximum length of the error text that a server sends to its peers, in bytes.
 const MAX_REASON: usize = 1_000;
 
-/// How long a server delays a peer's failure, in order to hear all servers of that run first. If it
-/// left and retried without them, its next process would meet them and fail again. The wait has a
-/// limit, because a server with another configuration may never be heard.
+/// When a peer reports that the job has failed, this server waits up to this long to hear from all
+/// servers that the peer knows, and only then fails too. If this server exited at once and was
+/// restarted, its new process would meet those servers while they are still in the failed run, and
+/// fail again. The wait is limited because a server with a different configuration may never be
+/// heard.
 const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 
 /// The longest pause between two calls of `advance`, which checks the timeouts.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The pause while a source may be waiting for credit. A channel does not signal that it was read
-/// or has become full, so the relay has to look.
+/// The pause between two calls of `advance` while a source may be waiting for flow-control credit.
+/// A channel does not signal that it was read or has become full, so the relay thread has to poll.
 const SHORT_TICK: Duration = Duration::from_millis(2);
 
 /// What the application has chosen for one server.
@@ -58,33 +65,39 @@ pub(super) struct Protocol {
     roster: Roster,
     credits: Credits,
     stage: Stage,
-    /// The first outcome that this server has learned, and when.
+    /// The job's success or failure, as this server first learned it, and the time at which it did.
     outcome: Option<(Outcome, Duration)>,
-    /// Since when the outcome of a peer waits for [`CATCH_UP_TIME`].
+    /// If a peer reports that the job has ended, this server first waits to hear from all servers
+    /// that the peer knows ([`CATCH_UP_TIME`] says why). This is the time at which that wait began.
     lagging_since: Option<Duration>,
-    /// The peers that need a new status.
+    /// The peers to which this server must still send a `Status`, the control message that reports
+    /// its progress in the job.
     due: BTreeSet<Pid>,
-    /// The peers that have yet to learn of new credit.
+    /// The peers to which this server must send a `Control::Credit`, because it now allows them to
+    /// send more bytes.
     credited: BTreeSet<Pid>,
-    /// How many bytes of a failure's reason fit into a status.
+    /// How many bytes of error text fit into the control message that reports a failure to a peer.
     max_reason: usize,
     closure: Closure,
     outbox_ended_at: Option<Duration>,
-    /// When the closure has last read a message.
+    /// The time at which the application's closure last read a message.
     read_at: Option<Duration>,
-    /// The last value of [`Status::waits_for`].
+    /// The servers that this one is blocked on in a suspected deadlock, as last reported to the
+    /// peers in [`Status::waits_for`].
     waits_for: Vec<Pid>,
     /// Since when the inbox has been empty. It is `None` if a message has just arrived.
     starved_since: Option<Duration>,
     has_warned: bool,
 }
 
-/// What the protocol knows of the closure. A failure that is not listed here ends the job at once.
+/// The state of the application's closure. Other failures than `OutOfMessages` need no variant,
+/// because they end the job at once.
 #[derive(Debug, PartialEq)]
 enum Closure {
     Running,
     Succeeded,
-    /// It has failed because its inbox has ended, which may be the fault of another server.
+    /// The closure has failed because its inbox has ended. That may be the fault of another server,
+    /// because a source that fails drops its outbox too.
     OutOfMessages {
         failure: Failure,
         since: Duration,
@@ -96,7 +109,7 @@ enum Closure {
 pub(super) enum Return {
     Success,
     Failure(Failure),
-    /// It has failed with the error of a channel that has ended.
+    /// The closure has failed because it tried to receive from a disconnected channel.
     RecvError(Failure),
 }
 
@@ -105,7 +118,7 @@ pub(super) enum Return {
 pub(super) struct Channels {
     /// How many messages the inbox holds.
     pub(super) unread: usize,
-    /// The recipient of the next message to send, if that had to wait.
+    /// The recipient of the next outgoing message, if that message could not be sent yet.
     pub(super) waiting_for: Option<Recipient>,
     pub(super) is_outbox_full: bool,
 }
@@ -136,8 +149,10 @@ impl Protocol {
         if !self.roster.handle_up(peer, incarnation) {
             return;
         }
-        // Nobody can begin with an incomplete view. So only the newcomer gets that one, to compare
-        // the plans, which saves a status to every peer for every other peer.
+        // The job cannot begin until this server has heard from all peers. Until then, send our
+        // `Status` message only to the peer that just came up, so that it can compare its server
+        // list and run id with ours. Telling all peers each time would take a quadratic number of
+        // messages.
         if self.roster.is_complete() {
             self.announce();
         } else {
@@ -160,7 +175,9 @@ impl Protocol {
         self.roster.handle_refusals(peer, refused_for);
     }
 
-    /// Records a goodbye. Pass in the peer's last status before the next `advance`.
+    /// Records that a peer has left. Pass the peer's last `Status` message to `handle_control`
+    /// before the next `advance`. That message may report success, and without it the peer's
+    /// departure could fail the job.
     pub(super) fn handle_left(&mut self, peer: Pid, cause: String) {
         self.roster.handle_gone(peer, cause);
     }
@@ -173,12 +190,12 @@ impl Protocol {
             Control::Credit(credit) if self.takes_part(from, process) => {
                 self.credits.handle_credit(from, credit);
             }
-            // It belongs to another run.
+            // Ignore control messages that belong to another run of the job.
             Control::Status(_) | Control::Credit(_) => {}
         }
     }
 
-    /// Returns whether this run is under way, and includes that process.
+    /// Returns whether the job is running, and this `process` of `server` takes part in it.
     fn takes_part(&self, server: Pid, process: Incarnation) -> bool {
         self.is_running() && self.roster.contains(server, process)
     }
@@ -210,7 +227,9 @@ impl Protocol {
     pub(super) fn handle_return(&mut self, result: Return, now: Duration) {
         match result {
             Return::Success => self.closure = Closure::Succeeded,
-            // If the inbox is still open, the error comes from one of the closure's own channels.
+            // If the inbox has ended, the error may be another server's fault, so do not fail the
+            // job yet. If the inbox is still open, the error comes from a channel that the closure
+            // created itself.
             Return::RecvError(failure) if self.has_inbox_ended() => {
                 self.closure = Closure::OutOfMessages { failure, since: now };
             }
@@ -252,7 +271,8 @@ impl Protocol {
             self.lagging_since = None;
             return;
         };
-        // No honest peer announces a success before this server is done.
+        // A peer is allowed to report that the job has succeeded only after all servers are done.
+        // If this server is not done, the report is invalid.
         if outcome.is_ok() && self.stage < Stage::Done {
             return;
         }
@@ -265,7 +285,7 @@ impl Protocol {
     fn meet(&mut self, now: Duration) {
         let is_overdue = now >= self.settings.timeout;
         if let Some(mismatch) = self.roster.mismatch(&self.settings.manifest) {
-            // Wait for the servers that start later, so that they learn the reason too.
+            // Wait for the servers that start later, so that they also learn of the mismatch.
             if self.roster.is_complete() || is_overdue {
                 self.fail(mismatch, now);
             }
@@ -316,7 +336,8 @@ impl Protocol {
         if self.stage == Stage::Sent && self.closure == Closure::Succeeded {
             self.enter(Stage::Returned);
         }
-        // No message is unread, or `mistake` would have failed the job.
+        // `Stage::Done` also requires that no messages are left unread. That needs no check here,
+        // because `mistake` has already failed the job above if any are.
         if self.stage == Stage::Returned && self.has_received_all() {
             self.enter(Stage::Done);
         }
@@ -327,9 +348,9 @@ impl Protocol {
         }
     }
 
-    /// Tells the peers whose credit this server waits for, if it may be part of a deadlock. That
-    /// takes a closure that is stuck in `send` instead of reading, and a source that has to wait
-    /// because of that.
+    /// If this server may be part of a deadlock, tells its peers which servers it is waiting on for
+    /// flow-control credit. That requires two things: the closure is stuck in `send` instead of
+    /// reading, and a source has run out of credit as a result.
     fn note_waiting(&mut self, channels: Channels, now: Duration) {
         let is_reading = self.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
         let is_stuck = channels.is_outbox_full && !is_reading;
@@ -345,14 +366,17 @@ impl Protocol {
         }
     }
 
-    /// Widens the window of each source that waits for this server while this server waits for it,
-    /// directly or through others. All servers on such a cycle are stuck. If only one of them still
-    /// reads, the cycle moves at its pace, and no window needs to grow.
+    /// Breaks a deadlock by raising the window (the limit on unread bytes) of each source that
+    /// waits for this server while this server waits for it, directly or through others.
+    ///
+    /// A server reports that it waits only if it has stopped reading. So if any server on the cycle
+    /// still reads, the others proceed at its pace, and no window grows.
     fn resolve_deadlock(&mut self) {
         for server in self.roster.follow(&self.waits_for, |status| &status.waits_for) {
             let waits_for = match self.roster.status(server) {
                 Some(status) => &status.waits_for,
-                // That server is this one, which can be its own source.
+                // The roster has a status for every peer, so `server` is this server itself. A
+                // server can wait for itself if it is one of its own sources.
                 None => &self.waits_for,
             };
             if waits_for.contains(&self.pid) {
@@ -361,8 +385,9 @@ impl Protocol {
         }
     }
 
-    /// Returns the failure of a closure that has run out of messages, once no other server is likely
-    /// to explain it. That includes indirect sources, because a server that only forwards messages
+    /// If the closure has failed because its inbox ended, returns that failure once no other server
+    /// is likely to report the real cause: all servers upstream have succeeded, or `BLAME_TIME` is
+    /// over. Upstream includes the sources of sources, because a server that only forwards messages
     /// succeeds even if its inbox ends early.
     fn unexplained_failure(&self, now: Duration) -> Option<Failure> {
         let Closure::OutOfMessages { failure, since } = &self.closure else { return None };
@@ -372,7 +397,8 @@ impl Protocol {
         (have_succeeded || now - *since >= BLAME_TIME).then(|| failure.clone())
     }
 
-    /// Returns how the closure has misused its channels.
+    /// Returns a failure if the closure has sent to a server that does not read from this one, or
+    /// has returned with messages unread.
     fn mistake(&self, channels: Channels) -> Option<Failure> {
         let own = self.pid;
         let reason = if let Some(to) =
@@ -400,13 +426,13 @@ impl Protocol {
         Some(Failure::new(own, reason))
     }
 
-    /// Returns when to reach the stage `Sent`.
+    /// Returns the time at which to tell the peers that no more messages will come (`Stage::Sent`).
     fn sent_at(&self) -> Option<Duration> {
         let ended_at = self.outbox_ended_at?;
         match self.closure {
             Closure::Running => Some(ended_at + SENT_DELAY),
             Closure::Succeeded => Some(ended_at),
-            // The peers must not take a failure for the end of the messages.
+            // The closure has failed, so the peers must not see a regular end of its messages.
             Closure::OutOfMessages { .. } => None,
         }
     }
@@ -429,18 +455,20 @@ impl Protocol {
         self.settings.sources.iter().copied().filter(|&source| !self.has_received_all_from(source))
     }
 
-    /// Returns whether the job has begun, and has no outcome yet.
+    /// Returns whether the job has begun, and has neither succeeded nor failed yet.
     pub(super) fn is_running(&self) -> bool {
         self.stage > Stage::Meeting && self.outcome.is_none()
     }
 
-    /// Returns whether the closure may begin. It waits until the view of every peer is final. A
-    /// peer that is still meeting would drop its messages, and take its crash for a late start.
+    /// Returns whether the application's closure can be called: every peer must have fixed which
+    /// processes take part (`Stage::Working`). Until then, a peer would drop our messages, and
+    /// would mistake a crash of this server for a late start.
     pub(super) fn may_call_closure(&self) -> bool {
         self.is_running() && self.roster.have_all_reached(Stage::Working)
     }
 
-    /// Returns whether the relay must empty the inbox, because the closure has no use for it.
+    /// Returns whether to discard the messages in the closure's inbox: the job is over, or the
+    /// closure has returned `Ok` and is allowed to leave messages unread.
     pub(super) fn discards_inbox(&self) -> bool {
         self.outcome.is_some() || self.settings.allows_unread && self.closure == Closure::Succeeded
     }
@@ -454,11 +482,14 @@ impl Protocol {
         self.outcome.as_ref().map(|(outcome, _)| outcome)
     }
 
-    /// Returns the outcome once the server may stop, because no peer still needs to hear it.
+    /// Returns the job's success or failure once this server can stop: no peer still needs to hear
+    /// that outcome, or the timeout for telling them has passed.
     pub(super) fn poll_exit(&self, now: Duration) -> Option<Outcome> {
         let (outcome, since) = self.outcome.as_ref()?;
         let timeout = self.settings.timeout;
-        // A peer that has sent no status within the timeout runs no job, and will repeat nothing.
+        // Wait for each peer to confirm the outcome. But skip a peer that has sent no `Status`
+        // message within `timeout` of this server's start (`now` counts from there). Such a peer is
+        // not running a job, and will never confirm.
         let may_repeat = |peer| now < timeout || self.roster.status(peer).is_some();
         let is_needed = !self.due.is_empty() || self.roster.uninformed(outcome).any(may_repeat);
         (!is_needed || now - *since >= timeout).then(|| outcome.clone())
@@ -476,7 +507,8 @@ impl Protocol {
         controls
     }
 
-    /// Records that a polled control message could not be sent.
+    /// Records that a message from `poll_controls` could not be sent, so that the next poll retries
+    /// it.
     pub(super) fn handle_unsent(&mut self, peer: Pid, control: &Control) {
         match control {
             Control::Status(_) => self.due.insert(peer),
@@ -484,7 +516,8 @@ impl Protocol {
         };
     }
 
-    /// Records that a status has exceeded the `max_message` of a server by `excess` bytes.
+    /// Handles a `Status` control message that was `excess` bytes larger than `max_message` allows.
+    /// Retries with a shorter error text if the message has one, and otherwise fails the job.
     pub(super) fn handle_oversized_status(
         &mut self,
         peer: Pid,
@@ -520,8 +553,8 @@ impl Protocol {
         }
     }
 
-    /// Returns a warning, once, if the inbox has been empty for the timeout. That is no error,
-    /// because the sources may be computing.
+    /// Returns a warning, once, if the inbox has been empty for the job's timeout. That is not an
+    /// error, because the sources may still be computing.
     pub(super) fn poll_warning(&mut self, now: Duration) -> Option<String> {
         let is_starved = now - self.starved_since? >= self.settings.timeout;
         let may_wait = self.closure == Closure::Running && !self.has_inbox_ended();
@@ -538,7 +571,8 @@ impl Protocol {
         ))
     }
 
-    /// Returns when to call [`advance`](Self::advance) again, unless there is input earlier.
+    /// Returns the time at which to call [`advance`](Self::advance) again, unless input comes
+    /// first.
     pub(super) fn poll_timeout(&self, now: Duration) -> Duration {
         let is_watching = self.is_running() && self.credits.awaits_reading();
         let tick = now + if is_watching { SHORT_TICK } else { TICK };

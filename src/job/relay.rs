@@ -20,15 +20,18 @@ use crate::server::{Mailbox, Server};
 use crate::spawn::spawn;
 use crate::trace::{Scope, warn_loudly};
 
-/// How many messages one turn sends at most, so that a busy closure cannot starve the rest.
+/// How many messages one iteration of the relay's loop sends at most, so that a closure that keeps
+/// sending cannot starve receiving and the control messages.
 const BATCH: usize = 4_096;
 
-/// If a turn forwards this many messages, more are likely to follow. The relay then yields instead
-/// of blocking, because being woken for every few messages would cost more than forwarding them.
+/// If one iteration of the relay's loop forwards this many messages, more are likely to follow. The
+/// relay then yields instead of blocking, because being woken for every few messages would cost
+/// more than forwarding them.
 const BURST: usize = 16;
 
-/// How long a status waits for its outbox, before a later turn tries again. Only an outbox with a
-/// tiny capacity is ever full.
+/// How long the relay thread blocks if the outbox for a peer's control messages is full, before it
+/// leaves the message for a later iteration of its loop. These outboxes fill up only if their
+/// capacity is tiny.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) struct Relay {
@@ -38,7 +41,8 @@ pub(super) struct Relay {
     server: Server,
     /// The mailbox of the server.
     network: Mailbox,
-    /// Each has a stream of its own, so a status never waits behind messages.
+    /// For each peer, a separate outbox for the control messages that report this server's progress
+    /// in the job. They therefore never wait behind the application's messages.
     status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
 
     // The ends of the channels to the closure. Each is `None` once its channel has ended.
@@ -46,10 +50,12 @@ pub(super) struct Relay {
     result: Option<Receiver<Return>>,
     outbox: Option<Receiver<Envelope>>,
     inbox: Option<Sender<Envelope>>,
-    /// The other end of the inbox. It keeps unread messages countable if the closure drops its own.
+    /// A second receiver of the closure's inbox. It lets the relay count unread messages even if
+    /// the closure drops its own receiver.
     unread: Receiver<Envelope>,
-    /// The messages that have left the outbox, but are not sent yet. The first one waits for credit,
-    /// or for space in the server's outbox. There are more only after the closure has returned.
+    /// The messages that the relay has taken from the closure's outbox, but not sent yet. The first
+    /// one waits for flow-control credit, or for space in the server's outbox. The backlog holds
+    /// more than one only after the closure has returned.
     backlog: VecDeque<Envelope>,
 }
 
@@ -61,19 +67,21 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    /// Blocks until all servers have met. Returns `false` if the job fails before.
+    /// Blocks until all servers are ready, so that the closure can be called. Returns `false` if
+    /// the job fails first.
     pub(super) fn await_beginning(&self) -> bool {
         self.beginning.recv().is_ok()
     }
 
     /// Reports the result of the closure, and blocks until the job has ended.
     pub(super) fn finish(self, result: Return) -> Outcome {
-        // If nobody receives this, the job has failed already.
+        // The send fails only if the relay has stopped because the job has already failed.
         let _ = self.result.send(result);
         self.thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
     }
 
-    /// Fails the job. Returns the first failure, which may be another one than `own`.
+    /// Fails the job with this server's `own` failure, and blocks until the job has ended. Returns
+    /// the job's first failure, which may be a different one.
     pub(super) fn fail(self, kind: fn(Failure) -> Return, own: &Failure) -> Failure {
         self.finish(kind(own.clone())).err().unwrap_or_else(|| own.clone())
     }
@@ -87,7 +95,8 @@ impl Relay {
         network: Mailbox,
     ) -> io::Result<(Mailbox, Handle)> {
         let (outbox_sender, outbox) = bounded(network.outbox.capacity().unwrap_or(BATCH));
-        // The credits limit the inbox.
+        // The channel needs no bound, because flow control (`credits.rs`) limits what the sources
+        // send.
         let (inbox, unread) = unbounded();
         let mailbox = Mailbox { outbox: outbox_sender, inbox: unread.clone() };
         let (beginning_sender, beginning) = bounded(1);
@@ -120,7 +129,8 @@ impl Relay {
             let now = self.now();
             let forwarded = self.turn(now);
             if let Some(outcome) = self.protocol.poll_exit(now) {
-                // The protocol knows better than the report whether anything was lost.
+                // Ignore the report of `shutdown`: the job's outcome already says whether anything
+                // was lost.
                 self.server.shutdown();
                 return outcome;
             }
@@ -141,9 +151,12 @@ impl Relay {
         self.clock.read(self.started.elapsed())
     }
 
-    /// Does everything that is due. Returns how many envelopes it has taken from its channels.
+    /// Runs one iteration of the relay's loop: forwards messages in both directions, and advances
+    /// the protocol. Returns how many envelopes it has received or sent.
     fn turn(&mut self, now: Duration) -> usize {
-        // Events come first: a peer's last status is in the inbox before the event that it has left.
+        // Read the events before the inbox. A peer's last control message, which may report
+        // success, enters the inbox before its `Left` event is sent. So in this order the protocol
+        // never sees that a peer has left without also seeing that message.
         while let Ok(event) = self.server.events().try_recv() {
             self.handle_event(&event, now);
         }
@@ -203,7 +216,8 @@ impl Relay {
         }
     }
 
-    /// The server learns more about a peer while that is away, but reports it only once.
+    /// Refreshes the diagnosis of each unreachable peer. The server sends only one event when a
+    /// peer goes away, but may learn more about the cause later.
     fn update_causes(&mut self, now: Duration) {
         for peer in self.protocol.away() {
             let Some(diagnosis) = self.server.diagnose(peer) else { continue };
@@ -222,11 +236,13 @@ impl Relay {
         self.protocol.handle_return(result, now);
     }
 
-    /// Fails the job if the outbox still has a sender. Only an empty channel shows that, so this
-    /// first moves the remaining messages to the backlog.
+    /// Closes the closure's outbox, and fails the job if a thread still holds a clone of the
+    /// sender. A channel reports that it is disconnected only once it is empty, so this first moves
+    /// the remaining messages to the backlog.
     fn close_outbox(&mut self, now: Duration) {
         let Some(outbox) = self.outbox.take() else { return };
-        // Without the limit, a thread that keeps sending would never let this end.
+        // Take only the messages that are there now. Otherwise a thread that keeps sending could
+        // keep this loop running forever.
         let remaining = outbox.try_iter().take(outbox.len());
         self.backlog.extend(remaining.map(wire::encode_message));
         if !matches!(outbox.try_recv(), Err(TryRecvError::Disconnected)) {
@@ -243,19 +259,20 @@ impl Relay {
     fn receive(&mut self, envelope: Envelope) {
         let from = envelope.from;
         if wire::is_control(&envelope) {
-            // A peer that sends something else runs no job, and will be reported as not joining.
+            // Ignore a control message that cannot be decoded. A server that runs a job never sends
+            // one, so its sender will be reported as not having joined the job.
             if let Some(control) = wire::decode_control(&envelope) {
                 self.protocol.handle_control(from, envelope.incarnation, control);
             }
         } else if let Some(inbox) = &self.inbox {
             if self.protocol.handle_message(from, envelope.incarnation, envelope.msg.len()) {
-                // This cannot fail, because `unread` is a receiver.
+                // This cannot fail, because `self.unread` keeps the channel connected.
                 let _ = inbox.send(wire::decode_message(envelope));
             }
         }
     }
 
-    /// Returns how many messages it has sent.
+    /// Sends up to `BATCH` of the closure's messages. Returns how many were sent.
     fn send_messages(&mut self, now: Duration) -> usize {
         let mut sent = 0;
         while sent < BATCH {
@@ -317,8 +334,10 @@ impl Relay {
             };
             let is_sent = match control {
                 Control::Status(_) => self.send_ahead(peer, envelope),
-                // Credit follows the messages if it can. To keep a second stream responsive, the
-                // link would split large messages, which halves their rate.
+                // Send credit (permission to send more) through the same outbox as the
+                // application's messages, unless that is full. If two outboxes to a peer are busy,
+                // large messages are split into smaller frames to keep both responsive, which
+                // halves their throughput.
                 Control::Credit(_) => match self.network.outbox.try_send(envelope) {
                     Ok(()) => true,
                     Err(refused) => self.send_ahead(peer, refused.into_inner()),
@@ -330,16 +349,18 @@ impl Relay {
         }
     }
 
-    /// Sends an envelope that must not wait behind messages. Returns whether it was sent.
+    /// Sends a control message through a separate outbox, so that it does not wait behind the
+    /// application's messages. Returns whether it was sent.
     fn send_ahead(&self, peer: Pid, envelope: Envelope) -> bool {
         let outbox = self.status_outboxes.get(&peer);
         outbox.is_some_and(|outbox| outbox.send_timeout(envelope, STATUS_TIMEOUT).is_ok())
     }
 
-    /// Lets the closure begin, and ends its channels.
+    /// Applies the protocol's decisions to the closure: signals when it may start, and disconnects
+    /// its channels when they end.
     fn update_closure(&mut self) {
         if let Some(beginning) = self.beginning.take_if(|_| self.protocol.may_call_closure()) {
-            // The handle waits for this.
+            // `Handle::await_beginning` waits for this signal, after which the closure is called.
             let _ = beginning.send(());
         }
         if self.protocol.outcome().is_some() {
@@ -355,7 +376,8 @@ impl Relay {
         }
     }
 
-    /// Blocks until one channel is ready, and uses it. Fails if the server has ended by itself.
+    /// Blocks until one of the relay's channels is ready or the protocol's next timeout is due, and
+    /// performs the ready send or receive. Fails if the server has ended by itself.
     ///
     /// `Select::ready` would be simpler, but it yields before it blocks, which takes milliseconds on
     /// a busy machine.
@@ -390,7 +412,7 @@ impl Relay {
             let now = self.now();
             self.handle_result(result, now);
         } else if let Some(outbox) = outbox.filter(|_| on_message == Some(index)) {
-            // If the outbox has ended, the next turn notices that.
+            // If the outbox is disconnected, the next call of `turn` handles that.
             if let Ok(envelope) = ready.recv(outbox) {
                 self.send(wire::encode_message(envelope));
             }

@@ -1,4 +1,5 @@
-//! Which processes take part in a run, whether they can be reached, and what they last said.
+//! Tracks which processes take part in a run of a job, whether they can be reached, and the
+//! progress that each has last reported (its `Status`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -8,19 +9,20 @@ use crate::id::{Incarnation, Pid};
 use crate::job::error::Failure;
 use crate::job::status::{Manifest, Outcome, Stage, Status, View};
 
-/// How long a port may refuse connections before its process counts as crashed. It gets some time,
-/// because a firewall can refuse them too.
+/// How long a peer's port must refuse connections before the peer counts as crashed. One refusal is
+/// not enough, because it could also come from a firewall.
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For how many absent servers an error gives the cause. It only counts the others.
+/// An error message explains the absence of at most this many servers, and only counts the rest.
 const MAX_CAUSES: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct Roster {
     pid: Pid,
     view: View,
-    /// Until the view is final, a new process replaces its predecessor. Afterwards it belongs to
-    /// another run.
+    /// Whether the set of participating processes (`view`) is fixed. Until then, a restarted peer's
+    /// new process replaces its old one in the set. Afterwards, a peer's new process belongs to
+    /// another run of the job.
     is_final: bool,
     peers: BTreeMap<Pid, Peer>,
 }
@@ -28,12 +30,14 @@ pub(super) struct Roster {
 #[derive(Debug)]
 struct Peer {
     attendance: Attendance,
-    /// The last status that was meant for this process. A status and the event about its sender
-    /// arrive in any order, so the sender need not be in the view: see [`Roster::status`].
+    /// The peer's last report of its progress in the job. A report can arrive before the `Up` event
+    /// of its sender, so it may come from a process that is not known to take part in this run.
+    /// [`Roster::status`] filters those out.
     status: Option<Status>,
 }
 
-/// Each `cause` is a sentence for the error message, such as "peer 2 is down".
+/// Whether a peer can be reached. Each `cause` is a sentence for the error message, such as "peer 2
+/// is down".
 #[derive(Debug)]
 enum Attendance {
     Up,
@@ -42,7 +46,7 @@ enum Attendance {
         cause: String,
         since: Duration,
     },
-    /// The process in the view will not return.
+    /// The peer's process has left, crashed or been replaced, and will not come back.
     Gone {
         cause: String,
     },
@@ -67,7 +71,7 @@ impl Roster {
         self.is_final = true;
     }
 
-    /// Returns whether the view has a process of every server.
+    /// Returns whether this server has heard from every peer.
     pub(super) fn is_complete(&self) -> bool {
         self.view.len() > self.peers.len()
     }
@@ -76,7 +80,7 @@ impl Roster {
         self.view.get(&server) == Some(&incarnation)
     }
 
-    /// Returns the peers in the view.
+    /// Returns the peers that this server has heard from.
     pub(super) fn heard(&self) -> impl Iterator<Item = Pid> {
         self.view.keys().copied().filter(|&server| server != self.pid)
     }
@@ -86,7 +90,8 @@ impl Roster {
         self.peers.iter().filter_map(move |(&pid, peer)| is_away(peer).then_some(pid))
     }
 
-    /// Returns whether the view has changed.
+    /// Records that a process of a peer is up. Returns whether it was added to the view, which
+    /// lists the processes that take part in this run.
     pub(super) fn handle_up(&mut self, pid: Pid, incarnation: Incarnation) -> bool {
         let is_new = !self.contains(pid, incarnation);
         if is_new && self.is_final {
@@ -116,7 +121,8 @@ impl Roster {
     pub(super) fn handle_refusals(&mut self, pid: Pid, refused_for: Duration) {
         let Some(Peer { attendance, .. }) = self.peers.get_mut(&pid) else { return };
         let Attendance::Away { cause, .. } = attendance else { return };
-        // Until the view is final, a closed port only means that the peer has yet to start.
+        // Once the job has begun (`is_final`), a peer whose port keeps refusing connections counts
+        // as crashed. Before that, a closed port only means that the peer has not started yet.
         if self.is_final && refused_for >= REFUSAL_TIMEOUT {
             *attendance = Attendance::Gone { cause: mem::take(cause) };
         }
@@ -128,9 +134,10 @@ impl Roster {
         }
     }
 
-    /// Returns whether to [`store`](Self::store) a status. It may belong to another run: a server
-    /// resends to a new process what the old one has not acknowledged, and a peer may start its
-    /// next run while this one ends.
+    /// Returns whether to [`store`](Self::store) a peer's progress report, or to ignore it because
+    /// it belongs to another run of the job. That happens in two ways. After this server restarts,
+    /// a peer resends the reports that this server's previous process did not acknowledge. And a
+    /// peer may start its next run of the job while this server is still ending the previous run.
     pub(super) fn accepts(&self, from: Pid, status: &Status) -> bool {
         self.agrees_on(self.pid, status) && (self.agrees_on(from, status) || !self.is_final)
     }
@@ -145,14 +152,16 @@ impl Roster {
         status.view.get(&server).is_some_and(|&incarnation| self.contains(server, incarnation))
     }
 
-    /// Returns whether the status names another process than we do for some server. Its sender is
-    /// then in another run. A view that merely lacks a server does not conflict.
+    /// Returns whether the sender of `status` is in a different run of the job. That is the case if
+    /// the sender and this server know different processes for the same pid. A pid that only one of
+    /// them has heard from is not a conflict.
     fn conflicts_with(&self, status: &Status) -> bool {
         let differs = |(server, ours)| status.view.get(server).is_some_and(|theirs| theirs != ours);
         self.view.iter().any(differs)
     }
 
-    /// Returns the last status of the peer's process in the view.
+    /// Returns the peer's last report of its progress, unless it came from a process that does not
+    /// take part in this run.
     pub(super) fn status(&self, pid: Pid) -> Option<&Status> {
         let status = self.peers.get(&pid)?.status.as_ref()?;
         self.agrees_on(pid, status).then_some(status)
@@ -162,17 +171,19 @@ impl Roster {
         self.peers.keys().filter_map(|&pid| Some((pid, self.status(pid)?)))
     }
 
-    /// Returns whether a peer has announced this stage, or a later one.
+    /// Returns whether a peer has reported that it has come at least as far as `stage` in the job.
     pub(super) fn has_reached(&self, peer: Pid, stage: Stage) -> bool {
         self.status(peer).is_some_and(|status| status.stage >= stage)
     }
 
-    /// Returns whether all peers have announced this stage, or a later one.
+    /// Returns whether all peers have reported that they have come at least as far as `stage`.
     pub(super) fn have_all_reached(&self, stage: Stage) -> bool {
         self.peers.keys().all(|&peer| self.has_reached(peer, stage))
     }
 
-    /// Returns the `first` servers, those that their statuses name as `next`, and so on.
+    /// Returns the servers in `first`, the servers that `next` finds in their last `Status`
+    /// messages, the servers that it finds in theirs, and so on. For example, following `sources`
+    /// finds all servers upstream.
     pub(super) fn follow(&self, first: &[Pid], next: fn(&Status) -> &[Pid]) -> BTreeSet<Pid> {
         let mut found = BTreeSet::new();
         let mut open = first.to_vec();
@@ -185,7 +196,8 @@ impl Roster {
         found
     }
 
-    /// Returns an outcome that a peer has announced for this run, and the view of that peer.
+    /// Returns the success or failure that a peer has reported for this run, if any, and the
+    /// processes that this peer knows.
     pub(super) fn announced_outcome(&self) -> Option<(&Outcome, &View)> {
         self.statuses().find_map(|(_, status)| {
             let outcome = status.outcome.as_ref().filter(|_| !self.conflicts_with(status))?;
@@ -193,7 +205,7 @@ impl Roster {
         })
     }
 
-    /// Returns the failure of a peer whose manifest differs from ours.
+    /// Returns a failure if a peer has a different server list or run id than `manifest`.
     pub(super) fn mismatch(&self, manifest: &Manifest) -> Option<Failure> {
         let (peer, status) = self.statuses().find(|(_, status)| status.manifest != *manifest)?;
         let reason = format!(
@@ -205,7 +217,7 @@ impl Roster {
         Some(Failure::new(peer, reason))
     }
 
-    /// Returns whether all peers are up, and have announced the view that we have.
+    /// Returns whether all peers are up, and agree with this server on which processes take part.
     pub(super) fn have_all_met(&self) -> bool {
         let is_up = |peer: &Peer| matches!(peer.attendance, Attendance::Up);
         self.peers.values().all(is_up) && self.first_with_other_view().is_none()
@@ -216,7 +228,8 @@ impl Roster {
         self.peers.keys().copied().find(|&pid| !has_our_view(pid))
     }
 
-    /// Says why the servers have not met within the timeout.
+    /// Returns the failure to report if the job has not begun within the timeout. It names a peer
+    /// that is absent, or else one that does not agree on which processes take part.
     pub(super) fn no_show(&self, timeout: Duration) -> Option<Failure> {
         let absent = self.peers.iter().filter_map(|(&pid, peer)| match &peer.attendance {
             Attendance::Up => None,
@@ -249,8 +262,9 @@ impl Roster {
         })
     }
 
-    /// Returns the peers for which we should stay until they have repeated the outcome. After a
-    /// failure, a peer that is away is not worth the wait: it will fail anyway when it finds us gone.
+    /// Returns the peers that must still confirm the job's outcome before this server exits. If the
+    /// job has failed, this leaves out unreachable peers, which will fail anyway when they find
+    /// this server gone.
     pub(super) fn uninformed(&self, outcome: &Outcome) -> impl Iterator<Item = Pid> {
         self.peers.iter().filter_map(move |(&pid, peer)| {
             let is_worth_waiting = match peer.attendance {

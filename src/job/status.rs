@@ -7,16 +7,18 @@ use serde::{Deserialize, Serialize};
 use crate::id::{Incarnation, Pid, list};
 use crate::job::error::Failure;
 
-/// A message between the relays of two servers.
+/// A control message, with which the servers of a job coordinate. The application never sees it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Control {
     Status(Status),
-    /// The peer may send another message while its total is below this weight. Credits can overtake
-    /// each other, so the highest one counts.
+    /// Flow control: allows the recipient to keep sending to us while the total bytes that it has
+    /// sent are below this value. Credit messages can arrive out of order, so the highest value
+    /// counts.
     Credit(u64),
 }
 
-/// The state of a server, as one peer needs to know it. A later status replaces an earlier one.
+/// The control message in which a server tells one peer its state in the job. A later status
+/// replaces an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Status {
     pub(super) manifest: Manifest,
@@ -24,10 +26,12 @@ pub(super) struct Status {
     /// The servers that the sender reads from.
     pub(super) sources: Vec<Pid>,
     pub(super) stage: Stage,
-    /// The total weight of the messages that the sender has sent to this peer. A status can
-    /// overtake messages, so this tells the peer whether it has them all.
+    /// The total bytes of the messages that the sender has sent to this peer, as counted by
+    /// `credits::weight`. This control message can overtake them, so the peer uses the total to
+    /// check that it has received them all.
     pub(super) sent: u64,
-    /// The servers whose credit the sender waits for, if it may be part of a deadlock.
+    /// The servers that must grant flow-control credit before the sender can send again. It is
+    /// empty unless the sender suspects a deadlock.
     pub(super) waits_for: Vec<Pid>,
     pub(super) outcome: Option<Outcome>,
 }
@@ -35,7 +39,8 @@ pub(super) struct Status {
 /// What all servers of a job must agree on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Manifest {
-    /// In the order of the configuration, since programs often divide their work by it.
+    /// The servers in the order of the configuration. The order must match too, because programs
+    /// often divide their work by position.
     pub(super) servers: Vec<Pid>,
     pub(super) run_id: Option<String>,
 }
@@ -53,23 +58,25 @@ impl Manifest {
     }
 }
 
-/// The latest process that a server has heard of each pid, including its own. A process takes part
-/// in only one run, so a complete view identifies that run.
+/// For each pid, the latest process that a server has heard from, including the server's own
+/// process. A process takes part in only one run of a job, so once this map has all pids, it
+/// identifies that run.
 pub(super) type View = BTreeMap<Pid, Incarnation>;
 
-/// How far a server has come.
+/// How far a server has progressed in the job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Stage {
-    /// It waits until all servers have the same view.
+    /// The server waits until all servers agree on which processes take part (the `View`).
     Meeting,
-    /// Its view is final, so a peer that crashes or restarts fails the job. Its closure begins when
-    /// all servers have come this far.
+    /// The server has fixed which processes take part, so a peer that crashes or restarts now fails
+    /// the job. The application's closure is called once all servers have reached this stage.
     Working,
-    /// Its outbox is dropped and empty.
+    /// The application has dropped its outbox, and all messages in it were sent.
     Sent,
-    /// Its closure has returned `Ok`.
+    /// The application's closure has returned `Ok`.
     Returned,
-    /// It has received all that anybody has sent to it, and no unread message has failed the job.
+    /// The server has received every message that was sent to it, and the application has read them
+    /// all, or was allowed to leave them unread.
     Done,
 }
 

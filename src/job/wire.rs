@@ -1,4 +1,5 @@
-//! Tells the control messages of a job from the messages of its closures, without reserving a `msg_id`.
+//! Distinguishes a job's control messages from the application's messages. The application may
+//! still use any `msg_id`, because a message with the control id is escaped.
 //!
 //! | `msg_id` | `msg` | meaning |
 //! |---|---|---|
@@ -23,12 +24,14 @@ pub(super) fn is_control(envelope: &Envelope) -> bool {
     envelope.msg_id == CONTROL && envelope.msg.first() != Some(&ESCAPE)
 }
 
-/// Returns `None` if the envelope contains a message of a closure, or is malformed.
+/// Decodes a control message. Returns `None` if the envelope contains an application message, or is
+/// malformed.
 pub(super) fn decode_control(envelope: &Envelope) -> Option<Control> {
     if is_control(envelope) { envelope.parse_json().ok() } else { None }
 }
 
-/// Also removes the delivery options, with which the server might return the message.
+/// Prepares an application message for sending, and escapes it if it has the control id. Also
+/// removes delivery options such as `or_return`, because a job must deliver every message.
 pub(super) fn encode_message(envelope: Envelope) -> Envelope {
     let mut plain = Envelope::broadcast(envelope.msg).with_id(envelope.msg_id);
     plain.to = envelope.to;

@@ -12,11 +12,11 @@ use zeroize::Zeroizing;
 
 use super::{KeyError, PublicKey};
 
-/// The bytes before an Ed25519 key in PKCS#8 (RFC 8410, §7). `ring` generates only version 2 of
-/// this format, which OpenSSL 3.0 cannot read.
+/// The bytes before an Ed25519 key in PKCS#8 (RFC 8410, §7). We build the encoding by hand because
+/// `ring` generates only version 2 of this format, which OpenSSL 3.0 cannot read.
 const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
 
-/// The length of a secret key in bytes. All values are valid (RFC 8032, §5.1.5).
+/// The length of a secret key in bytes. Any 32 random bytes are a valid key (RFC 8032, §5.1.5).
 const BYTES: usize = 32;
 
 /// A secret key and its public key.

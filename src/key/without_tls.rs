@@ -1,11 +1,11 @@
-//! Replaces `pair.rs` without the feature `tls`.
+//! Stands in for `pair.rs` if the feature `tls` is off.
 
 use std::io;
 
 use super::{KeyError, PublicKey};
 
-/// This type has no values, which guarantees that a server with keys never sends its messages
-/// unencrypted.
+/// Without the feature `tls`, this type has no values, so no `SecretKey` can exist. That guarantees
+/// that a server configured for TLS never starts and sends unencrypted messages.
 pub(super) enum KeyPair {}
 
 impl KeyPair {

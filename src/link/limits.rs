@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-/// How many bytes of the window each frame is charged in addition to its payload. Without this
+/// How many bytes each frame takes up in the send window, in addition to its payload. Without this
 /// charge, the window would not limit the number of tiny frames.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
-/// The size in bytes above which payloads are sent one at a time (see [`Limits::large_message`]).
-/// The value is part of the protocol, because sender and receiver must agree on it.
+/// Payloads above this size, in bytes, are sent to a peer one at a time (see
+/// [`Limits::large_message`]). The value is part of the protocol, because sender and receiver must
+/// agree on it.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
-/// The value of [`Limits::min_window`], unless the window is smaller.
+/// The value of [`Limits::min_window`], unless the configured send window is smaller.
 pub(crate) const MIN_WINDOW: usize = 1 << 20;
 
 /// What an outbox does when the [window](crate::Builder::window) of a peer is full because that
@@ -18,22 +19,24 @@ pub(crate) const MIN_WINDOW: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnOutage {
-    /// Further messages for the peer return as [`Returned`](crate::Event::Returned), so
-    /// a dead peer does not stop the messages to the others.
+    /// Further messages for the peer are returned to the sender as
+    /// [`Returned`](crate::Event::Returned) events, so a dead peer does not block the messages to
+    /// the other peers.
     #[default]
     Return,
-    /// The outbox blocks until the peer is back, so an outage of any length leaves no gap.
+    /// The outbox blocks until the peer is back, so the peer misses no message, however long the
+    /// outage lasts.
     Wait,
 }
 
-/// The limits of a link. Both halves use the same ones.
+/// The sizes and times that apply to one peer, both for sending and for receiving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Limits {
     /// How many unacknowledged bytes a stream may hold.
     pub(crate) window: usize,
-    /// The minimum number of unacknowledged bytes that a stream to a live peer may hold before the
-    /// application has to wait. That limit normally follows the congestion window, and this value
-    /// keeps it from becoming too small.
+    /// How many unacknowledged bytes a stream may hold, however small the congestion window is.
+    /// Apart from this minimum, a stream to a live peer normally makes the application wait once it
+    /// holds as many bytes as the congestion window, which keeps delays short.
     pub(crate) min_window: usize,
     pub(crate) on_outage: OnOutage,
     pub(crate) frames: FrameSizes,
@@ -46,13 +49,14 @@ pub(crate) struct Limits {
     pub(crate) heartbeat: Duration,
     /// How long a peer may be silent before it counts as down.
     pub(crate) peer_timeout: Duration,
-    /// How long a peer may refuse connections, after it closed one, before it counts as down.
+    /// A peer that has closed its connection, and then refuses new ones for this long, counts as
+    /// down even if `peer_timeout` has not passed yet.
     pub(crate) reconnect_grace: Duration,
 }
 
 impl Limits {
-    /// How many bytes of frames a transport may hold for one peer: one window of new frames and one
-    /// of resent frames.
+    /// How many bytes of frames a transport may buffer for one peer: a send window of new frames, a
+    /// send window of resent frames, and one maximum-size frame.
     pub(crate) fn max_held(&self) -> usize {
         self.window.saturating_mul(2).saturating_add(self.frames.max)
     }

@@ -6,8 +6,9 @@ use crate::link::frame::{STREAMS, StreamId};
 
 /// Holds a value for each stream, and lets loops skip the streams that were never used.
 ///
-/// Most links use only the mailbox's stream. With many peers, a link has left the CPU cache by the
-/// time of its next message, so it is expensive even to look at the other streams.
+/// Most links use only the first stream, which carries the mailbox's outbox. With many peers, a
+/// link's state is evicted from the CPU cache between two messages, so even looking at the unused
+/// streams is expensive.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PerStream<T> {
     values: [T; STREAMS],

@@ -1,34 +1,36 @@
-//! The report from the receiving half of a link to the sending half.
+//! What the input thread reports to the output thread about a peer.
 
 use std::time::Duration;
 
 use crate::id::IncarnationNumber;
 use crate::link::frame::{Acknowledgement, Phase};
 
-/// A report about one peer, which the input thread sends to the output thread. The sending half of
-/// the link relies on it, because only the input thread sees the peer's frames.
+/// A report about one peer, which the input thread sends to the output thread. Only the input
+/// thread sees the peer's frames, so the output thread needs this report to know whether the peer
+/// is up, and what it has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PeerStatus {
-    /// The peer's current process, if the peer was ever heard.
+    /// The peer's current process, or `None` if no frame has arrived from the peer yet.
     pub(crate) incarnation: Option<IncarnationNumber>,
     pub(crate) presence: Presence,
-    /// Whether the peer came up since the previous status. Comparing `presence` with its previous
-    /// value would not always show this, because a peer can leave and come back between two
-    /// statuses.
+    /// Whether the peer came up since the input thread's previous report. Comparing `presence` with
+    /// its previous value would not always show this, because a peer can leave and come back
+    /// between two reports.
     pub(crate) came_up: bool,
-    /// Whether the peer has restarted or started late, and has not heard this server yet.
+    /// Whether the peer has restarted or started late, and its new process has not yet shown that
+    /// it receives this server's frames.
     pub(crate) is_unreached_since_start: bool,
-    /// Whether the peer is up, but has not heard this server for the peer timeout.
+    /// Whether the peer is up, but has received no frame from this server for the peer timeout.
     pub(crate) is_one_way: bool,
     /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
-    /// The latest time at which the peer is known to have received a frame from this server. A peer
-    /// that has just come up is assumed to do so.
+    /// The latest time at which the peer is known to have received a frame from this server. When a
+    /// peer comes up, this is set to the current time without such proof.
     pub(crate) confirmed_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
-    /// The acknowledgement to send to the peer. Its field `silence` is left unset, because the
-    /// sending half computes it at the moment it sends a frame.
+    /// The acknowledgement to send to the peer. Its field `silence`, the time since the peer's last
+    /// frame, is left unset, because the output thread computes it at the moment it sends a frame.
     pub(crate) ack_to_send: Acknowledgement,
     pub(crate) ack_timing: AckTiming,
     /// The largest message that the peer accepts, in bytes.
@@ -41,7 +43,7 @@ pub(crate) struct PeerStatus {
 }
 
 impl PeerStatus {
-    /// The status before the first frame from the peer arrives.
+    /// Returns what this server assumes about a peer before the first frame from that peer arrives.
     pub(crate) fn awaited(now: Duration) -> Self {
         Self {
             incarnation: None,
@@ -93,12 +95,13 @@ impl Presence {
 /// When to send an acknowledgement.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum AckTiming {
-    /// The acknowledgement waits for the next frame that is sent anyway.
+    /// The acknowledgement gets no frame of its own, and travels with the next frame that is sent.
     #[default]
     Delayed,
-    /// The acknowledgement is due. If payloads have been leaving lately, it waits briefly for the
-    /// next one, and otherwise a heartbeat carries it.
+    /// If this server has just sent a payload, the acknowledgement waits briefly for the next one,
+    /// so that both share a frame. If no payload comes, or none was sent recently, a heartbeat
+    /// carries the acknowledgement.
     Soon,
-    /// The peer waits for the acknowledgement.
+    /// The acknowledgement is sent at once, because the peer is waiting for it.
     Immediate,
 }

@@ -2,10 +2,10 @@
 
 /// Whether an envelope is a question, an answer, or neither.
 ///
-/// Envelopes to send and received envelopes use different bits, so a received question that the
-/// application forwards becomes an ordinary message: no [`Asker`](crate::Asker) of this server
-/// waits for its answer. The conversions only shift and mask bits, because they run for every
-/// envelope.
+/// An outgoing envelope keeps its role in bits 6 and 7, and a received one in bits 4 and 5. Only
+/// bits 6 and 7 are sent. So if the application forwards a received question, it travels as an
+/// ordinary message, which is correct because no [`Asker`](crate::Asker) of this server waits for
+/// the answer. The conversions only shift and mask bits, because they run for every envelope.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Role(u8);
 
@@ -19,13 +19,15 @@ impl Role {
     const TO_SEND: u8 = Self::QUESTION.0 | Self::ANSWER.0;
     const RECEIVED_SHIFT: u32 = 2;
 
-    /// Returns the two highest bits. They are zero for a received envelope.
+    /// Returns the role as it is sent, in the two highest bits of a byte. They are zero for a
+    /// received envelope, which is forwarded as an ordinary message.
     #[inline]
     pub(crate) const fn to_wire(self) -> u8 {
         self.0 & Self::TO_SEND
     }
 
-    /// Reads the two highest bits. Returns `None` if both are set.
+    /// Reads the role from the two highest bits of a byte. Returns `None` if both are set, because
+    /// no envelope is both a question and an answer.
     #[inline]
     pub(crate) const fn from_wire(bits: u8) -> Option<Self> {
         let role = bits & Self::TO_SEND;
@@ -56,8 +58,8 @@ impl Role {
     }
 }
 
-/// The delivery options of an envelope: two bits, in the same places as in a batch. They are both
-/// clear in a received envelope.
+/// The delivery options of an envelope, `for_incarnation` and `or_return`. Each is one bit, at the
+/// same position as in the wire format (`link/wire/batch.rs`). A received envelope has neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Delivery(u8);
 
@@ -76,7 +78,7 @@ impl Delivery {
         self.0
     }
 
-    /// Reads bits 3 and 4 of a byte.
+    /// Reads the options from bits 3 and 4 of a byte.
     #[inline]
     pub(crate) const fn from_wire(bits: u8) -> Self {
         Self(bits & Self::ALL.0)
@@ -100,7 +102,8 @@ impl Delivery {
         self.has_any_of(Self::OR_RETURN)
     }
 
-    /// Returns whether only one process of the peer may receive the envelope.
+    /// Returns whether the envelope must not be resent to a new process if the peer restarts. Both
+    /// options imply that.
     pub(crate) const fn is_for_one_process(self) -> bool {
         self.has_any_of(Self::FOR_INCARNATION.or(Self::OR_RETURN))
     }

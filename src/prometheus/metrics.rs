@@ -15,7 +15,8 @@ type Samples = fn(&Stats) -> Vec<Sample>;
 
 /// A metric of a server or of its peers.
 pub(super) struct Metric {
-    /// The name, without the prefix `raft_cluster_` and without the suffix of the type.
+    /// The name, without the prefix `raft_cluster_` and without a suffix such as a counter's
+    /// `_total`.
     pub(super) name: &'static str,
     pub(super) help: &'static str,
     pub(super) kind: MetricType,
@@ -30,7 +31,7 @@ const fn gauge(name: &'static str, help: &'static str, samples: Samples) -> Metr
     Metric { name, help, kind: MetricType::Gauge, samples }
 }
 
-/// Returns the only sample of a metric of the server.
+/// Returns a single sample without labels, for a metric of the whole server.
 fn one(value: f64) -> Vec<Sample> {
     vec![(Vec::new(), value)]
 }
@@ -40,13 +41,13 @@ fn each(stats: &Stats, value: fn(&PeerStats) -> u64) -> Vec<Sample> {
     stats.peers.iter().map(|peer| (of(peer), value(peer) as f64)).collect()
 }
 
-/// Returns a sample for each peer whose time is known.
+/// Returns a sample in seconds for each peer, and skips the peers whose duration is `None`.
 fn each_time(stats: &Stats, value: fn(&PeerStats) -> Option<Duration>) -> Vec<Sample> {
     let time = |peer: &PeerStats| Some((of(peer), value(peer)?.as_secs_f64()));
     stats.peers.iter().filter_map(time).collect()
 }
 
-/// Returns samples for each peer, one for each value of a further label.
+/// Returns several samples for each peer: one for each value of a second label, such as `reason`.
 fn each_by<const N: usize>(
     stats: &Stats,
     label: &'static str,
@@ -63,8 +64,8 @@ fn of(peer: &PeerStats) -> Labels {
     vec![("peer", peer.pid.to_string())]
 }
 
-/// All metrics except the pid and the version of the server. Sums over the peers are not among
-/// them, since Prometheus can add.
+/// All metrics except the pid and the version of the server. There are no totals over all peers,
+/// because a Prometheus query can compute them.
 pub(super) const METRICS: &[Metric] = &[
     counter("no_such_peer_messages", "Messages to a pid that is not a peer.", |stats| {
         one(stats.no_such_peer as f64)

@@ -7,16 +7,19 @@ use crate::message::Envelope;
 /// The two channels between an application and its server. The application sends through the outbox
 /// and receives from the inbox.
 ///
-/// Both ends can be moved, cloned and dropped independently, so many threads can fill one outbox,
-/// or share the work of one inbox. When every outbox sender is dropped, the server sends all queued
-/// messages and tells its peers that it has [finished](crate::Server#ending). When the inbox is
-/// dropped, the messages in it are lost. The peers keep further ones for the next process of this
-/// server, up to their [send window](crate::Builder::window).
+/// The outbox and the inbox can be moved, cloned and dropped independently, so many threads can
+/// fill one outbox, or share the work of one inbox.
 ///
-/// A server that reads for as long as it runs must keep its outbox, too, or its inbox ends when
-/// its current peers have finished. A closure that uses only `mailbox.inbox`
-/// does not capture the outbox, which may then be dropped elsewhere. To avoid that, move the whole
-/// mailbox:
+/// When every outbox sender is dropped, the server sends all queued messages and tells its peers
+/// that it has [finished](crate::Server#ending).
+///
+/// When the inbox is dropped, the messages in it are lost. The peers then keep further messages
+/// until this server restarts, up to their [send window](crate::Builder::window).
+///
+/// Keep the outbox even if the server only receives. Dropping it begins to end the server, so the
+/// inbox would end once the current peers have finished. Beware that a closure which uses only
+/// `mailbox.inbox` does not capture the outbox, which may then be dropped elsewhere. To avoid that,
+/// move the whole mailbox:
 ///
 /// ```no_run
 /// use std::thread;
@@ -44,13 +47,15 @@ use crate::message::Envelope;
 /// message does not fit into the window of a live peer, the message waits, and **so do all messages
 /// behind it in the same outbox**. This means that a broadcast is only as fast as the slowest
 /// living peer, and a message to a stuck peer delays the messages to all others.
-/// [`Event::Stalled`](crate::Event::Stalled) reports a peer that blocks an outbox for longer than a
-/// heartbeat interval. [`PeerStats::blocked`](crate::PeerStats::blocked) is the total time.
 ///
-/// By default, a peer blocks no outbox when it has stopped or closed its inbox, when it is
-/// [down](crate::Event::Down), or when it [does not hear](crate::Event::OneWay) this server. Then
-/// messages that exceed its window are returned. A peer that has not started yet can block an
-/// outbox until it counts as [absent](crate::Event::Absent). With
+/// [`Event::Stalled`](crate::Event::Stalled) reports a peer that blocks an outbox for longer than a
+/// heartbeat interval. [`PeerStats::blocked`](crate::PeerStats::blocked) adds up the time for which
+/// a peer has kept this server waiting.
+///
+/// By default, a peer does not block an outbox if it has shut down, has closed its inbox, is
+/// [down](crate::Event::Down), or [does not hear](crate::Event::OneWay) this server. Messages that
+/// exceed its window are returned to the sender instead. A peer that has not started yet can block
+/// an outbox until it counts as [absent](crate::Event::Absent). With
 /// [`OnOutage::Wait`](crate::OnOutage::Wait), all of these peers block an outbox until they are
 /// back.
 ///
@@ -59,8 +64,9 @@ use crate::message::Envelope;
 ///
 /// There are two ways to avoid blocking:
 ///
-/// - Send with [`Envelope::or_return`]. If there is no space, or the peer is not up, the message is
-///   returned at once. An outbox that contains only such messages never blocks.
+/// - Send with [`Envelope::or_return`]. If the peer's window is full, or the peer is not up, the
+///   message is returned to the sender at once. An outbox that contains only such messages never
+///   blocks.
 /// - Open another outbox for one peer with [`Server::outbox_to`](crate::Server::outbox_to). Only
 ///   that peer can block it.
 ///
@@ -79,15 +85,15 @@ use crate::message::Envelope;
 /// }
 /// ```
 ///
-/// The same happens if two servers each send more than fits before they begin to read. Choose one
-/// of these solutions:
+/// Two servers also deadlock if each sends more than the buffers between them hold before it begins
+/// to read. Choose one of these solutions:
 ///
 /// - Ask and answer with an [`Asker`](crate::Asker). Its answers never block, and each question has
 ///   a deadline.
 /// - Open an [outbox for each peer](crate::Server::outbox_to), and send the answers with
 ///   `try_send`.
-/// - Send everything in the shared outbox with [`or_return`](Envelope::or_return), and resend the
-///   questions that are returned.
+/// - Send everything in the shared outbox with [`or_return`](Envelope::or_return), and resend any
+///   question that is returned to you.
 /// - Send from a thread that does not read the inbox.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -98,12 +104,12 @@ pub struct Mailbox {
     /// Receives envelopes from the peers.
     ///
     /// After every outbox of this server is dropped and empty, the inbox ends as soon as each peer
-    /// has finished or is lost. [`finish`](crate::Server::finish) then tells you which it was.
+    /// has finished or is lost. [`finish`](crate::Server::finish) then fails if a peer was lost.
     ///
-    /// If you drop the inbox, the server notices that at the next envelope, and tells its peers.
-    /// There is one exception. If the inbox was left unread until it held two
-    /// [windows](crate::Builder::window) of large messages, the server puts no further envelope
-    /// into it, and so cannot notice the drop. The peers then stay blocked until you end the
-    /// server.
+    /// Only a send reveals that a channel's receiver is gone. So if you drop the inbox, the server
+    /// notices when it tries to deliver the next envelope, and then tells its peers. But if unread
+    /// large messages have filled the inbox to twice the [window](crate::Builder::window) size, the
+    /// server stops delivering, and so cannot notice the drop. The peers then stay blocked until
+    /// you end the server.
     pub inbox: Receiver<Envelope>,
 }

@@ -28,8 +28,7 @@ pub struct PeerChanges {
     pub added: Vec<Pid>,
     /// The servers that are no longer peers.
     pub removed: Vec<Pid>,
-    /// The peers with another url or other keys. It contains this server too, if its own url or
-    /// keys changed.
+    /// The servers whose url or keys changed. This can include this server itself.
     pub changed: Vec<Pid>,
 }
 
@@ -59,15 +58,15 @@ pub(super) struct Current {
     pub(super) secret: Option<SecretKey>,
     /// Where the server listens. This never changes.
     pub(super) endpoint: String,
-    /// Whether the configuration decides where the server listens, and not
-    /// [`Builder::listen`](crate::Builder::listen).
+    /// Whether `endpoint` comes from the configuration. `false` if
+    /// [`Builder::listen`](crate::Builder::listen) has overridden it.
     pub(super) follows_config: bool,
 }
 
 /// Applies changes of the configuration, one at a time.
 pub(super) struct Membership {
     own: Pid,
-    /// Locked during a change, so that another one waits.
+    /// Locked for the whole of a change, so that concurrent changes run one after another.
     current: Mutex<Current>,
     dialer: Box<dyn Dialer>,
     shared: Shared,
@@ -173,8 +172,8 @@ impl Membership {
         let before = old.peers_of(self.own);
         let after = new.peers_of(self.own);
         let counters = &self.shared.counters;
-        // New peers need counters before their first frame arrives. Removed ones need them until
-        // the threads remove them.
+        // During the change, keep counters for both old and new peers. A new peer needs them before
+        // its first frame arrives, and a removed peer until the threads have dropped it.
         let gone = changes.removed.iter().copied();
         let all: Vec<_> = after.iter().copied().chain(gone).collect();
         counters.list(&all);
@@ -216,8 +215,8 @@ impl std::fmt::Debug for Membership {
     }
 }
 
-/// Returns the server's secret key and the public keys of its peers, or `None` if the cluster has
-/// no keys.
+/// Returns the server's secret key and the public keys of its peers, or `None` if the cluster runs
+/// without TLS.
 pub(super) fn keyring(
     config: &Config,
     pid: Pid,

@@ -17,10 +17,10 @@ use crate::trace::{Scope, log};
 pub(super) struct Threads {
     output: JoinHandle<output::OutputReport>,
     input: JoinHandle<io::Result<input::InputReport>>,
-    /// The span in which they log.
+    /// The `tracing` span in which the threads log.
     pub(super) scope: Scope,
-    /// The process that started them. A child process that it forks inherits a copy of the handle,
-    /// but not the threads.
+    /// The OS id of the process that started the threads. A forked child inherits this struct but
+    /// not the threads, and can tell by comparing ids.
     process: u32,
 }
 
@@ -60,7 +60,8 @@ impl Threads {
         self.process == process::id()
     }
 
-    /// Waits until both threads end. Returns an error if they belong to the parent of this process.
+    /// Waits until both threads end. In a forked child, which does not have the threads, this
+    /// returns at once with an error in `Joined::input`.
     pub(super) fn join(self) -> thread::Result<Joined> {
         if self.are_in_this_process() {
             // Wait for the second thread even if the first one panicked.
@@ -68,7 +69,8 @@ impl Threads {
             let input = self.input.join();
             return Ok(Joined { output: output?, input: input? });
         }
-        // The system does not know these threads here.
+        // Another OS process has started the threads, so this one is a forked child. The threads do
+        // not exist here, so their handles must be neither joined nor dropped.
         mem::forget(self);
         let forked = "this process was forked after the start of the server, which runs only in the \
                       parent process: fork first, and then start the server";

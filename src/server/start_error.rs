@@ -1,4 +1,4 @@
-//! The errors of a start.
+//! The errors of starting a server.
 
 use std::io;
 use std::time::Duration;
@@ -19,8 +19,8 @@ pub enum StartError {
          add this server to the configuration",
         list(.listed)
     )]
-    // `raft-replica` constructs this variant before it touches the disk, so it cannot be
-    // `non_exhaustive`.
+    // This variant cannot be `non_exhaustive`, because another crate constructs it: `raft-replica`
+    // does so before it touches the disk.
     NotListed {
         /// The pid that is missing.
         pid: Pid,
@@ -31,17 +31,17 @@ pub enum StartError {
     #[error("cannot listen on {listen:?}: it must be {}", listen::WANTED)]
     #[non_exhaustive]
     InvalidListen {
-        /// The text that was set.
+        /// The invalid address that was passed to `Builder::listen`.
         listen: String,
     },
     /// The server cannot listen.
     #[error("cannot listen on {url}{}", advice(url, .source))]
     #[non_exhaustive]
     Bind {
-        /// Where it should [listen](crate::Config::listen). `tcp://*:PORT` stands for all addresses
-        /// of the machine.
+        /// Where the server tried to [listen](crate::Config::listen). `tcp://*:PORT` stands for all
+        /// addresses of the machine.
         url: String,
-        /// The error of the system.
+        /// The error that the operating system has reported.
         source: io::Error,
     },
     /// The heartbeat is shorter than 1 ms, or longer than a third of the peer timeout.
@@ -84,7 +84,7 @@ pub enum StartError {
     )]
     #[non_exhaustive]
     NoSecretKey {
-        /// The server.
+        /// The pid of the server that did not start.
         pid: Pid,
     },
     /// The server got a secret key, but the configuration lists no public keys.
@@ -94,7 +94,7 @@ pub enum StartError {
     )]
     #[non_exhaustive]
     NoPublicKeys {
-        /// The server.
+        /// The pid of the server that did not start.
         pid: Pid,
     },
     /// The secret key belongs to another server, or is no longer listed.
@@ -105,7 +105,7 @@ pub enum StartError {
     )]
     #[non_exhaustive]
     WrongSecretKey {
-        /// The server.
+        /// The pid of the server that did not start.
         pid: Pid,
         /// The public key that belongs to the secret key.
         actual: PublicKey,
@@ -133,13 +133,14 @@ pub enum StartError {
     #[error("cannot create the sockets or threads of the server")]
     #[non_exhaustive]
     System {
-        /// The error of the system.
+        /// The error that the operating system has reported.
         source: io::Error,
     },
 }
 
-/// An unknown owner does not prove that the key is unlisted. A replica, for example, starts with a
-/// configuration that contains only its own entry.
+/// Names the server that owns a key, for an error message. If no owner is known, says nothing
+/// instead of calling the key unlisted, because the configuration may be partial. A replica of
+/// `raft-replica`, for example, starts with only its own entry.
 fn listed_for(owner: &Option<Pid>) -> String {
     match owner {
         Some(owner) => format!(", which is listed for server {owner}"),

@@ -20,7 +20,8 @@ pub enum BusyPoll {
 /// this time, and waking a thread takes longer than polling.
 const POLL_TIME: Duration = Duration::from_micros(150);
 
-/// If a yield takes longer than this, the machine is busy, and polling would only waste CPU time.
+/// If `thread::yield_now` takes longer than this, the machine is busy, and polling would only waste
+/// CPU time.
 const SLOW_YIELD: Duration = Duration::from_micros(150);
 
 /// How long polling stays disabled after a slow yield has shown that the machine is busy.

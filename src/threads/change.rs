@@ -25,6 +25,6 @@ pub(crate) struct Change {
     pub(crate) rerouted: Vec<(Pid, Box<dyn Outlet>)>,
     /// The new keys, if they changed.
     pub(crate) keys: Option<Arc<Keyring>>,
-    /// Receives a signal after both threads apply the change.
+    /// Tells the caller of `reconfigure` that both threads have applied the change.
     pub(crate) done: Sender<()>,
 }

@@ -9,16 +9,17 @@ use crate::threads::change::Change;
 use crate::threads::ending::Ending;
 use crate::transport::Waker;
 
-/// While this many messages wait for the input thread, further refusals are dropped. That is
-/// harmless, because the next failed attempt to connect produces a new one.
+/// While the channel to the input thread holds this many messages, further reports of refused
+/// connections are dropped. That is harmless, because the next refused attempt is reported again.
 const MAX_REFUSALS: usize = 64;
 
 /// What the output thread tells the input thread.
 pub(crate) enum Control {
-    /// The server ends. This comes twice at most: the application drops its outboxes, and then ends
-    /// the server.
+    /// The server begins to end. This is sent at most twice: when the application has dropped its
+    /// outboxes, and when it ends the server, for example with `finish`.
     End(Ending),
-    /// A change of the cluster that the output thread has applied. Only one is under way at a time.
+    /// A configuration change that the output thread has already applied. Only one change is in
+    /// progress at a time.
     Change(Change),
     Refusal(Refusal),
 }
@@ -27,17 +28,19 @@ pub(crate) enum Control {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) peer: Pid,
-    /// How long ago the peer's side closed the last connection.
+    /// The time since the first of the consecutive refusals.
     pub(crate) refuses_for: Duration,
 }
 
-/// Sends to the input thread, and wakes it. Dropping this value tells that thread to end.
+/// Sends messages to the input thread, and wakes it for each one. Dropping this sender tells the
+/// input thread to exit.
 pub(crate) struct ControlSender {
     channel: Sender<Control>,
     waker: Box<dyn Waker>,
 }
 
-/// Creates the channel. It needs no capacity, because each kind of message has a bound of its own.
+/// Creates the channel to the input thread. The channel can be unbounded, because only a limited
+/// number of each kind of `Control` message is ever queued.
 pub(crate) fn channel(waker: Box<dyn Waker>) -> (ControlSender, Receiver<Control>) {
     let (channel, receiver) = unbounded();
     (ControlSender { channel, waker }, receiver)
@@ -48,8 +51,9 @@ impl ControlSender {
         if matches!(control, Control::Refusal(_)) && self.channel.len() >= MAX_REFUSALS {
             return;
         }
-        // This fails only if the input thread has failed. A change is then dropped together with
-        // its channel `done`, which tells the caller of `reconfigure` that the server has ended.
+        // Sending fails only if the input thread has failed. A `Change` is then dropped, which
+        // disconnects its `done` channel and so tells the caller of `reconfigure` that the server
+        // has ended.
         let _ = self.channel.send(control);
         self.waker.wake();
     }
@@ -57,7 +61,8 @@ impl ControlSender {
 
 impl Drop for ControlSender {
     fn drop(&mut self) {
-        // Disconnect first, or the input thread could go back to sleep without having noticed.
+        // Disconnect the channel before waking the input thread. Otherwise that thread could find
+        // the channel still connected, and go back to sleep.
         let (gone, _) = crossbeam_channel::bounded(0);
         self.channel = gone;
         self.waker.wake();

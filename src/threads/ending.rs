@@ -1,10 +1,11 @@
 //! The rules by which a server ends. `docs/ending.md` states them for users, and `ARCHITECTURE.md`
 //! has a sequence diagram.
 //!
-//! Each [`Ending`] closes the outboxes, sends what they held, and then says goodbye to each peer.
-//! In the input thread, [`InboxEnd`] decides when the inbox ends by itself. In the output thread,
-//! [`Countdown`] decides how long the server waits for each peer. Neither waits for a peer that is
-//! [lost](Absence).
+//! Each [`Ending`] closes the outboxes, sends what they held, and then sends each peer a goodbye,
+//! which says that no more messages follow. In the input thread, [`InboxEnd`] decides when the
+//! inbox ends by itself. In the output thread, [`Countdown`] decides how long the server waits for
+//! each peer. Neither waits for a peer that is [lost](Absence), which means that the peer has been
+//! away for the whole linger time (5 s by default).
 
 use std::time::Duration;
 
@@ -13,11 +14,13 @@ use crate::link::frame::Phase;
 use crate::report::EndCause;
 use crate::threads::clock::NEVER;
 
-/// The least time that peers get to confirm the last acknowledgement, however short the linger
-/// time is. Without it, a restart with no linger time would repeat messages.
+/// An ending server waits for the peers to confirm its last acknowledgement, for up to
+/// `Builder::linger` or this time, whichever is longer. A peer that misses this acknowledgement
+/// would resend delivered messages after the server restarts.
 const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
-/// How the application ends a server. Any of the others can follow `Leave`, and replaces it.
+/// How the application ends a server. `Leave` can be followed by any other variant, which then
+/// replaces it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Ending {
     /// All outboxes were dropped, and are empty.
@@ -36,7 +39,8 @@ impl Ending {
         self != Self::Leave
     }
 
-    /// Returns what the peers learn if this is the first ending.
+    /// Returns what the peers are told: that this server has finished for good, or is only
+    /// stopping. If one ending follows another, the first one decides.
     pub(crate) fn phase(self) -> Phase {
         match self {
             Self::Leave | Self::Finish => Phase::Finished,
@@ -45,8 +49,9 @@ impl Ending {
     }
 }
 
-/// Measures how long a peer has been away. After the linger time, the peer is *lost*, and a server
-/// that ends no longer waits for it. Until then, it has time to restart.
+/// Measures how long a peer has been away, for example because it is down. The peer has the linger
+/// time (5 s by default) to restart. After that it is *lost*, and an ending server no longer waits
+/// for it.
 ///
 /// Each thread has its own measurement, because a peer can be away in one direction only. For
 /// example, it may have closed its inbox and still be sending.
@@ -69,19 +74,21 @@ impl Absence {
         self.since = None;
     }
 
-    /// Excludes a pause of this process, in which it could not have noticed the peer's return.
+    /// Excludes `pause` from the peer's absence. While this server was paused, it could not have
+    /// noticed that the peer was back.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.since = self.since.map(|since| since + pause);
     }
 
-    /// Returns when the peer is lost unless it returns, or [`NEVER`] if it is not away.
+    /// Returns the time at which the peer will count as lost if it stays away, or [`NEVER`] if it
+    /// is not away.
     pub(super) fn lost_at(&self) -> Duration {
         self.since.map_or(NEVER, |since| since + self.linger)
     }
 }
 
-/// Ends the inbox of a server without outboxes: when every peer has finished or is lost, or after
-/// the idle timeout.
+/// Decides when the inbox ends, once the application has dropped all outboxes. The inbox ends when
+/// every peer has finished or has been away too long, or when the idle timeout expires.
 pub(super) struct InboxEnd {
     idle_timeout: Option<Duration>,
     /// Since when nothing has arrived, or `None` while the application still has an outbox.
@@ -93,7 +100,8 @@ impl InboxEnd {
         Self { idle_timeout, idle_since: None }
     }
 
-    /// Starts the idle timeout, when the last outbox has ended. Each arrival starts it again.
+    /// Starts or restarts the idle timeout. Call this when the last outbox has ended, and
+    /// afterwards whenever messages arrive.
     pub(super) fn start(&mut self, now: Duration) {
         self.idle_since = Some(now);
     }
@@ -107,8 +115,8 @@ impl InboxEnd {
         self.idle_since = self.idle_since.map(|since| since + pause);
     }
 
-    /// Returns when the inbox ends unless something changes, and why. From `alone_at` on, every
-    /// peer has finished or is lost.
+    /// Returns the time at which the inbox will end if nothing changes, and why. `alone_at` is the
+    /// time by which every peer will have finished or have been away too long.
     pub(super) fn due(&self, alone_at: Duration) -> Option<(Duration, EndCause)> {
         let idle_since = self.idle_since?;
         let idle_at = self.idle_timeout.map_or(NEVER, |timeout| idle_since.saturating_add(timeout));
@@ -124,11 +132,13 @@ impl InboxEnd {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Countdown {
     pub(super) ending: Ending,
-    /// What the peers are told. The first ending decides that, since a goodbye cannot be revoked.
+    /// Whether the peers are told that this server has finished, or is only stopping. A later
+    /// ending does not change this, because a goodbye that was sent cannot be revoked.
     pub(super) phase: Phase,
     linger: Duration,
     began_at: Duration,
-    /// When the output thread learned that our inbox is closed.
+    /// When the output thread learned that this server's inbox is closed. The time limit for the
+    /// peers to confirm the last acknowledgement counts from then.
     inbox_closed_at: Option<Duration>,
 }
 
@@ -146,7 +156,8 @@ impl Countdown {
         Self { ending, phase, linger, began_at: now, inbox_closed_at: None }
     }
 
-    /// Continues with another ending, whose time starts now.
+    /// Switches to a later ending, such as `shutdown` after the outboxes were dropped. The time
+    /// limits of the new ending count from `now`.
     pub(super) fn switch_to(&mut self, ending: Ending, now: Duration) {
         self.ending = ending;
         self.began_at = now;
@@ -158,7 +169,7 @@ impl Countdown {
         self.inbox_closed_at = self.inbox_closed_at.map(|at| at + pause);
     }
 
-    /// Returns when the server ends, unless something changes.
+    /// Returns the time at which the server will stop waiting for its peers, if nothing changes.
     pub(super) fn poll_end<'a>(
         &mut self,
         peers: impl Iterator<Item = AwaitedPeer<'a>> + Clone,
@@ -172,8 +183,8 @@ impl Countdown {
         for peer in peers {
             let gives_up_at = self.delivery_deadline(peer).min(peer.absence.lost_at());
             end = end.max(gives_up_at);
-            // Without our last acknowledgement, the peer would take messages for undelivered that
-            // have entered our inbox.
+            // Wait for the peer to confirm our last acknowledgement. If the peer missed it, the
+            // peer would count messages as undelivered although they have entered our inbox.
             if peer.link.lacks_confirmation_of_last_ack() {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
@@ -189,12 +200,14 @@ impl Countdown {
         } else if peer.has_failed_to_connect {
             Duration::ZERO
         } else {
-            // A peer that was never heard is probably not running. One attempt will tell.
+            // No frame has ever arrived from this peer (`peer_process` is `None`), so it is
+            // probably not running. Wait only until an attempt to connect has failed, and at most
+            // for the linger time.
             self.began_at + self.linger
         }
     }
 
-    /// Returns until when the server waits for a peer that lacks messages.
+    /// Returns the time at which the server stops waiting for a peer to acknowledge its messages.
     fn messages_deadline(&self, link: &Outgoing) -> Duration {
         match self.ending {
             Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => NEVER,
@@ -205,11 +218,15 @@ impl Countdown {
         }
     }
 
-    /// Returns until when the server waits for a peer that it has heard, and that has all messages.
+    /// Returns the time at which the server stops waiting to deliver its goodbye, which tells the
+    /// peer that no more messages follow. This applies to a peer that has been heard from, and has
+    /// acknowledged all messages.
     fn goodbye_deadline(&self, link: &Outgoing) -> Duration {
         let lacks_goodbye = !link.is_settled();
         match self.ending {
-            // The next process of a peer that has stopped needs a goodbye of its own.
+            // Keep waiting while the peer lacks our goodbye. Also wait if the peer is stopping,
+            // because it may restart, and its new process must get a goodbye too. `poll_end` still
+            // gives up on a peer that has been away for the linger time.
             Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => NEVER,
             Ending::Drop if lacks_goodbye && link.hears_peer() => self.stuck_at(link),
             Ending::Shutdown if lacks_goodbye && link.hears_peer() => self.began_at + self.linger,
@@ -217,7 +234,8 @@ impl Countdown {
         }
     }
 
-    /// Returns when the peer will have acknowledged nothing for the linger time of this ending.
+    /// Returns the time at which the peer counts as stuck: one linger time after it last
+    /// acknowledged something new, or after this ending began, whichever is later.
     fn stuck_at(&self, link: &Outgoing) -> Duration {
         self.began_at.max(link.progressed_at()) + self.linger
     }

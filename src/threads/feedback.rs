@@ -5,12 +5,13 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use crate::id::Pid;
 use crate::link::PeerStatus;
 
-/// How many messages the channel holds for each peer.
+/// How many `Feedback` messages the channel to the output thread holds for each peer.
 const CAPACITY_PER_PEER: usize = 16;
 /// The channel is sized for at least this many peers, since peers may be added later.
 const MIN_PEERS: usize = 8;
 
-/// The status of one peer, which the input thread sends to the output thread.
+/// What the input thread tells the output thread about one peer, such as whether the peer is up and
+/// what it has acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Feedback {
     pub(crate) peer: Pid,

@@ -1,12 +1,13 @@
 //! Detects pauses of the process.
 //!
-//! After a pause, each thread moves its own timers, through the methods called `handle_pause`. A
-//! new timer that measures a peer needs such a method too.
+//! After a pause, each thread extends its own timers, through the methods called `handle_pause`. If
+//! you add a timer that waits for a peer, give it such a method too.
 //!
-//! One clock that skips pauses would need fewer of them, but both threads would have to share it.
-//! A thread that stalls alone, for example in a subscriber of the log, would then either stop the
-//! other thread's heartbeats, or blame its own delay on the peers. The timestamps in frames would
-//! jump too, and mislead the congestion control.
+//! A clock that skips pauses would need fewer of these methods, but both threads would have to
+//! share it. That fails when only one thread stalls, for example in a slow log subscriber. If the
+//! clock skipped that stall, the other thread would stop sending heartbeats. If it did not, the
+//! stalled thread would blame its own delay on the peers. The timestamps in frames would jump too,
+//! and mislead the congestion control.
 
 mod run_delay;
 
@@ -15,27 +16,30 @@ use std::time::Duration;
 
 use self::run_delay::{OF_THIS_THREAD, RunDelay};
 
-/// Detects when a thread runs later than it was due, because the process was stopped or the machine
-/// was busy. Cassandra calls this a local pause. A paused thread cannot receive anything, so
-/// healthy peers appear silent. The input and output threads therefore extend their timeouts by the
-/// length of the pause, to avoid declaring those peers down.
+/// Detects when a thread runs later than planned, because the process was stopped or the machine
+/// was busy. Cassandra calls this a local pause.
+///
+/// A paused thread cannot receive anything, so healthy peers appear silent. The input and output
+/// threads therefore extend their timeouts by the length of the pause, to avoid declaring those
+/// peers down.
 #[derive(Debug)]
 pub(crate) struct PauseDetector {
-    /// When the thread was due to run again, or `None` if it sleeps without a deadline.
+    /// The time at which the thread planned to run again, or `None` if it sleeps without a
+    /// deadline.
     due: Option<Duration>,
-    /// The longest pause that is not reported.
+    /// The longest delay that `wake` does not report as a pause.
     tolerance: Duration,
-    /// The total time that the thread was due but did not run.
+    /// The total time for which the thread should have run but did not.
     lost: Duration,
-    /// The operating system's measurement of how long the thread has waited for a processor.
-    /// Comparing the clock with `due` can miss such a wait: if a frame makes the thread runnable
-    /// long before `due`, the thread can wait for a processor and still run before `due`.
+    /// The operating system's measurement of how long the thread has waited for a processor. The
+    /// clock alone can miss such a wait: if a frame wakes the thread long before its planned
+    /// wake-up time, the thread can wait for a processor and still not be late.
     run_delay: Option<RunDelay>,
 }
 
-/// Only delays longer than this count as lost time. The threshold separates ordinary scheduling
-/// delays, which are shorter, from CPU throttling. A process that has used up its CPU quota must
-/// wait until Linux renews the quota, which happens only every 100 ms.
+/// Only delays of the thread that are longer than this count towards `Stats::paused`. The threshold
+/// separates ordinary scheduling delays, which are shorter, from CPU throttling. A process that has
+/// used up its CPU quota must wait until Linux renews the quota, which happens only every 100 ms.
 const MIN_LOST: Duration = Duration::from_millis(50);
 
 impl PauseDetector {
@@ -72,7 +76,7 @@ impl PauseDetector {
         (pause > self.tolerance).then_some(pause)
     }
 
-    /// Returns the total time for which the thread was due but did not run. The total includes
+    /// Returns the total time for which the thread should have run but did not. The total includes
     /// every delay above `MIN_LOST`, even a delay that was too short for `wake` to report it as a
     /// pause.
     pub(crate) fn lost(&self) -> Duration {

@@ -1,5 +1,5 @@
-//! The list of peers that each thread keeps, with the time at which the thread must next serve each
-//! peer.
+//! The list of peers that each thread keeps, with the time at which the thread next has work to do
+//! for each peer.
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, Index, IndexMut};
@@ -8,9 +8,9 @@ use std::time::Duration;
 use crate::id::Pid;
 use crate::threads::clock::NEVER;
 
-/// One peer, as one of the two threads sees it.
+/// The state that the input thread or the output thread keeps for one peer.
 pub(crate) trait Peer {
-    /// The half of the link that the thread runs.
+    /// The thread's half of the link protocol: `Incoming` or `Outgoing`.
     type Link;
 
     fn pid(&self) -> Pid;
@@ -23,14 +23,17 @@ pub(crate) trait Peer {
 
 /// All peers, in the order they were added.
 ///
-/// In each turn, a thread serves only the peers that are *due*, so idle peers cost almost nothing.
+/// In each loop iteration, a thread visits only the peers that are *due*, which means that there
+/// might be work to do for them. Idle peers therefore cost almost nothing.
+///
 /// A peer becomes due when its next timeout is reached. It also becomes due whenever the thread
-/// borrows it mutably through indexing, `get_mut` or `iter_mut`, because the change may have
+/// borrows it mutably through indexing, `get_mut` or `iter_mut`, because the change might have
 /// created work.
 pub(crate) struct Peers<P: Peer> {
     peers: Vec<P>,
-    /// The time at which each peer is next due. Every turn scans all these times, so they are
-    /// stored in a compact vector of their own rather than inside the peers.
+    /// For each peer, the time at which the thread next has work to do for it. Every loop iteration
+    /// scans all these times, so they are stored in a compact vector of their own rather than
+    /// inside the peers.
     due: Vec<Duration>,
     /// The index of each peer, sorted by pid.
     indices: Vec<(Pid, usize)>,
@@ -114,7 +117,7 @@ impl<P: Peer> Peers<P> {
         self.due[at] <= now
     }
 
-    /// Calls `serve` for each peer that is due.
+    /// Calls the closure `serve` for each peer that might have pending work or an expired timer.
     pub(crate) fn each_due(&mut self, now: Duration, mut serve: impl FnMut(&mut P)) {
         for (peer, due) in self.peers.iter_mut().zip(&self.due) {
             if *due <= now {
@@ -123,8 +126,9 @@ impl<P: Peer> Peers<P> {
         }
     }
 
-    /// Calls the closure `serve` for each peer that is due. The closure returns the time at which
-    /// the peer is next due, or `None` if the peer has no timer running.
+    /// Calls the closure `serve` for each peer that might have pending work or an expired timer.
+    /// The closure returns the time at which it must be called again for that peer, or `None` if
+    /// the peer has no timer running.
     pub(crate) fn serve(
         &mut self,
         now: Duration,
@@ -137,7 +141,7 @@ impl<P: Peer> Peers<P> {
         }
     }
 
-    /// Returns the earliest time after `now` at which a peer becomes due.
+    /// Returns the earliest time after `now` at which a timer of any peer expires.
     pub(crate) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
         self.due.iter().copied().filter(|due| *due > now && *due < NEVER).min()
     }

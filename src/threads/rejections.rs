@@ -1,4 +1,4 @@
-//! Reports rejections to the application, without flooding it.
+//! Reports rejected frames and connections to the application, without flooding it with events.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -42,9 +42,9 @@ struct Recent {
     address: Option<IpAddr>,
     /// How many of these rejections have not been reported yet.
     count: u64,
-    /// The earliest time at which the next report may be sent.
+    /// The earliest time at which these rejections are reported to the application again.
     due: Duration,
-    /// The time between the last report and `due`.
+    /// The minimum time between the last report of these rejections and the next one.
     interval: Duration,
 }
 
@@ -81,7 +81,8 @@ impl RejectionReporter {
         has_capacity
     }
 
-    /// Sends the reports that are due to the application.
+    /// Emits a `Rejected` event for each reason and address that has unreported rejections, unless
+    /// its previous event is too recent.
     pub(crate) fn report(&mut self, now: Duration) {
         for recent in &mut self.recent {
             if recent.count > 0 && now >= recent.due {
@@ -101,7 +102,7 @@ impl RejectionReporter {
         self.recent.retain(|recent| recent.count > 0 || recent.continues(now));
     }
 
-    /// Returns the time at which the next report is due.
+    /// Returns the time at which the next `Rejected` event must be emitted.
     pub(crate) fn poll_timeout(&self) -> Option<Duration> {
         self.recent.iter().filter(|recent| recent.count > 0).map(|recent| recent.due).min()
     }
@@ -109,8 +110,9 @@ impl RejectionReporter {
 
 impl Recent {
     /// Returns whether a rejection at `now` would belong to the current series of repeated
-    /// rejections. A series ends when a whole `interval` has passed after `due`. A rejection after
-    /// that starts a new series, for which the time between reports begins again at `INTERVAL`.
+    /// rejections. A series ends when twice `interval` has passed since the last report. A
+    /// rejection after that starts a new series, for which the time between reports begins again at
+    /// `INTERVAL`.
     fn continues(&self, now: Duration) -> bool {
         now < self.due + self.interval
     }

@@ -47,8 +47,9 @@ impl Shared {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }
 
-    /// Creates a sink for events. If both threads have already exited, the event channel no longer
-    /// exists, and the returned sink discards all events.
+    /// Creates a handle that sends events to the application, and lets at most `quota` of them be
+    /// unread. If both threads have already exited, the event channel no longer exists, and the
+    /// handle discards all events.
     pub(super) fn sink(&self, quota: Quota) -> EventSink {
         if let Some(channel) = self.events.upgrade() {
             return channel.sink(quota);

@@ -10,9 +10,9 @@ const LARGE: usize = 4 * 1024 * 1024;
 
 /// Raises glibc's limits for returning memory to the system.
 ///
-/// A link constantly frees frame buffers, and allocates new ones a moment later. By default, glibc
-/// returns a freed block of more than 128 KiB to the system, and does the same with a large free
-/// area at the end of a heap. The next allocation is then slow, because the kernel has to zero
+/// A busy server constantly frees frame buffers, and allocates new ones a moment later. By default,
+/// glibc returns a freed block of more than 128 KiB to the system, and does the same with a large
+/// free area at the end of a heap. The next allocation is then slow, because the kernel has to zero
 /// every page again.
 ///
 /// glibc adjusts both limits dynamically (see `M_MMAP_THRESHOLD` in mallopt(3)). Once the process

@@ -17,8 +17,9 @@ const MIN_BACKOFF: Duration = Duration::from_millis(10);
 /// The upper limit of the backoff between two connection attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// The maximum number of times that the silence timeout is doubled. The limit ensures that a
-/// permanently broken connection is still replaced fairly soon.
+/// A connection is replaced after `Connector::silence_timeout` without any sign that it reaches the
+/// peer. If its replacements stay silent too, that timeout doubles, at most this many times. The
+/// limit ensures that a permanently broken connection is still replaced fairly soon.
 const MAX_DOUBLINGS: u32 = 2;
 
 /// Keeps a connection to one peer.
@@ -35,18 +36,17 @@ pub(crate) struct Connector {
     /// How long a connection may be silent before it is replaced. A connection is silent while
     /// there is no sign that this server's frames reach the peer.
     silence_timeout: Duration,
-    /// How long it took to establish the current connection. The silence timeout starts this much
-    /// later, because the peer sends its acknowledgements over a connection of its own, which may
-    /// take just as long to establish.
+    /// How long it took to establish the current connection. A new connection gets this much extra
+    /// time before `silence_timeout` starts to run, because the peer sends its acknowledgements
+    /// over a connection of its own, which may take just as long to establish.
     setup_time: Duration,
     reconnect_grace: Duration,
     /// The number of consecutive attempts and connections that failed to reach the peer. It
     /// determines the backoff.
     failures: u32,
     /// The number of consecutive connections that timed out without any acknowledgement from the
-    /// peer. Each of them doubles the silence timeout. This is because the network may just be
-    /// slow, in which case reconnecting does not help and only causes the same frames to be sent
-    /// again.
+    /// peer. Each of them doubles `silence_timeout` for the next connection. The network may just
+    /// be slow, and then reconnecting only causes the same frames to be sent again.
     silent: u32,
     /// The time limits for the next attempt. They double after each attempt that times out, and are
     /// reset once a connection is confirmed to reach the peer.
@@ -63,7 +63,8 @@ pub(crate) struct Connector {
 #[derive(Clone, Copy, Debug)]
 enum State {
     Waiting {
-        /// When the last attempt began.
+        /// When the last attempt to connect began. A later sign of life from the peer ends the wait
+        /// early.
         tried: Duration,
         until: Duration,
     },
@@ -100,8 +101,8 @@ impl Connector {
         matches!(self.state, State::Connected { .. })
     }
 
-    /// Starts a connection attempt if one is due, and returns the next change in the state of the
-    /// connection.
+    /// Starts a connection attempt if it is time for one, and returns the next change in the state
+    /// of the connection.
     ///
     /// `confirmed_at` is the latest time at which there was evidence that the peer is reachable:
     /// either the peer received a frame from this server, or this server started to receive frames
@@ -113,10 +114,10 @@ impl Connector {
     ) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
-            // The peer has shown a sign of life since the last attempt began, so it is probably
-            // reachable now. Start a new attempt at once, even if the last one is still running,
-            // because that one may be stuck waiting for DNS. Use the shortest timeouts: the peer
-            // may have moved, and the attempt tries its old address first.
+            // The peer's last sign of life (`confirmed_at`) came after the last attempt began, so
+            // the peer is probably reachable now. Start a new attempt at once, even if the last one
+            // is still running, because that one may be stuck waiting for DNS. Use the shortest
+            // timeouts: the peer may have moved, and the attempt tries its old address first.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {
@@ -155,23 +156,24 @@ impl Connector {
             }
             (ConnectionEvent::Lost, State::Connected { since }) => {
                 self.was_closed = true;
-                // The connection was closed before the peer confirmed anything. An unrelated
-                // program may have accepted and closed it, so count this as a failed attempt, and
-                // try another address.
+                // If the peer's last sign of life (`confirmed_at`) is older than the connection, an
+                // unrelated program may have accepted and closed the connection. Count that as a
+                // failed attempt, and try another address.
                 if confirmed_at <= since {
                     self.outlet.skip_address();
                     return Some(self.fail(ConnectionFailure::Handshake, since, now));
                 }
                 self.state = State::Waiting { tried: now, until: now };
             }
-            // This event belongs to an earlier connection. Ignore it, and check for a further
-            // event.
+            // An event that does not fit the state, such as `Lost` during an attempt to connect,
+            // belongs to an earlier connection. Ignore it, and check for a further event.
             _ => return self.poll(confirmed_at, now),
         }
         Some(event)
     }
 
-    /// Makes the next poll begin a new attempt, unless there is a connection.
+    /// Skips the backoff, so that the next `poll` starts a new connection attempt. Does nothing if
+    /// there already is a connection.
     pub(crate) fn retry_at_once(&mut self, now: Duration) {
         if !self.is_connected() {
             self.reset(now);
@@ -179,7 +181,8 @@ impl Connector {
     }
 
     fn connect(&mut self, timeouts: Timeouts, now: Duration) {
-        // The attempt that this one replaces has had no answer, so it ends a series of refusals.
+        // In the state `Trying`, the new attempt replaces one that is still running, and so was not
+        // refused. That ends the unbroken series of refusals, which would indicate a crash.
         if matches!(self.state, State::Trying { .. }) {
             self.refuses_since = None;
         }
@@ -198,9 +201,10 @@ impl Connector {
         if cause == ConnectionFailure::Unanswered {
             self.timeouts = self.timeouts.doubled();
         }
-        // Only an unbroken series of refusals indicates a crash. Any other failure, such as a
-        // timeout, does not show whether the peer is running, so restart the measurement. It
-        // begins with the answer, because the attempt may have met silence for seconds before.
+        // Track since when the peer has refused every attempt, because only an unbroken series of
+        // refusals indicates a crash. Any other failure, such as a timeout, does not show whether
+        // the peer is running, and ends the series. The series starts at `now` rather than `since`,
+        // because the attempt may have gone unanswered for seconds before it was refused.
         let is_attempt = matches!(self.state, State::Trying { .. });
         if is_attempt && cause.is_refusal() {
             self.refuses_since.get_or_insert(now);
@@ -232,8 +236,9 @@ impl Connector {
         doubled.min(MAX_BACKOFF) * (8 + (self.random >> 61) as u32) / 16
     }
 
-    /// Returns the time at which the connection that was established at `since` counts as silent
-    /// and is replaced, assuming that no confirmation newer than `confirmed_at` arrives.
+    /// Returns the time at which to replace the connection that was established at `since`, unless
+    /// there is new evidence that it reaches the peer. `confirmed_at` is the time of the latest
+    /// such evidence.
     fn silent_at(&self, since: Duration, confirmed_at: Duration) -> Duration {
         confirmed_at.max(since + self.setup_time)
             + self.silence_timeout * (1 << self.silent.min(MAX_DOUBLINGS))
@@ -265,8 +270,8 @@ impl Connector {
         self.outlet.send(frame)
     }
 
-    /// Closes the current outlet and switches to `outlet`, which leads to the peer's new url. The
-    /// next poll connects.
+    /// Closes the connection to the peer's old url, and switches to `outlet`, which sends to its
+    /// new url. The next poll connects.
     pub(crate) fn reroute(&mut self, outlet: Box<dyn Outlet>, now: Duration) {
         let previous = std::mem::replace(&mut self.outlet, outlet);
         previous.close(Duration::ZERO);
@@ -288,9 +293,9 @@ impl Connector {
         self.state = State::Waiting { tried: now, until: now };
     }
 
-    /// Records that this process was suspended for `pause`. The start time of the current attempt
-    /// or connection is moved forward by that amount, so that the pause does not count as silence
-    /// of the peer.
+    /// Records that this server's own process was suspended for `pause`. The start time of the
+    /// current attempt or connection is moved forward by that amount, so that the pause does not
+    /// count as silence of the peer.
     pub(crate) fn handle_pause(&mut self, pause: Duration, now: Duration) {
         let (State::Waiting { tried: since, .. }
         | State::Trying { since }
@@ -311,7 +316,7 @@ impl Connector {
 
 #[cfg(test)]
 impl Connector {
-    /// Skips the first attempt to connect.
+    /// Lets a test treat the peer as connected since `since`, without a connection attempt.
     pub(crate) fn assume_connected(&mut self, since: Duration) {
         self.state = State::Connected { since };
     }

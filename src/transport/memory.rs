@@ -1,9 +1,9 @@
-//! The transport within one process. Frames pass through channels.
+//! A transport for tests, which passes frames through channels within one process.
 //!
-//! It has three kinds of users. With the feature `testing`, servers run over the simulated
-//! [`network`] in real time. The simulation runs servers over the same network in virtual time. The
-//! model checker and the unit tests use no network: they hold the other ends of the channels
-//! themselves, and decide which frames arrive.
+//! This transport is used in three ways. With the feature `testing`, servers run over the simulated
+//! [`network`] in real time. The simulation tests run servers over the same network in virtual
+//! time. The model checker and the unit tests use no network: they hold the other ends of the
+//! channels themselves, and decide which frames arrive.
 
 #[cfg(feature = "testing")]
 pub(crate) mod attachment;
@@ -20,7 +20,7 @@ use crate::link::frame::Frame;
 use crate::link::wire;
 use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Timeouts, Waker};
 
-/// A frame or a connection request that an outlet passes to the network.
+/// What a server passes to the simulated network: a frame, or a request to connect.
 #[derive(Clone, Debug)]
 pub(crate) enum Sent {
     Frame(Frame),
@@ -37,8 +37,8 @@ pub(crate) struct MemoryOutlet {
     events: Receiver<ConnectionEvent>,
 }
 
-/// The handle through which the network reports connection events to the outlet that owns the
-/// connection.
+/// Lets the simulated network tell the server that owns a connection when the connection is made,
+/// is lost or fails.
 #[derive(Clone, Debug)]
 pub(crate) struct Owner {
     events: Sender<ConnectionEvent>,
@@ -46,12 +46,13 @@ pub(crate) struct Owner {
     notify: Sender<()>,
 }
 
-/// The channel on which a test receives everything that an outlet sends.
+/// The channel on which a test receives everything that a server sends to one peer.
 #[cfg(test)]
 pub(crate) type Departures = Receiver<Sent>;
 
 impl MemoryOutlet {
-    /// Creates an outlet that sends into a channel. Its attempts to connect always succeed.
+    /// Creates a connection to a peer that only sends into a channel. Its attempts to connect
+    /// always succeed.
     #[cfg(test)]
     pub(crate) fn new() -> (Self, Departures) {
         let (sender, departures) = unbounded();
@@ -66,8 +67,9 @@ impl MemoryOutlet {
         (Self::over(send, events), departures)
     }
 
-    /// Creates an outlet that sends into a channel. The simulation decides whether connection
-    /// attempts succeed and when connections break, and reports this through `events`.
+    /// Creates a connection to a peer that only sends into a channel. The simulation decides
+    /// whether connection attempts succeed and when connections break, and reports this through
+    /// `events`.
     #[cfg(test)]
     pub(crate) fn simulated(events: Receiver<ConnectionEvent>) -> (Self, Departures) {
         let (sender, departures) = unbounded();
@@ -84,14 +86,14 @@ impl MemoryOutlet {
 }
 
 impl Owner {
-    /// Creates the handle, together with the channel on which the outlet receives the reported
-    /// events. `notify` wakes the output thread after each event.
+    /// Creates the handle, together with the channel on which the server receives the reported
+    /// connection events. `notify` wakes the output thread after each event.
     pub(crate) fn new(notify: Sender<()>) -> (Self, Receiver<ConnectionEvent>) {
         let (events, receiver) = unbounded();
         (Self { events, notify }, receiver)
     }
 
-    /// Reports a connection event to the outlet, and wakes the output thread. Does nothing if the
+    /// Reports a connection event to the server, and wakes its output thread. Does nothing if the
     /// server has stopped.
     pub(crate) fn report(&self, event: ConnectionEvent) {
         let _ = self.events.send(event);
@@ -121,7 +123,7 @@ impl Outlet for MemoryOutlet {
         (self.send)(Sent::Frame(frame))
     }
 
-    /// Drops the outlet. Frames that are already in flight still arrive.
+    /// Drops the connection. Frames that are already in flight still arrive.
     fn close(self: Box<Self>, _linger: Duration) {}
 }
 
@@ -129,11 +131,11 @@ impl Outlet for MemoryOutlet {
 pub(crate) struct MemoryInlet {
     arrivals: Receiver<Received>,
     wake_ups: Receiver<()>,
-    /// A guard that releases the server's address in the network when the inlet is dropped.
+    /// A guard that releases the server's address in the simulated network when it is dropped.
     _address: Option<Box<dyn Send>>,
 }
 
-/// The handle through which the network delivers frames to an inlet.
+/// Lets the simulated network deliver frames to one server's `MemoryInlet`.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrivals {
     frames: Sender<Received>,
@@ -141,7 +143,7 @@ pub(crate) struct Arrivals {
     wake_ups: Receiver<()>,
 }
 
-/// Wakes an inlet.
+/// Wakes the input thread while it is blocked in `MemoryInlet::wait`.
 pub(crate) struct MemoryWaker(Sender<()>);
 
 impl MemoryInlet {
@@ -158,7 +160,7 @@ impl MemoryInlet {
     }
 
     /// Stores `address`, a guard that keeps the server's address registered in the network. The
-    /// address is released when the inlet is dropped.
+    /// address is released when `self` is dropped.
     #[cfg(feature = "testing")]
     pub(crate) fn listening_at(self, address: impl Send + 'static) -> Self {
         Self { _address: Some(Box::new(address)), ..self }
@@ -166,7 +168,7 @@ impl MemoryInlet {
 }
 
 impl Arrivals {
-    /// Delivers a frame to the inlet. The frame is discarded if the server has stopped.
+    /// Delivers a frame to the server. The frame is discarded if the server has stopped.
     pub(crate) fn put(&self, frame: Frame) {
         let _ = self.frames.send(Received { frame: Ok(frame), authenticated: None });
     }
@@ -211,7 +213,8 @@ impl Inlet for MemoryInlet {
 
 impl Waker for MemoryWaker {
     fn wake(&self) {
-        // One pending signal is enough, and an inlet that was dropped needs none.
+        // Sending fails if a wake-up is already pending, or if the receiver is gone. Neither case
+        // needs another wake-up.
         let _ = self.0.try_send(());
     }
 }

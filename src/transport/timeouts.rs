@@ -21,13 +21,13 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
-    /// The limits of a first attempt. They are short, so that an attempt quickly moves on from an
-    /// address that does not answer to the peer's next address.
+    /// The time limits of the first attempt to connect. They are short, so that the attempt quickly
+    /// moves on to the peer's next address if one address does not answer.
     pub(crate) const SHORTEST: Self = Self::seconds(1, 4);
 
-    /// The upper bound for the limits. The kernel retransmits an unanswered SYN at growing
-    /// intervals, so a longer attempt would spend most of its time idle, and would be slow to
-    /// notice that a partition has healed.
+    /// The longest time limits that a connection attempt can have. The kernel retransmits an
+    /// unanswered SYN at growing intervals, so a longer attempt would spend most of its time idle,
+    /// and would be slow to notice that a partition has healed.
     const LONGEST: Self = Self::seconds(4, 8);
 
     const fn seconds(connect: u64, handshake: u64) -> Self {

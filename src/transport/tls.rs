@@ -4,8 +4,8 @@
 //! input thread accepts, reads and decrypts. The output thread cannot wait for socket events, so
 //! the input thread also [watches](watcher) the outgoing sockets on its behalf.
 //!
-//! This module only moves bytes. The [`Acceptor`] decides which incoming connections are kept open,
-//! and which one is read next.
+//! This module only does the socket I/O. The [`Acceptor`] decides which incoming connections are
+//! kept open, and which one is read next.
 
 mod connection;
 mod inlet;
@@ -42,8 +42,8 @@ use crate::transport::{Binding, Dialer, Outlet, Waker};
 /// open files.
 const SPARE_SLOTS: usize = 256;
 
-/// Listens on `endpoint`. The inlet accepts a connection only if the client authenticates with a
-/// peer's key from `keys`.
+/// Listens on `endpoint`. An incoming connection is accepted only if the client authenticates with
+/// a peer's key from `keys`.
 pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io::Result<Binding> {
     let poll = Poll::new()?;
     let (notify, notified) = bounded(1);

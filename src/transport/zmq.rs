@@ -1,7 +1,7 @@
 //! The transport of a cluster without TLS, over libzmq. No other module uses the crate `zmq`.
 //!
-//! A server has one inlet, which is bound to its url, and one outlet for each peer. Each connection
-//! carries frames in one direction only. Both ends are DEALER sockets.
+//! A server receives on one socket, which is bound to its url, and sends on one socket per peer.
+//! Each connection carries frames in one direction only. Both ends are DEALER sockets.
 
 mod connection;
 mod identity;
@@ -31,7 +31,7 @@ use crate::transport::{Binding, Dialer, Outlet};
 /// replaced.
 const PEERS_PER_CONTEXT: usize = 256;
 
-/// Listens on `endpoint`, as the server `own`.
+/// Listens on `endpoint`, and returns the transport for this server, whose pid is `own`.
 pub(crate) fn listen(own: Pid, endpoint: &str, limits: Limits) -> io::Result<Binding> {
     let (notify, notified) = bounded(1);
     let launcher = Launcher::new(notify)?;
@@ -48,8 +48,9 @@ pub(crate) fn listen(own: Pid, endpoint: &str, limits: Limits) -> io::Result<Bin
 }
 
 struct ZmqDialer {
-    /// The libzmq contexts that have been created so far. Each peer's outlet holds a reference to
-    /// its context, so the reference count shows roughly how many peers use a context.
+    /// The libzmq contexts that have been created so far. The sender for each peer (its `Outlet`)
+    /// holds a reference to its context, so the reference count shows roughly how many peers use a
+    /// context.
     contexts: Mutex<Vec<Arc<zmq::Context>>>,
     launcher: Launcher,
     max_held: usize,

@@ -164,7 +164,8 @@ fn with_two_dashes(argument: OsString) -> OsString {
     }
 }
 
-/// The alias keeps clap from treating the argument as optional.
+/// A duration, or `None` for `never`. If the field's type were written as `Option<Duration>`, clap
+/// would treat the argument as optional and expect the parser to return a plain `Duration`.
 type Timeout = Option<Duration>;
 
 fn parse_timeout(text: &str) -> Result<Timeout, String> {

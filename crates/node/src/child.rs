@@ -15,7 +15,7 @@ use crate::console::warn;
 use crate::input::Command;
 use crate::threads;
 
-/// The stdout of a child.
+/// What the parent receives from a child process: each line of its stdout, and then its exit.
 pub enum Output {
     Line(Pid, String),
     /// The child exited, and all its output was forwarded.
@@ -29,7 +29,8 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts this program as server `pid`. Forwards its stderr with `label` before each line.
+    /// Starts this program in a child process, as server `pid`. The child's stdout is sent to
+    /// `output`. Its stderr is copied to this process's stderr, with `label` before each line.
     pub fn spawn(
         pid: Pid,
         args: impl IntoIterator<Item = impl AsRef<OsStr>>,
@@ -42,7 +43,8 @@ impl Child {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // Ctrl-C at a terminal must reach only the parent.
+            // Give the child its own process group, so that Ctrl-C at a terminal reaches only the
+            // parent.
             .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start server {pid}"))?;
@@ -52,7 +54,8 @@ impl Child {
 
         let errors = threads::spawn(&format!("stderr of {pid}"), move || {
             for line in lines(stderr) {
-                // A line of the JSON log names its server itself, and must remain JSON.
+                // Add no label to a JSON log line, which must remain valid JSON and already names
+                // its server.
                 let label = if line.starts_with('{') { "" } else { &label };
                 STDERR.print(format_args!("{label}{line}"));
             }
@@ -61,7 +64,8 @@ impl Child {
             for line in lines(stdout) {
                 output.send(Output::Line(pid, line))?;
             }
-            // The panic hook already reported any panic.
+            // Wait until the child's stderr is forwarded too. If that thread panicked, the panic
+            // hook has already reported it.
             let _ = errors.join();
             output.send(Output::Closed(pid))
         })?;
@@ -73,7 +77,7 @@ impl Child {
     }
 
     pub fn send(&mut self, command: &Command) {
-        // This fails if the child exited, which `Output::Closed` reports.
+        // The write fails if the child has exited. The parent learns of that from `Output::Closed`.
         let _ = self.stdin.write_all(serde_json::json!(command).to_string().as_bytes());
     }
 

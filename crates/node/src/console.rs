@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 
 use raft_terminal::STDERR;
 
-/// The exit status, from best to worst.
+/// The program's exit status, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exit {
     Success = 0,
@@ -18,7 +18,8 @@ pub enum Exit {
     Interrupted = 130,
 }
 
-/// Writes lines to stdout. After an error it discards them, so that the servers can shut down.
+/// Writes lines to stdout. After a write error, it remembers the error and discards further lines,
+/// so that the servers can still shut down.
 #[derive(Default)]
 pub struct Stdout {
     error: Option<io::Error>,
@@ -35,7 +36,8 @@ impl Stdout {
         self.error.is_some()
     }
 
-    /// Reports the error, unless the reader closed the pipe, as in `node | head`.
+    /// Warns if a write to stdout has failed, and returns the resulting exit status. A pipe that
+    /// the reader has closed, as in `node | head`, does not count as a failure.
     pub fn finish(self) -> Exit {
         match self.error {
             Some(error) if error.kind() != ErrorKind::BrokenPipe => {
@@ -47,7 +49,7 @@ impl Stdout {
     }
 }
 
-/// Prints a message of the program on stderr, without blocking.
+/// Prints `node: <message>` on stderr, without blocking.
 pub fn warn(message: impl Display) {
     STDERR.print(format_args!("node: {message}"));
 }

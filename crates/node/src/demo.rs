@@ -1,7 +1,7 @@
 //! `--demo`: five servers exchange messages while connections are cut and a server is killed.
 //!
-//! Each server is a process of `node --json`, behind a relay that can cut its connections. The demo
-//! checks every message that the servers print.
+//! Each server is a `node --json` process. Its peers connect to it through a TCP relay, which can
+//! cut the connections. The demo checks every message that the servers print.
 
 mod audit;
 mod cluster;
@@ -23,13 +23,14 @@ const SENDER: Pid = Pid::new(1);
 const VICTIM: Pid = Pid::new(3);
 const BROADCASTS: usize = 1000;
 
-/// The sender's connection to each peer is cut once in each burst of broadcasts.
+/// How many bursts of messages `SENDER` broadcasts. During each burst, its connection to each peer
+/// is cut once.
 const BURSTS: usize = 25;
 const MESSAGES_PER_BURST: usize = 200;
 const MESSAGE_BYTES: usize = 64;
 const _: () = assert!(MESSAGES_PER_BURST * MESSAGE_BYTES > BYTES_BEFORE_CUT);
 
-/// The time to read each step.
+/// The pause after each step of the demo, which gives the viewer time to read the output.
 const PAUSE: Duration = Duration::from_millis(1100);
 
 /// How long the servers of an interrupted demo may take to end.

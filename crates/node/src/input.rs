@@ -15,20 +15,22 @@ use crate::args::{Args, Mode};
 use crate::console::{Exit, warn};
 use crate::threads;
 
-/// A command to a server. A parent writes it as JSON, since a signal would kill a starting child.
+/// A command to a server. A parent process writes these as JSON to its child's stdin. It does not
+/// use signals, because a signal would kill a child that has not installed its handlers yet.
 #[derive(Serialize, Deserialize)]
 pub enum Command {
-    /// Sends a typed line.
+    /// Sends a line of input as a message.
     Send(Vec<u8>),
-    /// Lets the server end once its peers have finished.
+    /// Drops the server's outbox, so that the server ends once its peers have finished too.
     CloseOutbox,
-    /// Ends the server once its peers have received its lines.
+    /// Calls `Server::finish`, which ends the server once its peers have received its messages.
     Finish,
     Shutdown,
     Reload,
 }
 
-/// Starts the thread that passes the commands to `execute`. Shows the `hint` at a terminal.
+/// Starts the thread that reads stdin, turns the input into commands, and passes them to `execute`.
+/// If stdin is a terminal, the thread first prints `hint`, which tells the user what to type.
 pub fn start(
     args: &Args,
     hint: &'static str,
@@ -43,8 +45,8 @@ pub fn start(
             for command in commands.map_while(Result::ok) {
                 execute(command);
             }
-            // The pipe ends or breaks only when the parent exits, so even `kill -9` leaves no
-            // orphans.
+            // Stdin is a pipe from the parent process, and ends or breaks only when the parent
+            // exits. Exit too, so that even `kill -9` of the parent leaves no orphans.
             process::exit(Exit::Interrupted as i32);
         }
         let is_interactive = is_interactive();
@@ -63,9 +65,9 @@ pub fn start(
             return;
         }
         if runs_all || !is_interactive {
-            // A server that finished at once could miss the last lines of the others, whose input
-            // ends at the same time. Without their outboxes, all of them end as soon as those lines
-            // have arrived.
+            // The input of the other servers ends at about the same time, and finishing at once
+            // could miss their last lines. So close only the outbox, and keep receiving for up to
+            // `linger`. The server ends sooner if all peers close their outboxes too.
             execute(Command::CloseOutbox);
             thread::sleep(linger);
         }
@@ -74,10 +76,12 @@ pub fn start(
     Ok(())
 }
 
-/// Lets the server go on without its input, and warns if the input has any data.
+/// Calls `close_outbox`, because no lines from stdin will be sent, and warns if stdin has data
+/// anyway.
 ///
-/// A pipe may stay open and silent for ever, for example under a supervisor. So the server must not
-/// wait for it, and this only watches it. The data stays unread, in case a script still needs it.
+/// Stdin may be a pipe that stays open and empty forever, for example under a process supervisor,
+/// so this function closes the outbox before it waits for data. It never reads the data, in case a
+/// calling script still needs it.
 fn ignore_input(close_outbox: impl FnOnce()) {
     let stdin = io::stdin();
     let has_data = || !stdin.is_terminal() && ioctl_fionread(&stdin).is_ok_and(|bytes| bytes > 0);
@@ -95,7 +99,8 @@ fn ignore_input(close_outbox: impl FnOnce()) {
     }
 }
 
-/// Returns whether the user can type to this process. A background job is suspended if it reads.
+/// Returns whether stdin is a terminal and this process runs in the foreground. A background
+/// process would be suspended if it read from the terminal.
 fn is_interactive() -> bool {
     let stdin = io::stdin();
     let is_in_background = || tcgetpgrp(&stdin).is_ok_and(|foreground| foreground != getpgrp());

@@ -23,7 +23,8 @@ pub fn start(format: Option<LogFormat>) -> Result<()> {
     let filter: Targets = filter.parse().map_err(|error| {
         anyhow!("RUST_LOG is not a filter, such as raft_cluster=debug: {error}")
     })?;
-    // Errors of stderr could only be reported on stderr.
+    // Do not report failures to write the log, because the report would go to the same broken
+    // stderr.
     let layer = fmt::layer().with_writer(|| &STDERR).log_internal_errors(false);
     let layer = match format {
         Some(LogFormat::Json) => layer.json().flatten_event(true).with_span_list(false).boxed(),

@@ -1,7 +1,8 @@
 //! `node` runs one server of a cluster, or all of them, and prints the messages that arrive.
 //!
-//! [`server`] is `--pid`. [`supervisor`] (`--all`) and [`demo`] start one [`child`] process with
-//! `--pid` for each server.
+//! The module [`server`] implements `--pid`, which runs one server. [`supervisor`] implements
+//! `--all`, and [`demo`] implements `--demo`. These two run each server in a [`child`] process, by
+//! starting this program again with `--pid`.
 
 mod args;
 mod child;

@@ -1,7 +1,7 @@
 //! `--pid`: runs one server until it has finished, or until it is shut down.
 //!
-//! The main thread prints. A control thread owns the [`Server`], so that events are still printed
-//! while the shutdown blocks.
+//! The main thread prints the messages and events. A separate control thread owns the [`Server`],
+//! so that printing continues while `finish` or `shutdown` blocks.
 
 mod files;
 mod metrics;
@@ -40,11 +40,12 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     if let Some(address) = args.metrics {
         metrics::serve(address, server.monitor())?;
     }
-    // This fails only if the server stopped, and its report says why.
+    // Sending fails only if the server has already stopped, and its final report then says why.
     let _ = outbox.send(Envelope::broadcast(args.message.clone()));
     printer.listening(server.url());
 
-    // A server does not stop by itself while an outbox is open.
+    // For `--stay`, hold on to an outbox, because a server does not stop by itself while one is
+    // open.
     let _open_outbox = if args.stay { Some(outbox.clone()) } else { None };
     let has_dropped_line = read_input(
         args,
@@ -92,7 +93,8 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Ok(result) => printer.reconfigured(&result),
                 Err(_) => break,
             },
-            // Nothing can interrupt `finish`, so the process ends without it.
+            // `--linger` has passed since SIGINT or SIGTERM. If the control thread is still in
+            // `Server::finish`, which cannot be interrupted, exit without waiting for it.
             recv(lingered) -> _ => if is_finishing.load(Ordering::SeqCst) {
                 printer.traffic(&queued(None, &inbox), &queued(None, &events));
                 return Ok(abandon(printer, &monitor));
@@ -115,7 +117,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
 }
 
 fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)> {
-    // The supervisor, if there is one, already printed the warnings.
+    // If this server is a child of `node --all`, the parent has already printed the warnings.
     if !args.supervised {
         for warning in settings.config.warnings() {
             warn(warning);
@@ -135,7 +137,8 @@ fn start(args: &Args, pid: Pid, settings: &Settings) -> Result<(Mailbox, Server)
     })
 }
 
-/// Starts to send the lines of the input. Returns a flag that says whether one could not be sent.
+/// Starts the thread that reads stdin and sends its lines to the peers. Returns a flag that is set
+/// if a line could not be sent.
 fn read_input(
     args: &Args,
     outbox: Sender<Envelope>,
@@ -185,7 +188,8 @@ enum Ending {
     Shutdown,
 }
 
-/// Applies reloaded settings until it is time to end the server.
+/// Applies each reloaded configuration and secret key to the server, until the server should end.
+/// Returns whether to end it with `finish` or with `shutdown`.
 fn control(
     server: &Server,
     finish: &Trigger,
@@ -229,7 +233,8 @@ fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
     items
 }
 
-/// Reports what a server that is still finishing has not delivered.
+/// Gives up on a `Server::finish` that is still running. Warns about each peer that has undelivered
+/// messages, prints the final counts, and returns the exit status.
 fn abandon(printer: Printer, monitor: &Monitor) -> Exit {
     let stats = monitor.stats();
     for peer in stats.peers.iter().filter(|peer| peer.queued + peer.in_flight > 0) {
@@ -238,7 +243,8 @@ fn abandon(printer: Printer, monitor: &Monitor) -> Exit {
             None => warn(format_args!("peer {} is up, but reads too slowly", peer.pid)),
         }
     }
-    // Without the report, nothing is known about the other kinds of loss.
+    // Only the final report of `finish` could show that no message was lost, so never report
+    // success here.
     printer.ended(&stats).max(Exit::Incomplete)
 }
 

@@ -1,4 +1,4 @@
-//! SIGINT and SIGTERM shut the program down. SIGHUP reloads its files.
+//! SIGINT and SIGTERM shut the program down. SIGHUP reloads the configuration and the secret key.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +15,12 @@ use signal_hook::iterator::Signals;
 use crate::console::{Exit, warn};
 use crate::threads;
 
-/// How long an interrupted program waits for stdout after the linger time.
+/// After SIGINT or SIGTERM, the program has `--linger` plus this time to shut down, and is then
+/// forced to exit. The extra time lets a slow reader of stdout catch up.
 const STDOUT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A request that any thread can make without blocking. One thread waits for it.
+/// Lets any thread request an action, such as a shutdown, without blocking. One thread waits for
+/// the requests.
 #[derive(Clone)]
 pub struct Trigger {
     sender: Sender<()>,
@@ -41,11 +43,11 @@ impl Trigger {
     }
 }
 
-/// Starts the thread that handles signals. Returns a channel that gets a message once an interrupt
-/// is `linger` old.
+/// Starts the thread that handles signals. Returns a channel that receives a message `linger` after
+/// the first SIGINT or SIGTERM.
 ///
-/// The main thread may block on a full pipe. The program therefore ends without it at the second
-/// interrupt, or when the shutdown takes much longer than `linger`.
+/// The main thread may be stuck writing to a full stdout pipe. So a second SIGINT or SIGTERM ends
+/// the process at once, as does a shutdown that takes much longer than `linger`.
 pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Receiver<()>> {
     let lingered = Trigger::new();
     let has_lingered = lingered.fired().clone();

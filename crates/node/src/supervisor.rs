@@ -80,8 +80,9 @@ struct Supervisor<'a> {
 }
 
 impl Supervisor<'_> {
-    /// Returns the exit status of a child. If it did not shut down cleanly, this shuts the others
-    /// down, since they would wait for it.
+    /// Waits for the child process of server `pid`, and returns its exit status. If the child could
+    /// not start, this shuts down the other servers, which would otherwise wait for it. The same
+    /// happens if the child has died, unless `--stay` was given.
     fn reap(&mut self, pid: Pid) -> Result<Exit> {
         let status = self.children.remove(&pid).context("an unknown child has exited")?.wait()?;
         Ok(match status.code() {
@@ -101,7 +102,9 @@ impl Supervisor<'_> {
         })
     }
 
-    /// Passes `2> text` to server 2, and other lines to the first server that is not the recipient.
+    /// Picks the server that sends a line of input. A prefix such as `2>` names the sender. Without
+    /// a prefix, the running server with the lowest pid sends the line. That choice skips the
+    /// recipient of a line such as `@1 text`, because a server is not its own peer.
     fn send_line(&mut self, line: &[u8]) -> Result<()> {
         let can_send = |pid: &Pid| !line.starts_with(format!("@{pid} ").as_bytes());
         let (sender, text) = match split_pid(line, b'>') {

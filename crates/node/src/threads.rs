@@ -4,8 +4,8 @@ use std::thread::{self, JoinHandle};
 
 use anyhow::{Context, Result};
 
-/// Starts a thread with a name. Unlike `thread::spawn`, this does not panic at the limit of
-/// threads.
+/// Starts a named thread. If the system cannot create another thread, this returns an error,
+/// whereas `thread::spawn` would panic.
 pub fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,

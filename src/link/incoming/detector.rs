@@ -29,15 +29,15 @@ pub(super) struct FailureDetector {
     events: VecDeque<PeerEvent>,
 }
 
-/// A change of the peer's state that the sending half must be told about.
+/// A change of the peer's state that the output thread must be told about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub(super) enum Transition {
     None,
     /// The peer came up.
     Up,
-    /// Any other change. For example, the peer has stopped responding, or no longer hears this
-    /// server.
+    /// The peer's state changed in some way other than coming up. For example, the peer has stopped
+    /// responding, or no longer receives this server's frames.
     Other,
 }
 
@@ -53,15 +53,15 @@ pub(crate) enum PeerEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ProcessChange {
     Up,
-    /// The process was silent for the peer timeout, or refuses connections.
+    /// The peer's process was silent for the peer timeout, or refuses connections.
     Down,
-    /// Another process took its place.
+    /// Another process of the peer has taken the place of this one, normally after a restart.
     Replaced,
     Left {
         finished: bool,
     },
-    /// Frames from the process still arrive, but it has received nothing from this server for the
-    /// peer timeout.
+    /// Frames from the peer's process still arrive, but that process has received nothing from this
+    /// server for the peer timeout.
     OneWay,
 }
 
@@ -103,21 +103,25 @@ impl FailureDetector {
         self.absent
     }
 
-    /// Returns whether the peer is up, but was reported not to hear this server.
+    /// Returns whether the peer is up, but this server's frames have been reported as not reaching
+    /// it.
     pub(super) fn is_one_way(&self) -> bool {
         self.one_way && self.presence == Presence::Up
     }
 
-    /// Returns whether the peer did not hear this server when it sent its last frame.
+    /// Returns whether this server's frames had stopped reaching the peer by the time that the peer
+    /// sent its last frame.
     ///
-    /// Half a peer timeout is enough for that. A peer with a closed inbox can be lost before a
-    /// whole one has passed, and the error must then name the cause.
+    /// That is assumed once the peer has confirmed no frame for half a peer timeout, or for two
+    /// heartbeat intervals if that is longer. A whole peer timeout would be too long: this server
+    /// can give up on a peer with a closed inbox sooner, and the error must then already name the
+    /// cause.
     pub(super) fn lacks_confirmation(&self) -> bool {
         let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
         self.is_one_way() || self.heard_at >= self.confirmed_at + patience
     }
 
-    /// Records the arrival of a frame from the current process.
+    /// Records the arrival of a frame from the peer's current process.
     pub(super) fn handle_frame(&mut self, now: Duration) -> Transition {
         self.heard_at = now;
         match self.presence {
@@ -148,7 +152,8 @@ impl FailureDetector {
         self.presence = Presence::Awaited;
     }
 
-    /// Queues an event about the current process, if there is one.
+    /// Queues an event about the peer's current process. Does nothing if no frame has arrived from
+    /// the peer yet.
     fn report(&mut self, change: ProcessChange) {
         if let Some(process) = self.process {
             self.events.push_back(PeerEvent::Process(process, change));
@@ -198,10 +203,11 @@ impl FailureDetector {
         transition
     }
 
-    /// Marks the peer as down if it has refused connections for at least the grace period, and has
-    /// sent nothing meanwhile. `refused_for` is the time since the connection closed. Frames that
-    /// arrived within half a grace period of the close are not a sign of life, because they may
-    /// already have been in flight.
+    /// Marks the peer as down if it has refused connections for at least `reconnect_grace`, and has
+    /// sent nothing meanwhile. `refused_for` is the time since the first refusal.
+    ///
+    /// Frames that arrived in the first half of `reconnect_grace` are not a sign of life, because
+    /// they might have been in flight before the refusals began.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);
@@ -227,14 +233,13 @@ impl FailureDetector {
         self.events.pop_front()
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout).
+    /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout).
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
         let deadlines = [self.down_at(), self.absent_at(), self.one_way_at()];
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns the time at which the peer will count as down or gone, unless another of its frames
-    /// arrives first.
+    /// Returns the time at which the peer times out, unless another of its frames arrives first.
     fn down_at(&self) -> Option<Duration> {
         self.presence.is_heard().then(|| self.heard_at + self.peer_timeout)
     }
@@ -248,14 +253,14 @@ impl FailureDetector {
     /// Returns the time at which to report that this server's frames do not reach the peer.
     fn one_way_at(&self) -> Option<Duration> {
         let two_way = self.presence == Presence::Up && !self.one_way;
-        // The link is one-way only if the peer's frames kept arriving after this server's frames
-        // stopped reaching the peer. If both directions failed at about the same time, the peer
-        // will be reported as down instead.
+        // The link is one-way only if the peer's frames kept arriving for at least two heartbeat
+        // intervals after this server's frames last reached the peer (`confirmed_at`). If both
+        // directions failed at about the same time, the peer will be reported as down instead.
         let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
         (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
     }
 
-    /// Forgets the presence and the events of a removed peer.
+    /// Forgets whether a removed peer was up, and discards its pending events.
     pub(super) fn retire(&mut self) {
         self.presence = Presence::Awaited;
         self.events.clear();

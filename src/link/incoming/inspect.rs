@@ -8,9 +8,9 @@ use crate::link::frame::{Header, Stamp, StreamId};
 use crate::link::{AckTiming, PeerStatus};
 
 impl Incoming {
-    /// Returns the current status if it has been fully reported, so that a test can check that the
-    /// sending half has the same view. Returns `None` while a report is still pending or payloads
-    /// are waiting for the inbox.
+    /// Returns the input thread's current report on the peer, so that a test can check that the
+    /// output thread knows the same. Returns `None` while a report to the output thread is pending,
+    /// or payloads are waiting for the inbox.
     pub(crate) fn reported(&self) -> Option<PeerStatus> {
         let pending = self.schedule.is_pending() || self.schedule.poll_timeout().is_some();
         if pending || self.has_arrivals() {

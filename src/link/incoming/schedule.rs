@@ -1,25 +1,28 @@
-//! Decides when the receiving half reports its status to the sending half.
+//! Decides when the input thread reports a peer's state to the output thread.
 
 use std::time::Duration;
 
 use crate::link::{AckTiming, next_tick};
 
-/// How long the receiving half may hold back an acknowledgement that nobody waits for. One status
-/// then covers all frames of this time, so the output thread need not wake up for each of them.
+/// How long the input thread may delay an acknowledgement that is not urgent. One report to the
+/// output thread then covers all frames of that period, so the output thread need not wake up for
+/// each frame.
 pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 
-/// Tracks when the receiving half must next send a `PeerStatus` to the sending half, and how
-/// urgently the acknowledgement in that status must go out to the peer.
+/// Tracks when the input thread must next report a peer's state (`PeerStatus`) to the output
+/// thread. Each report includes the acknowledgement for that peer, and says how soon the output
+/// thread must send it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct StatusSchedule {
-    /// The urgency of the status that is waiting to be reported, or `None` if no status is due.
+    /// Set while the input thread owes the output thread a report on this peer. The value says how
+    /// soon the output thread must then send an acknowledgement to the peer.
     pending: Option<AckTiming>,
-    /// The `heard_at` of the last reported status. As far as the sending half knows, the peer's
-    /// last frame arrived at this time.
+    /// The arrival time of the peer's last frame, as last reported to the output thread.
     reported_at: Duration,
-    /// Whether the sending half has been told that the peer's current process is up.
+    /// Whether the output thread has been told that the peer's current process is up.
     announced: bool,
-    /// The latest time for the next acknowledgement.
+    /// The time at which to pass a delayed acknowledgement to the output thread, or `None` if none
+    /// is being delayed.
     acknowledge_at: Option<Duration>,
     /// Bytes that entered the inbox since the last acknowledgement.
     unacknowledged: usize,
@@ -48,19 +51,21 @@ impl StatusSchedule {
         self.reported_at
     }
 
-    /// Requests that a status be reported to the sending half. If one is already pending, the more
-    /// urgent of the two timings wins.
+    /// Requests a report on the peer for the output thread. `ack_timing` says how soon that thread
+    /// must then send an acknowledgement to the peer. If a report is already pending, the more
+    /// urgent timing wins.
     pub(super) fn request(&mut self, ack_timing: AckTiming) {
         self.pending = self.pending.max(Some(ack_timing));
     }
 
-    /// Schedules a status to announce that a process came up.
+    /// Schedules a report that tells the output thread that the peer has come up.
     pub(super) fn announce(&mut self) {
         self.announced = false;
         self.request(AckTiming::Immediate);
     }
 
-    /// Makes an acknowledgement due within [`MAX_ACK_DELAY`].
+    /// Starts a timer that passes the acknowledgement to the output thread within
+    /// [`MAX_ACK_DELAY`], unless that timer is already running.
     pub(super) fn acknowledge_soon(&mut self, now: Duration) {
         self.acknowledge_at.get_or_insert_with(|| next_tick(now, MAX_ACK_DELAY));
     }
@@ -85,14 +90,15 @@ impl StatusSchedule {
         }
     }
 
-    /// When to call [`handle_timeout`](Self::handle_timeout).
+    /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout).
     pub(super) fn poll_timeout(&self) -> Option<Duration> {
         self.acknowledge_at
     }
 
-    /// Takes the pending request for a status, if there is one, and returns the urgency of its
-    /// acknowledgement. The caller must then report a status to the sending half. `heard_at` is the
-    /// arrival time of the peer's last frame, as given in that status.
+    /// Returns `Some` if the caller must now report the peer's state to the output thread, and
+    /// counts that report as made. The value says how soon the output thread must send an
+    /// acknowledgement to the peer. `heard_at` is the arrival time of the peer's last frame, as
+    /// given in the report.
     pub(super) fn poll(&mut self, heard_at: Duration) -> Option<AckTiming> {
         let ack_timing = self.pending.take()?;
         self.announced = true;
@@ -103,7 +109,8 @@ impl StatusSchedule {
         Some(ack_timing)
     }
 
-    /// Cancels everything that is due for a removed peer.
+    /// Cancels the pending report and acknowledgement, because the peer was removed from the
+    /// configuration.
     pub(super) fn retire(&mut self) {
         *self = Self::new(self.reported_at);
     }

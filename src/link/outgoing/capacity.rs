@@ -1,20 +1,24 @@
-//! Decides whether an envelope is queued for a peer, waits in its outbox, or returns.
+//! Decides whether an envelope is queued for a peer, waits in its outbox, or is returned to the
+//! sender.
 //!
-//! That depends on the peer's [`Availability`], and on whether the stream has space:
+//! That depends on the peer's [`Availability`], on whether the stream has space, and on the
+//! envelope's options. "For one process" means that only one process of the peer may receive the
+//! envelope, as with `for_incarnation`.
 //!
-//! | the peer is | with space | without space | for one process | `or_return` | returns as |
+//! | the peer is | with space | without space | for one process | `or_return` | reason |
 //! |---|---|---|---|---|---|
-//! | `Receiving` | queued | waits | no difference | returns if the whole window is full | `WindowFull` |
-//! | `Awaited` | queued | waits | no difference | returns | `PeerDown` |
-//! | `Away` | queued | [`OnOutage`] | no difference | returns | `PeerDown` |
-//! | `Closed`, `Stopped` | queued | [`OnOutage`] | returns | returns | `InboxClosed` |
-//! | `Removed` | returns | returns | returns | returns | `InboxClosed` |
+//! | `Receiving` | queued | waits | no difference | returned if the whole window is full | `WindowFull` |
+//! | `Awaited` | queued | waits | no difference | returned | `PeerDown` |
+//! | `Away` | queued | [`OnOutage`] | no difference | returned | `PeerDown` |
+//! | `Closed`, `Stopped` | queued | [`OnOutage`] | returned | returned | `InboxClosed` |
+//! | `Removed` | returned | returned | returned | returned | `InboxClosed` |
 //!
-//! To keep delays short, a stream to a receiving peer runs out of space before its window is full.
-//! An envelope with `or_return` cannot wait for that space, so it may use the whole window.
+//! To keep delays short, a stream to a receiving peer normally makes envelopes wait before its send
+//! window is full. An envelope with `or_return` cannot wait, so it may use the whole window.
 //!
-//! In any state, an envelope returns if it is too large, or if it is for a process that another one
-//! has replaced. [`Outgoing::verdict`](super::Outgoing::verdict) checks these two first.
+//! In any state, an envelope is returned to the sender if it is too large, or if it is addressed to
+//! a process of the peer that has been replaced by a restart.
+//! [`Outgoing::verdict`](super::Outgoing::verdict) checks these two cases first.
 
 use crate::event::ReturnReason;
 use crate::link::OnOutage;
@@ -25,9 +29,11 @@ use crate::message::Delivery;
 pub(crate) enum Availability {
     /// Frames get through in both directions, and the peer's inbox is open.
     Receiving,
-    /// The peer has not been heard yet, and its first peer timeout is not over.
+    /// No frame has arrived from the peer yet, and this server has waited less than the peer
+    /// timeout.
     Awaited,
-    /// The peer is absent or down, or does not hear this server. The same process may come back.
+    /// The peer never came up in time, is down, or gets no frames from this server. The cause may
+    /// be the network, so the peer can come back without having restarted.
     Away,
     /// The peer has closed its inbox for good. Frames still get through in both directions.
     Closed,
@@ -38,7 +44,8 @@ pub(crate) enum Availability {
 }
 
 impl Availability {
-    /// Returns whether the peer would hear a last frame from this server.
+    /// Returns whether frames get through in both directions. Only then does this server send the
+    /// frame that announces that it has ended, or has removed the peer.
     pub(crate) fn is_connected(self) -> bool {
         matches!(self, Self::Receiving | Self::Closed)
     }
@@ -59,17 +66,19 @@ pub(crate) enum Verdict {
     Queue,
     /// The envelope stays in its outbox, and blocks the envelopes behind it.
     Wait,
-    /// The application gets the envelope back.
+    /// The envelope is not sent, and is returned to the application that sent it.
     Return(ReturnReason),
 }
 
-/// What one stream can take at the moment. The output thread measures this once for a whole batch.
+/// Whether a stream can accept a payload at the moment. The output thread measures this once for a
+/// whole batch of envelopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub(crate) availability: Availability,
-    /// Whether an ordinary envelope is queued without waiting.
+    /// Whether the stream's send queue has space for an envelope without delivery options. To keep
+    /// delays short, this can be `false` before the send window is full.
     pub(super) has_space: bool,
-    /// Whether the window would hold the envelope.
+    /// Whether the envelope fits into the stream's send window.
     pub(super) fits: bool,
     pub(super) on_outage: OnOutage,
 }
@@ -83,7 +92,8 @@ impl Capacity {
         on_outage: OnOutage::Return,
     };
 
-    /// Looks up an envelope with these options in the table of this module.
+    /// Decides whether an envelope with the options `delivery` is queued, waits, or is returned to
+    /// the sender. The table at the top of this file lists all cases.
     #[inline]
     pub(crate) fn verdict(self, delivery: Delivery) -> Verdict {
         use Availability::{Awaited, Away, Closed, Receiving, Removed, Stopped};

@@ -6,9 +6,12 @@ use super::reminder::ReminderTimer;
 use super::streams::Streams;
 use crate::link::frame::{Kind, STREAMS, StreamId};
 
-/// For this long after a payload, the next one is expected, so a due acknowledgement waits for it.
-/// Servers that exchange messages steadily then need no extra frames. Together with the delays of
-/// both receiving halves, this stays below the shortest timeout for a reminder.
+/// For this long after sending a payload, a server expects to send another, and holds back its
+/// acknowledgement of the peer's frames so that both can share a frame. Servers that exchange
+/// messages steadily then need no extra frames.
+///
+/// Each server's input thread can delay the acknowledgement by a further `MAX_ACK_DELAY`. The total
+/// stays below the shortest time after which the peer asks for the acknowledgement again.
 const PIGGYBACK_TIME: Duration = Duration::from_millis(25);
 
 /// Holds the timers for heartbeats and for reminders, which are heartbeats that ask for an overdue
@@ -16,15 +19,18 @@ const PIGGYBACK_TIME: Duration = Duration::from_millis(25);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Heartbeats {
     /// The heartbeat interval: the longest time without sending a frame. It also caps the wait
-    /// between two reminders. If the peer's interval is shorter, that one applies, because the
-    /// peer's timeout goes with it.
+    /// between two requests for an overdue acknowledgement.
+    ///
+    /// If the peer's interval is shorter than this server's, the peer's applies, because the peer's
+    /// timeout is chosen to match it.
     interval: Duration,
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,
     /// When the last frame with a payload was sent.
     last_payload: Option<Duration>,
     reminder: ReminderTimer,
-    /// Whether each stream needs to request an acknowledgement.
+    /// For each stream, whether to send a heartbeat that asks the peer to acknowledge that stream's
+    /// frames.
     ack_requests: [bool; STREAMS],
 }
 
@@ -43,7 +49,7 @@ impl Heartbeats {
         self.interval = interval;
     }
 
-    /// Returns the time at which the next heartbeat is due. Sending any other frame postpones it.
+    /// Returns the time at which to send the next heartbeat. Sending any other frame postpones it.
     pub(super) fn due(&self) -> Duration {
         self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
     }
@@ -53,8 +59,9 @@ impl Heartbeats {
         self.last_payload.map_or(Duration::ZERO, |sent| sent + PIGGYBACK_TIME)
     }
 
-    /// Returns the time at which the next reminder is due. `timeout` is the wait before the first
-    /// reminder, and each unanswered reminder doubles the wait.
+    /// Returns the time at which to send the next reminder (a request for an overdue
+    /// acknowledgement). `timeout` is the wait before the first one, and each unanswered reminder
+    /// doubles the wait.
     pub(super) fn reminder_due(&self, timeout: Duration) -> Duration {
         self.reminder.due(timeout, self.interval)
     }
@@ -66,7 +73,7 @@ impl Heartbeats {
         }
     }
 
-    /// Restarts the reminder timer.
+    /// Restarts the timer that detects an overdue acknowledgement.
     pub(super) fn handle_progress(&mut self, now: Duration) {
         self.reminder.handle_progress(now);
     }
@@ -75,8 +82,8 @@ impl Heartbeats {
         self.reminder.handle_pause(pause);
     }
 
-    /// Starts a reminder: every stream with unacknowledged frames will request an acknowledgement.
-    /// The wait before the next reminder doubles.
+    /// Handles an overdue acknowledgement: every stream with unacknowledged frames will request
+    /// one. The wait before the next such request doubles.
     pub(super) fn remind(&mut self, streams: &Streams, now: Duration) {
         self.reminder.handle_reminder(now);
         self.request_acks(streams);

@@ -29,8 +29,8 @@ impl Outgoing {
         }
     }
 
-    /// Returns the payloads that were acknowledged since the last call, each with the process that
-    /// acknowledged it.
+    /// Returns the payloads that were acknowledged since the last call, each with the peer's
+    /// process that acknowledged it.
     pub(crate) fn take_acknowledged(&mut self) -> Vec<(IncarnationNumber, Payload)> {
         std::mem::take(&mut self.acknowledged)
     }
@@ -40,18 +40,19 @@ impl Outgoing {
         self.peer.inbox() == InboxState::Removed
     }
 
-    /// Whether the peer has restarted or started late, and has not heard this server yet.
+    /// Whether the peer has restarted or started late, and its new process has not yet shown that
+    /// it receives this server's frames.
     pub(crate) fn is_peer_unreached_since_start(&self) -> bool {
         self.peer.status().is_unreached_since_start
     }
 
-    /// Returns the retransmission epoch of the mailbox's stream. Epochs are numbered from 1.
+    /// Returns one more than the number of times that the mailbox's stream has rewound to resend.
     pub(crate) fn epochs(&self) -> u32 {
         self.streams[StreamId::MAILBOX].epoch.to_wire()
     }
 
-    /// Returns whether the sending half's view of the peer matches `status`. The comparison ignores
-    /// `received_ack`, `came_up` and the timing fields.
+    /// Returns whether the output thread's knowledge of the peer matches the input thread's report
+    /// `status`. The comparison ignores `received_ack`, `came_up` and the timing fields.
     pub(crate) fn knows(&self, status: &PeerStatus) -> bool {
         let state = |status: &PeerStatus| {
             let PeerStatus {

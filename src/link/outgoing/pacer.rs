@@ -8,8 +8,8 @@ use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
 use crate::link::{FRAME_OVERHEAD, Limits};
 
-/// When an idle stream queues a payload while another stream is busy, the congestion window is
-/// reduced for this long, so that the quiet stream's payloads do not wait behind much data.
+/// How long the congestion window is reduced after an idle stream queues a payload while another
+/// stream is busy. With fewer bytes in flight, the idle stream's payloads wait less.
 const SHARED_FOR: Duration = Duration::from_millis(20);
 
 /// Takes payloads from the streams as long as the congestion window allows, and decides which
@@ -88,8 +88,8 @@ impl Pacer {
         Some(Transmission { start, piece, wants_ack, is_first })
     }
 
-    /// Whether the next frame of a stream fits into the congestion window. An empty window takes
-    /// one frame whatever its size, so the link cannot stall.
+    /// Whether the next frame of a stream fits into the congestion window. If nothing is in flight,
+    /// a frame of any size fits, so the link cannot stall.
     fn has_capacity_for(&self, streams: &Streams, stream: StreamId, max_frame: usize) -> bool {
         let flight = streams.competing_flight(stream);
         flight == 0 || flight + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()

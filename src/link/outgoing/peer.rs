@@ -1,4 +1,4 @@
-//! The sending half's view of the peer.
+//! What the output thread knows about a peer.
 
 use std::time::Duration;
 
@@ -8,20 +8,20 @@ use crate::link::frame::{Acknowledgement, InboxState, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
 use crate::stats::PeerState;
 
-/// The state of the peer, as reported by the receiving half.
+/// The state of the peer, as the input thread last reported it to the output thread.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PeerView {
     /// The incarnation number of this server's own process.
     own: IncarnationNumber,
     peer_timeout: Duration,
-    /// The last status from the receiving half.
+    /// The input thread's last report on the peer.
     status: PeerStatus,
-    /// Whether the peer has said that it needs no further acknowledgement. A late frame does not
-    /// revoke that.
+    /// Whether the peer needs no further acknowledgement: it has confirmed that it knows this
+    /// server's inbox is closed, or it has left and expects none. A late frame does not reset this.
     has_last_ack: bool,
 }
 
-/// How a status differs from the previous one.
+/// What has changed about the peer since the input thread's previous report.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerChange {
     /// Whether the peer has a new process. The first contact with the peer also counts as a
@@ -58,7 +58,8 @@ impl PeerView {
         };
         // An urgent acknowledgement stays urgent until a frame carries it.
         let ack_timing = before.ack_timing.max(status.ack_timing);
-        // A status from before a pause of this process must not undo `handle_pause`.
+        // `handle_pause` moves `confirmed_at` forward after this server was suspended. A report
+        // that the input thread wrote before the suspension must not move it back.
         let confirmed_at = before.confirmed_at.max(status.confirmed_at);
         self.status = PeerStatus { ack_timing, confirmed_at, ..*status };
         if change.restarted || change.returned {
@@ -119,9 +120,10 @@ impl PeerView {
     /// Returns whether the peer accepts envelopes, according to its last acknowledgement.
     ///
     /// A report that the peer has ended or has removed this server counts only if it is addressed
-    /// to this server's current process. Any other such report may be a late frame that was meant
-    /// for a previous process, so the peer is treated as open. If both servers obeyed late reports
-    /// of a removal, both would stop sending, and neither would learn that the other is running.
+    /// to this server's current process. Any other such report might be a late frame that was meant
+    /// for a previous process, so the peer's inbox is treated as open. If both servers obeyed late
+    /// reports of a removal, both would stop sending, and neither would learn that the other is
+    /// running.
     pub(super) fn inbox(&self) -> InboxState {
         let ack = &self.status.received_ack;
         match ack.inbox {
@@ -139,8 +141,9 @@ impl PeerView {
         self.inbox().is_disconnected()
     }
 
-    /// Returns whether the peer is heard, but has not confirmed that it has this server's last
-    /// acknowledgement.
+    /// Returns whether the peer is still sending frames, but has not yet confirmed the final
+    /// acknowledgement, which this server sends after closing its inbox. A peer that misses it
+    /// would count delivered messages as undelivered.
     pub(super) fn lacks_confirmation_of_last_ack(&self) -> bool {
         self.is_heard() && !self.has_last_ack && !self.is_disconnected()
     }

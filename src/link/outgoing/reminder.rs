@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// The timer for reminders. It works like the probe timeout of QUIC (RFC 9002, §6.2).
+/// The timer for overdue acknowledgements. It works like the probe timeout of QUIC (RFC 9002,
+/// §6.2).
 ///
 /// Frames can be lost when a connection breaks, and the peer notices the gap only when a later
 /// frame arrives. If an acknowledgement is overdue, the sender therefore sends a *reminder*: a
@@ -10,11 +11,12 @@ use std::time::Duration;
 /// reminder, until the peer acknowledges new data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct ReminderTimer {
-    /// The start of the current wait: the time of the last reminder or the last progress, whichever
-    /// is later. Progress means that new data was acknowledged, or that sending began with nothing
-    /// in flight.
+    /// When the current wait for an acknowledgement began. The wait starts anew when the sender
+    /// asks for the acknowledgement again, when new data is acknowledged, or when sending begins
+    /// with nothing in flight.
     since: Duration,
-    /// How many reminders were sent since `handle_progress` last reset the timer.
+    /// How often the sender has asked for an overdue acknowledgement since `handle_progress` last
+    /// reset the timer.
     reminders: u32,
 }
 
@@ -32,8 +34,8 @@ impl ReminderTimer {
         self.since += pause;
     }
 
-    /// Returns the time at which the next reminder is due. The wait starts at `timeout` and doubles
-    /// with each reminder, up to `max_timeout`.
+    /// Returns the time at which to ask for the overdue acknowledgement. The wait starts at
+    /// `timeout` and doubles with each request, up to `max_timeout`.
     pub(super) fn due(&self, timeout: Duration, max_timeout: Duration) -> Duration {
         let doubled = timeout.saturating_mul(1_u32.checked_shl(self.reminders).unwrap_or(u32::MAX));
         self.since + doubled.min(max_timeout)

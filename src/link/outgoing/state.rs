@@ -1,22 +1,24 @@
-//! The end of a link, as the sending half sees it.
+//! The states through which a sender goes when it closes its link to a peer.
 //!
-//! A server ends a link with a *goodbye*, a last payload that follows all messages. The usual way is
-//! `Open`, `Closing`, `Closed`. The test in `link/tests.rs` shows it frame by frame.
+//! A server ends a link with a *goodbye*, a last payload that follows all messages. The link
+//! normally goes from `Open` through `Closing` to `Closed`. The test in `link/tests.rs` shows this
+//! frame by frame.
 
-/// How far a link is from its end. [`after`](Self::after) has all transitions.
+/// Whether a link is open, closing or closed. [`after`](Self::after) has all transitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum LinkState {
-    /// The link accepts payloads.
+    /// The link accepts new envelopes for the peer.
     Open,
-    /// The link accepts payloads again, because this server has removed the peer and added it back.
-    /// Each header tells the peer that the earlier goodbye no longer counts.
+    /// The link accepts envelopes again, because this server has removed the peer and added it
+    /// back. Each header tells the peer that the goodbye sent at the removal no longer counts.
     Resumed,
-    /// The link accepts no more payloads. It delivers those that it holds, and then the goodbye.
+    /// The link accepts no new envelopes. It delivers the queued ones, and then a goodbye, which
+    /// tells the peer that this server is leaving.
     Closing,
     /// The peer has acknowledged the goodbye, and therefore all messages.
     Closed,
-    /// The link would be `Closing`, but the peer's inbox is closed and takes not even a goodbye.
-    /// Whatever the link still holds is kept for the peer's next process.
+    /// This server is leaving, but the peer has closed its inbox, and accepts neither envelopes nor
+    /// a goodbye. The queued envelopes are kept in case the peer restarts.
     Suspended,
 }
 
@@ -44,7 +46,7 @@ impl LinkState {
             (Closing | Suspended, GoodbyeAcknowledged) => Closed,
             (Closing, PeerInboxClosed) => Suspended,
             (Suspended, PeerInboxOpen) => Closing,
-            // The new process needs a goodbye of its own.
+            // The restarted peer does not know that this server has left, so say goodbye again.
             (Closed, PeerRestarted) => Closing,
             // If the peer is added again, `Outgoing::revive` starts a new link in `Resumed`.
             (_, Remove) => Closing,
@@ -56,8 +58,9 @@ impl LinkState {
         matches!(self, Self::Open | Self::Resumed)
     }
 
-    /// Returns whether this server has left, and expects no further acknowledgement. Each header
-    /// says so with the flag `settled`, which replaces the goodbye for a peer whose inbox is closed.
+    /// Returns whether this server has left the link, and expects no further acknowledgement. Each
+    /// header then has the flag `settled`. A peer whose inbox is closed cannot receive the goodbye,
+    /// and learns from that flag that this server has left.
     pub(super) fn is_settled(self) -> bool {
         matches!(self, Self::Closed | Self::Suspended)
     }

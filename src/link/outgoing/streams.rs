@@ -15,13 +15,14 @@ use crate::stats::PeerStats;
 /// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame
 /// each.
 ///
-/// The stream of answers stands apart. The others all end in the peer's inbox, and while that is
-/// full, their unacknowledged frames fill the congestion window. Answers pass a full inbox, so they
-/// go first, and may have a whole congestion window in flight beside the others.
+/// The stream that carries the answers of `Asker` is an exception. All other streams deliver to the
+/// peer's inbox, so while that inbox is full, their unacknowledged frames fill the congestion
+/// window. Answers bypass the inbox and must not wait for it. They are therefore sent first, and
+/// may have a whole congestion window in flight in addition to the other streams.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Streams {
     queues: PerStream<SendQueue>,
-    /// The stream that may send next.
+    /// The stream that is next, in round-robin order, to send a frame.
     next_stream: StreamId,
 }
 
@@ -34,12 +35,12 @@ impl Streams {
         self.queues.used().all(SendQueue::is_empty)
     }
 
-    /// Whether the streams are empty, except for a goodbye.
+    /// Whether the streams hold nothing but, at most, the goodbye with which this server leaves.
     pub(super) fn hold_only_goodbye(&self) -> bool {
         self.queues.used().all(SendQueue::holds_only_goodbye)
     }
 
-    /// Whether the goodbye is queued or in flight.
+    /// Whether the goodbye, the last payload of the link, is queued or in flight.
     pub(super) fn hold_goodbye(&self) -> bool {
         !self.is_empty() && self.hold_only_goodbye()
     }
@@ -59,15 +60,17 @@ impl Streams {
         self.queues.used().map(SendQueue::flight).sum()
     }
 
-    /// How many of the bytes in flight count against the congestion window of `stream`.
+    /// How many of the bytes in flight count against the congestion window when `stream` sends. The
+    /// answers of `Asker` are counted on their own, and all other streams together. Otherwise a
+    /// full inbox at the peer would hold up the answers, which do not use the inbox.
     pub(super) fn competing_flight(&self, stream: StreamId) -> usize {
         let is_answers = stream == StreamId::ANSWERS;
         let competes = |other: &StreamId| (*other == StreamId::ANSWERS) == is_answers;
         self.queues.onwards(stream).filter(competes).map(|other| self[other].flight()).sum()
     }
 
-    /// Returns the streams that may send next, in this order: that of the answers, and the one
-    /// among the others whose turn it is.
+    /// Returns up to two streams that are ready to send: first the stream of answers, then the next
+    /// of the other streams in round-robin order.
     pub(super) fn next_ready(&self, limits: &Limits) -> impl Iterator<Item = StreamId> + use<> {
         let is_ready = |stream: &StreamId| {
             self[*stream].has_unsent() && !self.waits_for_large(*stream, limits.large_message)
@@ -92,7 +95,8 @@ impl Streams {
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
     }
 
-    /// Passes the round-robin turn to the stream after `stream`.
+    /// Records that `stream` has sent a frame, so that the following stream goes next. The stream
+    /// of `Asker` answers always goes first, so it does not change this order.
     pub(super) fn rotate_past(&mut self, stream: StreamId) {
         if stream != StreamId::ANSWERS {
             self.next_stream = stream.next();
@@ -127,8 +131,8 @@ impl Streams {
         bytes
     }
 
-    /// Records how much of each stream's first payload has entered the peer's inbox. Returns
-    /// whether further envelopes have entered.
+    /// Records, for each stream's first payload, how many envelopes the peer reports to be in its
+    /// inbox. Returns whether any of these numbers has grown.
     pub(super) fn note_entered(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
         for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
@@ -137,7 +141,8 @@ impl Streams {
         any
     }
 
-    /// Takes the envelopes that have entered the peer's inbox out of their batches.
+    /// Removes the envelopes that are already in the peer's inbox from partly delivered batches, so
+    /// that they are not resent.
     pub(super) fn cut_entered(&mut self) {
         for queue in self.queues.used_mut() {
             queue.cut_entered();
@@ -188,8 +193,9 @@ impl Streams {
         any
     }
 
-    /// Drops every envelope that is restricted to a single process of the peer. This is called when
-    /// the peer's process has closed its inbox, so those envelopes can never be delivered.
+    /// Drops every envelope that only one process of the peer may receive (`or_return`,
+    /// `for_incarnation`). This is called when that process has closed its inbox, so those
+    /// envelopes can never be delivered.
     pub(super) fn drop_for_one_process(&mut self) {
         for queue in self.queues.used_mut() {
             queue.drop_for_one_process();
@@ -246,8 +252,8 @@ impl Streams {
         self.queues.used_mut().flat_map(SendQueue::take_acknowledged).collect()
     }
 
-    /// Forgets times and counts, so that the model checker can compare states. It uses only the
-    /// mailbox's stream.
+    /// Forgets times and counts, so that the model checker can compare states. Only the mailbox's
+    /// stream is reset, because the model checker uses no other.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.next_stream = StreamId::MAILBOX;

@@ -38,12 +38,15 @@ const ID_FOLLOWS: u32 = 0;
 const ID_SAME: u32 = 1;
 const ID_NEXT: u32 = 2;
 
-/// Marks a slot whose envelope was taken out of the batch. It uses the one `msg_id` encoding that
-/// no envelope uses (bits 1 and 2 both set), so [`Head::read`] rejects it. Readers therefore need
-/// to check for this rare case only after `Head::read` has failed.
+/// Stands in for an envelope that was taken out of a batch, so that the later envelopes keep their
+/// positions.
+///
+/// It uses the one `msg_id` encoding that no envelope uses (bits 1 and 2 both set), so
+/// [`Head::read`] rejects it. Readers therefore need to check for this rare case only after
+/// `Head::read` has failed.
 const PLACEHOLDER: [u8; 4] = [0b110, 0, 0, 0];
 
-/// The fields that precede a message.
+/// The fields that precede each message in a batch.
 #[derive(Clone, Copy, Debug)]
 struct Head {
     broadcast: bool,
@@ -72,8 +75,9 @@ impl Head {
         }
     }
 
-    /// Reads a head, and returns it with the bytes after it. `previous_id` is the id of the
-    /// previous envelope. Returns `None` if the head is invalid or its message is incomplete.
+    /// Reads the fields that precede a message, and returns them with the remaining bytes.
+    /// `previous_id` is the `msg_id` of the previous envelope. Returns `None` if the fields are
+    /// invalid or the message is incomplete.
     #[inline]
     fn read(body: &[u8], previous_id: i64) -> Option<(Self, &[u8])> {
         let (word, mut rest) = body.split_first_chunk()?;
@@ -201,14 +205,15 @@ pub(crate) struct Split {
 /// out.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
-    /// The position in the batch, from 0.
+    /// The envelope's position in its batch, counted from 0.
     pub(crate) index: u32,
     pub(crate) delivery: Delivery,
     /// The length of the message, in bytes.
     pub(crate) length: usize,
 }
 
-/// Takes the envelopes that match `is_taken` out of a payload. The others keep their slots.
+/// Takes the envelopes that match `is_taken` out of a payload. The remaining envelopes keep their
+/// positions in the batch, because placeholders fill the gaps.
 pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split {
     if !matches!(payload.kind, Kind::Batch { .. }) {
         let slot = Slot { index: 0, delivery: payload.delivery, length: payload.len() };
@@ -261,13 +266,12 @@ struct Addressing {
     from: Pid,
     incarnation: Incarnation,
     to: Pid,
-    /// Whether this server sent the envelopes itself, and is now handing them back to its
-    /// application. Envelopes that are handed back keep their original delivery
-    /// options. A broadcast is readdressed to the one peer that missed it, so the application can
-    /// resend it without giving the other peers a duplicate.
+    /// Whether this server sent the envelopes itself, and is now returning them to its application.
+    /// Such envelopes keep their delivery options. A broadcast is readdressed to the one peer that
+    /// missed it, so the application can resend it without giving the other peers a duplicate.
     returned: bool,
-    /// The incarnation of the peer that the bound envelopes are meant for. An envelope is bound if
-    /// the application addressed it to one particular process of the peer.
+    /// If the application addressed some of the envelopes to one process of the peer, as with
+    /// `for_incarnation`, this identifies that process.
     bound_to: Incarnation,
 }
 
@@ -276,7 +280,8 @@ struct Addressing {
 struct Reader {
     body: Bytes,
     at: usize,
-    /// How many slots come before `at`.
+    /// How many slots (envelopes or placeholders for removed ones) come before the byte offset
+    /// `at`.
     slots: u32,
     /// The id of the last envelope.
     previous_id: i64,
@@ -329,13 +334,12 @@ impl Envelopes {
         Self { ends, single, batch }
     }
 
-    /// Returns the slot of the envelope that was read last.
+    /// Returns the position in the batch of the envelope that was read last.
     pub(crate) fn last_slot(&self) -> u32 {
         self.batch.slots.saturating_sub(1)
     }
 
-    /// Skips all envelopes whose slot number is less than `slot`, and returns how many were
-    /// skipped.
+    /// Skips the envelopes before position `slot` of the batch, and returns how many were skipped.
     pub(crate) fn skip_to(&mut self, slot: u32) -> u64 {
         let mut skipped = 0;
         self.batch.skip_placeholders();
@@ -352,7 +356,8 @@ impl Reader {
         Self { body, at: 0, slots: 0, previous_id: 0 }
     }
 
-    /// Moves past any placeholders at the current position, and returns whether there was one.
+    /// Moves past any placeholders for removed envelopes at the current position, and returns
+    /// whether there was one.
     #[cold]
     fn skip_placeholders(&mut self) -> bool {
         let slots = self.slots;

@@ -17,7 +17,7 @@ pub enum ReconfigureError {
     )]
     #[non_exhaustive]
     NotListed {
-        /// This server.
+        /// The pid of the server that has rejected the configuration.
         pid: Pid,
         /// The servers in the configuration.
         listed: Vec<Pid>,
@@ -29,7 +29,7 @@ pub enum ReconfigureError {
     )]
     #[non_exhaustive]
     OtherUrl {
-        /// This server.
+        /// The pid of the server that has rejected the configuration.
         pid: Pid,
         /// Where the server listens.
         current: String,
@@ -54,14 +54,14 @@ pub enum ReconfigureError {
     #[error("{}", other_security(*.has_keys))]
     #[non_exhaustive]
     OtherSecurity {
-        /// Whether this server uses keys.
+        /// Whether this server runs with TLS.
         has_keys: bool,
     },
     /// The server's secret key does not match the configuration.
     #[error("the server's secret key does not match the configuration")]
     #[non_exhaustive]
     Keys {
-        /// The details.
+        /// What is wrong with the secret key, as a starting server would report it.
         source: StartError,
     },
     /// The server ended before it applied the whole change.

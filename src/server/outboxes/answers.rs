@@ -7,25 +7,28 @@ use crossbeam_channel::{Sender, TrySendError};
 
 use crate::message::Envelope;
 
-/// How many bytes of answers may always wait, however many answers that makes.
+/// The outbox accepts any number of answers while they total fewer bytes than this.
 const MIN_BYTES: usize = 64 << 20;
 
-/// Limits an unbounded channel, which uses memory only for the answers that wait in it.
+/// Queues the answers to one peer. It wraps an unbounded channel, which allocates memory only for
+/// the queued answers, and enforces its own limits.
 ///
-/// A limit on their number alone would drop answers whenever many threads ask at once, because
-/// sending an answer must not block.
+/// The outbox is full only when both `min_answers` and `MIN_BYTES` are reached. Sending an answer
+/// must not block, so a limit on the count alone would drop answers whenever many threads ask at
+/// once.
 #[derive(Debug)]
 pub(crate) struct AnswerOutbox {
     channel: Sender<Envelope>,
-    /// How many answers may always wait, however large they are.
+    /// The outbox always accepts this many answers, however large they are.
     min_answers: usize,
     waiting: Mutex<Waiting>,
 }
 
-/// The answers that may still be in the channel.
+/// Tracks the sizes of the answers that may still be in the outbox's channel, so that their total
+/// can be limited.
 #[derive(Debug, Default)]
 struct Waiting {
-    /// The memory of each, in bytes, oldest first.
+    /// The size of each answer in bytes, oldest first.
     sizes: VecDeque<usize>,
     bytes: usize,
 }
@@ -35,7 +38,8 @@ impl AnswerOutbox {
         Self { channel, min_answers, waiting: Mutex::default() }
     }
 
-    /// Sends the answer, unless both limits are reached.
+    /// Queues the answer, unless the outbox already holds both `min_answers` answers and
+    /// `MIN_BYTES` bytes.
     pub(crate) fn try_send(&self, answer: Envelope) -> Result<(), TrySendError<Envelope>> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.keep_newest(self.channel.len());
@@ -51,7 +55,8 @@ impl AnswerOutbox {
 }
 
 impl Waiting {
-    /// Forgets the answers that the output thread has taken.
+    /// Forgets all but the newest `count` answers. The output thread has taken the older ones from
+    /// the channel.
     fn keep_newest(&mut self, count: usize) {
         let taken = self.sizes.len().saturating_sub(count);
         self.bytes -= self.sizes.drain(..taken).sum::<usize>();

@@ -30,13 +30,15 @@ pub(super) fn validate(
     Ok(frame)
 }
 
-/// Who seems to have sent a frame.
+/// The apparent sender of a frame. If the frame is rejected, this helps to explain why a peer is
+/// unavailable.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
-    /// The peer that the frame is a clue about: its sender, or its recipient if this process has
-    /// sent it.
+    /// The peer whose absence the frame may explain. This is normally the sender. But a peer's url
+    /// can lead back to this server by mistake, so that this server receives its own frame. Then
+    /// this is the peer for which the frame was meant.
     pub(super) peer: Option<Pid>,
-    /// `None` if the frame cannot be decoded.
+    /// The process that sent the frame, or `None` if the frame cannot be decoded.
     pub(super) process: Option<IncarnationNumber>,
     pub(super) is_own: bool,
 }

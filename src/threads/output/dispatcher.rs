@@ -31,18 +31,22 @@ pub(crate) struct Dispatcher {
     own: Pid,
     peers: Peers<PeerSender>,
     packer: Packer,
-    /// For each peer, its capacity for a batch of the maximum size when the current batch began.
+    /// For each peer, whether its link had space for a batch of the maximum size when the current
+    /// batch began.
     capacities: Vec<Capacity>,
-    /// Whether an ordinary envelope would have to wait for any of the measured peers.
+    /// Whether `measure_capacities` found a link that is full, so that an envelope with default
+    /// options would have to wait.
     any_full: bool,
-    /// Whether any of the measured peers is not receiving.
+    /// Whether `measure_capacities` found a peer that is not receiving, for example one that is
+    /// down.
     any_unavailable: bool,
-    /// Whether envelopes wait for space. They no longer do once the outboxes are closed.
+    /// Whether an envelope waits in its outbox while a receiver's link is full. This becomes
+    /// `false` when the server begins to end and closes its outboxes.
     applies_backpressure: bool,
-    /// Whether a peer may have gone down, stopped, restarted or been removed in this turn. Such a
-    /// change can make many envelopes in the outboxes undeliverable. The thread then exempts those
-    /// envelopes from the quota of unread events, so that the application gets a `Returned`
-    /// event for each of them.
+    /// Whether a peer may have gone down, stopped, restarted or been removed in this loop
+    /// iteration. Such a change can make many envelopes in the outboxes undeliverable. The thread
+    /// then exempts those envelopes from the limit on unread events, so that the application gets a
+    /// `Returned` event for each of them.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
     returns: Returns,
@@ -55,7 +59,7 @@ pub(crate) struct Dispatcher {
 pub(crate) struct OutputReport {
     pub(crate) peers: Vec<PeerReport>,
     pub(crate) losses: Vec<Loss>,
-    /// Why the peers that lack messages are unavailable.
+    /// Why the peers that did not acknowledge all messages are unavailable.
     pub(crate) diagnoses: Vec<Diagnosis>,
 }
 
@@ -65,7 +69,8 @@ pub(super) enum Dispatched {
     /// The envelope was added to the current batch, or was handed back to the application because
     /// its receiver is not a peer.
     Batched,
-    /// The envelope was dispatched as a payload of its own.
+    /// The envelope was passed to the links of its receivers alone instead of in a batch, for
+    /// example because it is large.
     Single,
     /// The envelope was not dispatched, because the current batch is full. It must go into the next
     /// batch.
@@ -75,18 +80,20 @@ pub(super) enum Dispatched {
     Blocked(Needed),
 }
 
-/// How much space an envelope needs.
+/// How much space a blocked envelope needs in the send window of its receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needed {
-    /// Space for a batch.
+    /// The envelope will travel in a batch with others, so it waits until the receiver's send
+    /// window has space for a batch of the maximum size.
     Batch,
-    /// Space for the envelope as a payload of its own.
+    /// The envelope will be sent alone, for example because it is too large for a batch. It waits
+    /// until the receiver's send window has space for this one envelope.
     Single,
 }
 
 impl Dispatcher {
-    /// Creates the dispatcher. `outlets` must contain one outlet for each peer, in the order of
-    /// `shared.options.peers`.
+    /// Creates the dispatcher. `outlets` must contain one outlet (the object that connects and
+    /// sends frames) for each peer, in the order of `shared.options.peers`.
     pub(crate) fn new(
         shared: &Shared,
         outlets: Vec<Box<dyn Outlet>>,
@@ -132,7 +139,8 @@ impl Dispatcher {
         &self.feedback
     }
 
-    /// Handles all feedback. Returns whether the input thread still runs.
+    /// Handles all waiting feedback from the input thread, such as received acknowledgements.
+    /// Returns whether the input thread still runs.
     pub(super) fn take_feedback(&mut self) -> bool {
         loop {
             match self.feedback.try_recv() {
@@ -169,12 +177,14 @@ impl Dispatcher {
         for peer in change.senders.drain(..) {
             peers.add(peer, now);
         }
-        // Resizing loses no envelopes, because the packer is always flushed before a turn ends.
+        // Resizing loses no envelopes, because the packer is always flushed before a loop iteration
+        // ends.
         self.packer.resize(peers.len());
         self.capacities = vec![Capacity::UNMEASURED; peers.len()];
     }
 
-    /// Connects to the peers that are due, sends their frames, and reports the events that are due.
+    /// For each peer that has pending work or an expired timer, connects to the peer if necessary,
+    /// sends its frames, and reports its events.
     pub(super) fn serve(&mut self, now: Duration, on_refusal: impl Fn(Refusal)) {
         self.peers.serve(now, |peer| {
             if let Some(refuses_for) = peer.connect(now, &mut self.rejections) {
@@ -202,14 +212,14 @@ impl Dispatcher {
 
     /// Returns the time at which [`serve`](Self::serve) must be called again.
     pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
-        // `serve` normally schedules each peer for a later time. A peer whose connection has just
-        // broken is still due, and must be served again at once.
+        // Run `serve` again at once if any peer still has pending work (is `due`). `serve` normally
+        // finishes all such work, but leaves some if the peer's connection has just broken.
         let at_once = self.peers.due(now).next().map(|_| now);
         let due = [at_once, self.rejections.poll_timeout(), self.peers.poll_timeout(now)];
         due.into_iter().flatten().min()
     }
 
-    /// Closes all connections, and returns what was not delivered.
+    /// Closes all connections, and returns a report of the undelivered messages.
     pub(super) fn end(&mut self, now: Duration) -> OutputReport {
         let mut outcome = OutputReport::default();
         for sender in self.peers.take_all() {
@@ -228,8 +238,8 @@ impl Dispatcher {
         outcome
     }
 
-    /// Returns whether the peer at index `peer` is a receiver of the envelope, and makes it wait
-    /// for the `needed` space on `stream`.
+    /// Returns whether the envelope must wait for the peer at index `peer`, because that peer is
+    /// one of its receivers, and the send window of `stream` to that peer lacks the `needed` space.
     pub(super) fn blocks(
         &self,
         peer: usize,
@@ -249,7 +259,8 @@ impl Dispatcher {
         is_receiver && verdict == Verdict::Wait && !peer.link.is_too_late_for(envelope)
     }
 
-    /// From now on, queues the envelopes that would have to wait, even beyond the windows.
+    /// Stops making envelopes wait in their outboxes. From now on they are queued even if a send
+    /// window is full, so that an ending server can empty its outboxes.
     pub(super) fn end_backpressure(&mut self) {
         self.applies_backpressure = false;
         self.packer.limit_copies();
@@ -293,10 +304,10 @@ impl Dispatcher {
             self.return_misaddressed(envelope.clone());
             return Dispatched::Batched;
         };
-        // Read pending feedback now, before the code below checks whether the envelope is meant for
-        // the peer's current process. Feedback can reveal that the peer has restarted. If the
-        // feedback were read after the check, an envelope for the old process could pass the check
-        // and then end up in a batch for the new process.
+        // If a peer seemed unavailable, read the input thread's feedback, which may show that the
+        // peer is up or has restarted. Do this before checking which process of the peer the
+        // envelope is for. Otherwise an envelope for the peer's old process could pass that check,
+        // and then end up in a batch for its new process.
         if self.any_unavailable {
             self.refresh_capacities(stream, now);
         }
@@ -304,10 +315,10 @@ impl Dispatcher {
             && !self.is_for_current_process(envelope, addressee)
         {
             self.flush(stream, now);
-            // The peer may have restarted, and the application may already be replying to the new
-            // process, while the news of the restart is still in the feedback channel. Read the
-            // feedback first, so that such a reply is not rejected as being addressed to the wrong
-            // process.
+            // The envelope is for one particular process of the peer, and that process does not
+            // seem to be receiving. But the peer may have restarted, and the application may be
+            // replying to the new process while the news of the restart is still in the feedback
+            // channel. Read the feedback first, so that such a reply is not returned to the sender.
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
         }
@@ -327,9 +338,9 @@ impl Dispatcher {
 
     /// Reads pending feedback from the input thread, and measures the peers' capacities again.
     ///
-    /// This is needed because the application may already have seen `Event::Up` for a peer that
-    /// the output thread still believes to be down. If the application reacts by sending to that
-    /// peer, the envelope must not return.
+    /// This is needed because the application may already have seen `Event::Up` for a peer that the
+    /// output thread still believes to be down. If the application reacts by sending to that peer,
+    /// the envelope must not be returned to the sender.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;
@@ -339,7 +350,7 @@ impl Dispatcher {
         self.measure_capacities(Recipient::Broadcast, stream, now);
     }
 
-    /// Returns whether one of the envelope's receivers makes it wait for space for a batch.
+    /// Returns whether the envelope must wait because a receiver's link has no space for a batch.
     #[inline]
     fn must_wait(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let waits = |peer: usize| self.capacities[peer].verdict(envelope.delivery) == Verdict::Wait;
@@ -348,7 +359,8 @@ impl Dispatcher {
 
     /// Checks an envelope that is addressed to one particular process of a peer. Returns `true` if
     /// that process is the peer's current process and is receiving. Only then may the envelope join
-    /// a batch, because a batch is bound to the process that is current when it is queued.
+    /// a batch, because a batch is always addressed to the process that the peer runs when the
+    /// batch is queued.
     #[inline]
     fn is_for_current_process(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let Addressee::One(peer) = addressee else { return false };
@@ -356,7 +368,8 @@ impl Dispatcher {
         is_current && self.capacities[peer].availability == Availability::Receiving
     }
 
-    /// Dispatches an envelope as a payload of its own, unless one of its receivers makes it wait.
+    /// Queues an envelope on its own instead of in a batch, unless it must wait for space in a
+    /// receiver's link.
     fn dispatch_single(
         &mut self,
         envelope: &Envelope,
@@ -389,7 +402,8 @@ impl Dispatcher {
         Dispatched::Single
     }
 
-    /// Returns an envelope whose recipient is not a peer, or not the peer of its outbox.
+    /// Hands an envelope back to the application, because its recipient is not a peer, or because
+    /// it was put into an outbox that sends only to a different peer.
     pub(super) fn return_misaddressed(&mut self, mut envelope: Envelope) {
         let Recipient::Peer(peer) = envelope.to else { return };
         self.counters.update(|stats| stats.no_such_peer += 1);

@@ -1,4 +1,4 @@
-//! Takes envelopes from the outboxes in turn.
+//! Takes envelopes from the outboxes, round-robin.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +14,12 @@ use crate::message::Envelope;
 use crate::threads::counters::Counters;
 use crate::threads::shared::Shared;
 
-/// If one turn takes at least this many envelopes, the application is assumed to be sending in
-/// bulk.
+/// If one loop iteration takes at least this many envelopes from the outboxes, the application is
+/// assumed to be sending in bulk.
 const BULK: usize = 256;
 
-/// Once a turn has taken this many bytes, it leaves the remaining outboxes for the next turn.
+/// Once a loop iteration has taken this many bytes from the outboxes, it leaves the remaining
+/// outboxes for the next iteration.
 const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
@@ -26,7 +27,7 @@ pub(crate) struct OutboxIntake {
     outboxes: Vec<OutboxReceiver>,
     /// Outboxes that the application opens later.
     new_outboxes: Receiver<OutboxReceiver>,
-    /// The outbox that is served first in the next turn.
+    /// The outbox from which the next loop iteration takes envelopes first.
     next_outbox: usize,
     taken: Taken,
     /// Whether a peer blocks an outbox, or is still reported as stalled.
@@ -34,7 +35,7 @@ pub(crate) struct OutboxIntake {
     counters: Arc<Counters>,
 }
 
-/// The amounts that the last turn took from the outboxes.
+/// How much the last loop iteration took from the outboxes.
 #[derive(Clone, Copy, Debug, Default)]
 struct Taken {
     envelopes: usize,
@@ -60,7 +61,8 @@ impl OutboxIntake {
         }
     }
 
-    /// Dispatches up to one frame from each outbox, and removes the outboxes that ended.
+    /// Moves up to one frame's worth of envelopes from each outbox to the peers' links. Removes the
+    /// outboxes that were dropped and are empty.
     pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         self.taken = Taken::default();
         self.add_new_outboxes();
@@ -85,7 +87,7 @@ impl OutboxIntake {
         self.outboxes.retain(|outbox| !outbox.has_ended());
     }
 
-    /// Returns whether another turn could take more envelopes at once.
+    /// Returns whether the outboxes may have more envelopes that can be dispatched without waiting.
     pub(super) fn may_have_more(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
         let is_unblocked = |outbox: &OutboxReceiver| {
             outbox.has_deferred() && !outbox.is_still_blocked(dispatcher, now)
@@ -93,10 +95,10 @@ impl OutboxIntake {
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Exempts all envelopes that are currently in the outboxes from the quota of unread events. If
-    /// they turn out to be undeliverable, the application then gets a `Returned` event for
-    /// each of them, however many there are. Call this when a peer may have gone down, stopped,
-    /// restarted or been removed.
+    /// Exempts all envelopes that are currently in the outboxes from the limit on unread events. If
+    /// they turn out to be undeliverable, the application then gets a `Returned` event for each of
+    /// them, however many there are. Call this when a peer may have gone down, stopped, restarted
+    /// or been removed.
     pub(super) fn protect_contents(&mut self) {
         self.add_new_outboxes();
         for outbox in &mut self.outboxes {
@@ -124,8 +126,9 @@ impl OutboxIntake {
         self.outboxes.iter().enumerate().filter_map(|(at, outbox)| Some((at, outbox.source()?)))
     }
 
-    /// Stores an envelope that the thread received from one of the [`sources`](Self::sources) while
-    /// it was waiting. The next turn dispatches the envelope. `at` is the index of the outbox.
+    /// Stores an envelope that the thread received from one of the [outboxes](Self::sources) while
+    /// it was waiting. The next loop iteration dispatches the envelope. `at` is the index of the
+    /// outbox.
     pub(super) fn handle_received(&mut self, at: usize, envelope: Envelope) {
         self.outboxes[at].handle_received(envelope);
     }
@@ -160,9 +163,9 @@ impl OutboxIntake {
         &self.outboxes
     }
 
-    /// Dispatches everything that the closed outboxes held, without waiting for space. A peer that
-    /// is slow or away therefore cannot use up the linger time of the others. Memory stays bounded,
-    /// because no new envelopes can arrive.
+    /// Queues everything that the closed outboxes held, even if the send windows are full.
+    /// Otherwise one slow or absent peer could hold up the messages for the others until the ending
+    /// server runs out of time. Memory stays bounded, because no new envelopes can arrive.
     pub(super) fn drain(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {

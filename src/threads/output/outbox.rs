@@ -13,9 +13,10 @@ use crate::threads::back_off::back_off;
 use crate::threads::output::dispatcher::{Dispatched, Dispatcher, Needed};
 use crate::threads::output::packer::MAX_BATCH;
 
-/// The maximum number of envelopes that one turn takes from an outbox. Normally the thread stops
-/// taking envelopes when the batch is full. Envelopes for an unknown peer never enter a batch,
-/// however, so without this limit an endless stream of them would keep the turn going forever.
+/// The maximum number of envelopes that one loop iteration takes from an outbox. Normally the
+/// thread stops taking envelopes when the batch is full. Envelopes for an unknown peer never enter
+/// a batch, however, so without this limit an application that keeps sending them could keep the
+/// iteration going forever.
 const MAX_PER_TURN: usize = MAX_BATCH / ENVELOPE_OVERHEAD;
 
 /// The receiving end of an outbox.
@@ -28,11 +29,11 @@ pub(crate) struct OutboxReceiver {
     /// Envelopes that were taken from the channel but not yet dispatched, for example because a
     /// link is full.
     deferred: VecDeque<Envelope>,
-    /// How much space the first deferred envelope needs, if it is blocked by a full link.
+    /// If a full link blocks the outbox's next envelope, how much space that envelope needs.
     waits_for: Option<Needed>,
-    /// How many of the next envelopes are exempt from the quota of unread events. If an exempt
-    /// envelope is undeliverable, the application gets a `Returned` event even if the quota
-    /// is used up. The exemption covers the envelopes that were in the outbox when a peer last went
+    /// How many of the next envelopes are exempt from the limit on unread events. If an exempt
+    /// envelope is undeliverable, the application gets a `Returned` event even if that limit is
+    /// reached. The exemption covers the envelopes that were in the outbox when a peer last went
     /// down, stopped, restarted or was removed.
     protected: usize,
     has_ended: bool,
@@ -98,7 +99,7 @@ impl OutboxReceiver {
         Amount { envelopes, bytes }
     }
 
-    /// Exempts the envelopes that are currently in the outbox from the quota of unread events, so
+    /// Exempts the envelopes that are currently in the outbox from the limit on unread events, so
     /// that the application is told about each one that turns out to be undeliverable.
     pub(super) fn protect_contents(&mut self) {
         self.protected = self.deferred.len() + self.envelopes.len();
@@ -124,8 +125,8 @@ impl OutboxReceiver {
         }
     }
 
-    /// Stores an envelope that the thread received from the [`source`](Self::source) while it was
-    /// waiting. The next turn dispatches the envelope.
+    /// Stores an envelope that the thread received from [the outbox's channel](Self::source) while
+    /// it was waiting. The next loop iteration dispatches the envelope.
     pub(super) fn handle_received(&mut self, envelope: Envelope) {
         self.deferred.push_back(addressed(envelope, self.peer));
     }
@@ -155,7 +156,8 @@ impl OutboxReceiver {
     /// the channel are discarded, and their number is returned.
     pub(super) fn close(&mut self) -> usize {
         let limit = 2 * self.envelopes.len().max(self.envelopes.capacity().unwrap_or_default());
-        // The last round finds out whether the application has dropped the outbox.
+        // The range is inclusive, because one extra `receive` is needed to find out whether the
+        // application has dropped the outbox.
         for _ in 0..=limit {
             let Some(envelope) = self.receive() else { break };
             self.deferred.push_back(envelope);
@@ -169,14 +171,14 @@ impl OutboxReceiver {
         self.waits_for.is_some()
     }
 
-    /// Returns whether the first deferred envelope was blocked by a full link, and still does not
+    /// Returns whether the outbox's next envelope was blocked by a full link, and still does not
     /// fit.
     pub(super) fn is_still_blocked(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
         let mut peers = 0..dispatcher.peers().len();
         peers.any(|peer| self.is_blocked_by(peer, dispatcher, now))
     }
 
-    /// Returns whether the first deferred envelope is waiting for space in the link to the peer at
+    /// Returns whether the outbox's next envelope is waiting for space in the link to the peer at
     /// index `peer`.
     pub(super) fn is_blocked_by(
         &self,
@@ -190,7 +192,8 @@ impl OutboxReceiver {
     }
 
     /// Returns the channel on which the thread should wait for new envelopes. Returns `None` while
-    /// there are deferred envelopes, because those must be dispatched before the thread takes more.
+    /// envelopes that were taken from it earlier still wait, because those must be dispatched
+    /// first.
     pub(super) fn source(&self) -> Option<&Receiver<Envelope>> {
         self.deferred.is_empty().then_some(&self.envelopes)
     }

@@ -15,7 +15,8 @@ pub(crate) const MAX_BATCH: usize = 256 * 1024;
 /// frame wakes five threads on its way to the receiver.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
-/// The value that replaces `MIN_SINGLE` once the windows no longer limit what is queued.
+/// While the server is ending, a message of at least this many bytes is not copied into a batch.
+/// This is lower than `MIN_SINGLE` to save memory, because whole outboxes are then queued at once.
 const MIN_SINGLE_AT_SHUTDOWN: usize = 1024;
 
 /// Packs envelopes into as few batches as their order allows.
@@ -48,11 +49,11 @@ pub(crate) struct Packer {
 /// How to send an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fit {
-    /// In the current batch.
+    /// The envelope fits into the batch that is being built.
     Batch,
-    /// In the next batch.
+    /// The batch that is being built is too full, so the envelope must go into the next one.
     Full,
-    /// As a payload of its own.
+    /// The envelope is too large for a batch, and must be sent alone.
     Single,
 }
 
@@ -91,8 +92,8 @@ impl Packer {
         }
     }
 
-    /// From now on, batches only small messages. A shutdown queues whole outboxes at once, and a
-    /// copy of all their broadcasts for each peer could exhaust the memory.
+    /// From now on, copies only small messages into batches. A shutdown queues whole outboxes at
+    /// once, and copying all their broadcasts for each peer could exhaust the memory.
     pub(crate) fn limit_copies(&mut self) {
         self.min_single = MIN_SINGLE_AT_SHUTDOWN;
     }

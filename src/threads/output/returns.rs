@@ -10,20 +10,21 @@ use crate::threads::events::{EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::shared::Shared;
 
-/// The minimum byte quota for returned messages that the application has not yet read from its
-/// event channel. The quota is normally computed from the size of the send window. If the window is
-/// smaller than this value, the quota is computed from this value.
+/// The byte limit for unread `Returned` events is computed from the size of the send window. If the
+/// window is smaller than this value, this value is used instead.
 const MIN_RETURNED: usize = 1024 * 1024;
 
-/// The way back to the application for envelopes that cannot be delivered.
+/// Hands undeliverable envelopes back to the application, and counts them.
 pub(crate) struct Returns {
     pub(super) events: EventSink,
     questions: Arc<Questions>,
-    /// One entry for each peer and reason. All unknown pids share an entry, which bounds the list.
+    /// How many messages were returned to the sender, for each peer and reason. All unknown pids
+    /// share one entry, so that the list stays bounded.
     counts: Vec<Count>,
 }
 
-/// How many ordinary messages to a peer have returned for one reason.
+/// How many messages to one peer were returned to the sender for one reason. Messages that only one
+/// process of the peer may receive, such as replies, are not counted.
 struct Count {
     peer: Pid,
     reason: ReturnReason,
@@ -61,7 +62,7 @@ impl Returns {
         }
     }
 
-    /// Returns a loss for each peer and reason.
+    /// Returns the counts of undeliverable messages for the final report, by peer and reason.
     pub(super) fn losses(&self) -> Vec<Loss> {
         let loss =
             |&Count { peer, reason, messages: count }| Loss::Returned { peer, count, reason };

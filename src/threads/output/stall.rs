@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-/// Measures how long a peer blocks outboxes, and decides when to report it.
+/// Measures how long a peer blocks outboxes, and decides when to tell the application with a
+/// `Stalled` event.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stall {
-    /// How long a peer may block an outbox before it is reported.
+    /// How long a peer must block an outbox before the application gets a `Stalled` event.
     stall_after: Duration,
-    /// When the peer began to block an outbox, if it does now.
+    /// When the peer began to block an outbox, or `None` if it blocks none at present.
     since: Option<Duration>,
     /// The total duration of the earlier periods in which the peer blocked an outbox.
     before: Duration,
@@ -58,7 +59,8 @@ impl Stall {
         self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
-    /// Excludes a pause of this process from the blocked time.
+    /// Excludes `pause`, the time for which this server's own process was paused, from the time for
+    /// which the peer has been blocking an outbox.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.since = self.since.map(|since| since + pause);
     }

@@ -1,4 +1,4 @@
-//! Accessors for the simulation.
+//! Test-only access to the table of open questions, for the simulation.
 
 use super::{AskResult, Asked, Passed, Questions};
 

@@ -1,4 +1,4 @@
-//! Connects one server to a network.
+//! Connects one server to the simulated network.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Runs a network in real time.
+//! Runs the simulated network in real time.
 
 use std::fmt;
 use std::io;
@@ -11,7 +11,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use crate::transport::memory::network::Network;
 
 /// A shared handle to a simulated network. Each thread that uses the network also delivers the
-/// frames that are due at that moment. A timer thread handles the events that become due later, and
+/// frames whose arrival time has come. A timer thread handles the later frames and timeouts, and
 /// exits when the last handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Driver {
@@ -38,8 +38,8 @@ impl Driver {
         if self.has_timer { Ok(()) } else { Err(error()) }
     }
 
-    /// Calls `change` with the locked network and the current time, and then handles all events
-    /// that are due.
+    /// Calls `change` with the locked network and the current time, and then delivers the frames
+    /// and fires the timeouts whose time has come.
     pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Network, Duration) -> T) -> T {
         let mut network = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         let before = network.poll_timeout();

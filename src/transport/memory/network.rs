@@ -1,4 +1,4 @@
-//! A network within one process, as a state machine without a clock and without threads.
+//! A simulated network for tests. It is a state machine without a clock and without threads.
 //!
 //! The caller passes in the time as `now`, and calls [`Network::deliver`] at the time that
 //! [`Network::poll_timeout`] returns. The simulation drives the network in virtual time. With the
@@ -61,7 +61,7 @@ struct VirtualConnection {
     ends: Ends,
     is_open: bool,
     /// The time at which the current connection attempt times out. It is set only while an attempt
-    /// is waiting on a line that is cut.
+    /// goes unanswered because the link to the peer is cut.
     deadline: Option<Duration>,
 }
 
@@ -84,8 +84,8 @@ impl Network {
         }
     }
 
-    /// Returns the line that carries frames from one server to another, so that the caller can
-    /// change the line's faults.
+    /// Returns the simulated link from one server to another, so that the caller can change the
+    /// link's faults.
     pub(crate) fn line(&mut self, route: Route) -> &mut Line {
         self.lines.entry(route).or_insert_with(|| Line::new(self.seed, route))
     }
@@ -143,7 +143,7 @@ impl Network {
         connection.ends.owner.report(event);
     }
 
-    /// Removes a connection. The frames on their way still arrive.
+    /// Removes a connection. Frames that are already in flight still arrive.
     pub(crate) fn remove(&mut self, id: ConnectionId) {
         self.connections.remove(&id);
     }
@@ -198,8 +198,9 @@ impl Network {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
-    /// Handles the events that are due at `now`, but stops as soon as one frame has been delivered,
-    /// and returns that frame's header. Returns `None` once no more events are due.
+    /// Handles the frame arrivals and connection timeouts that are scheduled up to `now`. Stops as
+    /// soon as one frame has been delivered, and returns its header. Returns `None` once all are
+    /// handled.
     pub(crate) fn deliver(&mut self, now: Duration) -> Option<Header> {
         while self.poll_timeout().is_some_and(|at| at <= now) {
             let ((at, _), event) = self.events.pop_first()?;

@@ -28,7 +28,7 @@ pub(crate) struct Attempt {
     pub(super) peer: Pid,
     url: String,
     opener: Arc<dyn Opener>,
-    /// The keys of all servers, if the cluster has keys.
+    /// This server's secret key and the public keys of its peers. `None` in a cluster without TLS.
     pub(super) keys: Option<Arc<Keyring>>,
     /// The address of the last successful connection, which is tried first.
     pub(super) last: Option<Candidate>,
@@ -103,8 +103,9 @@ impl Attempt {
     }
 }
 
-/// Returns which failure to report, of two at different addresses of a peer. A refusal shows that
-/// the peer's machine runs. An address of another server shows nothing about the peer.
+/// Returns the more informative of two failures at different addresses of the same peer. A refusal
+/// is preferred, because it shows that the peer's machine is running. `OtherServer` says nothing
+/// about the peer, because that address led to a different server.
 fn more_telling(first: ConnectionFailure, second: ConnectionFailure) -> ConnectionFailure {
     match (first, second) {
         (ConnectionFailure::Name | ConnectionFailure::OtherServer, _) => second,
@@ -114,7 +115,7 @@ fn more_telling(first: ConnectionFailure, second: ConnectionFailure) -> Connecti
     }
 }
 
-/// Returns each address of a url. Blocks until DNS answers.
+/// Resolves `url` to the addresses at which a server may be listening. Blocks until DNS answers.
 pub(crate) fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
     if let Some(path) = url.strip_prefix("ipc://") {
         let address = SockAddr::unix(path)?;

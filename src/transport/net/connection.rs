@@ -38,15 +38,15 @@ pub(crate) trait Connection: Send {
     /// needs to be polled earlier, the transport wakes the output thread.
     fn poll_timeout(&self) -> Option<Duration>;
 
-    /// Returns whether the keys with which both ends authenticated are still valid according to
-    /// `keys`.
+    /// Returns whether `keys` still contains the TLS keys with which both ends authenticated this
+    /// connection.
     fn matches(&self, keys: &Keyring) -> bool;
 
     /// Sends a frame, or silently drops it if too much data is already queued. An error means that
     /// the connection is lost.
     fn send(&mut self, frame: Frame) -> io::Result<()>;
 
-    /// Closes the connection. Waiting frames may still be sent for up to `linger`.
+    /// Closes the connection. Frames that are already queued may still be sent for up to `linger`.
     fn close(self: Box<Self>, linger: Duration);
 }
 
@@ -54,13 +54,14 @@ pub(crate) trait Connection: Send {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Candidate {
     pub(crate) address: SockAddr,
-    /// The same address as a url.
+    /// `address` written as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
     pub(crate) url: String,
-    /// Whether the peer's host name has further addresses.
+    /// Whether the peer's host name has further addresses. If so, the libzmq transport checks which
+    /// server listens at this one before it uses it.
     pub(crate) has_alternatives: bool,
 }
 
-/// Why no connection was made to one address.
+/// Why connecting to one of a peer's addresses failed.
 #[derive(Debug)]
 pub(crate) struct OpenError {
     pub(crate) cause: ConnectionFailure,

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// Counts the bytes of the frame bodies that a connection has queued but not yet written to the
 /// kernel.
 ///
-/// The link's send window alone does not bound this queue. A faulty peer could acknowledge frames
-/// without reading them, and each acknowledgement would let the link queue more frames. So the
-/// connection [drops](Self::admits) a body that would exceed the limit.
+/// The send window, which limits unacknowledged bytes, does not bound this queue. A faulty peer
+/// could acknowledge frames without reading them, and each acknowledgement would let this server
+/// queue more frames. So the connection [drops](Self::admits) a body that would exceed the limit.
 ///
 /// After one body is dropped, all later bodies are dropped too, until the queue is empty. There are
 /// two reasons. First, the peer cannot use the later bodies without the dropped one. Second, a body
@@ -19,12 +19,14 @@ pub(crate) struct Held {
     /// The number of queued bytes. The counter does not synchronize any other data, so relaxed
     /// ordering is enough.
     bytes: Arc<AtomicUsize>,
-    /// The limit in bytes. A single body may exceed it.
+    /// How many bytes of frame bodies the connection is allowed to queue. An empty queue accepts
+    /// even a larger body, which could otherwise never be sent.
     limit: usize,
     full: bool,
 }
 
-/// A guard that keeps one body's bytes in the count of a `Held`. Dropping the guard subtracts them.
+/// Counts one queued frame body against its connection's memory limit (see `Held`), until this
+/// guard is dropped.
 pub(crate) struct Counted {
     bytes: usize,
     sum: Arc<AtomicUsize>,
@@ -36,14 +38,14 @@ impl Held {
         Self { bytes: Arc::default(), limit, full: false }
     }
 
-    /// Returns whether no body is held.
+    /// Returns whether the connection has no frame bodies queued.
     #[cfg(feature = "zmq")]
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes.load(Ordering::Relaxed) == 0
     }
 
-    /// Returns whether another body of `len` bytes may be queued. An empty queue admits a body of
-    /// any size.
+    /// Returns whether the connection is allowed to queue another frame body of `len` bytes. An
+    /// empty queue admits a body of any size.
     pub(crate) fn admits(&mut self, len: usize) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         self.full = bytes > 0 && (self.full || bytes.saturating_add(len) > self.limit);

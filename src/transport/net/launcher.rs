@@ -9,11 +9,11 @@ use crate::spawn::spawn;
 use crate::trace::Scope;
 use crate::transport::Timeouts;
 
-/// How many attempts may be queued for the standby thread. Further attempts fail, and the connector
-/// retries them later.
+/// How many connection attempts may wait for the standby thread, which runs them when no new thread
+/// can be spawned. Further attempts fail, and are retried later.
 const CAPACITY: usize = 256;
 
-/// Starts each attempt on a thread of its own, so that a slow one delays no other.
+/// Starts each connection attempt on a thread of its own, so that a slow attempt delays no other.
 ///
 /// Spawning a thread can fail, for example because the application starts a thread for each client
 /// and has reached the system's limit. So that the server can still reconnect, the launcher starts
@@ -22,7 +22,7 @@ const CAPACITY: usize = 256;
 #[derive(Clone)]
 pub(crate) struct Launcher {
     standby: Sender<Launch>,
-    /// Wakes the output thread when an attempt ends.
+    /// Wakes the output thread when an attempt to connect ends.
     notify: Sender<()>,
 }
 
@@ -54,12 +54,12 @@ impl Launcher {
         let name = format!("connect-{}", attempt.peer);
         let notify = self.notify.clone();
         let launch = Launch { attempt, timeouts, scope: Scope::current(), outcome, notify };
-        // `spawn` consumes its closure even if it fails, so give it a copy and keep the launch for the
-        // standby thread.
+        // `spawn` consumes its closure even if it fails, so give it a copy, and keep the original
+        // for the standby thread.
         let copy = launch.clone();
         if spawn(&name, move || copy.run()).is_err() {
-            // If the queue is full, the launch is dropped. The outlet then finds `receiver`
-            // disconnected, and reports a failure.
+            // If the standby thread's queue is full, the attempt is dropped. The caller then finds
+            // `receiver` disconnected, and reports the attempt as failed.
             let _ = self.standby.try_send(launch);
         }
         receiver

@@ -24,7 +24,7 @@ const MTU_PROBING: Duration = Duration::from_secs(10);
 /// [thread](Launcher).
 pub(crate) struct NetOutlet {
     attempt: Attempt,
-    /// Receives the result of the attempt in progress.
+    /// Receives the result of the running attempt to connect, if there is one.
     result: Option<Receiver<AttemptResult>>,
     connection: Option<Box<dyn Connection>>,
     launcher: Launcher,
@@ -46,7 +46,8 @@ impl Outlet for NetOutlet {
         if let Some(result) = &self.result {
             let result = match result.try_recv() {
                 Err(TryRecvError::Empty) => return None,
-                // The launcher dropped the attempt, because it had no thread to run it on.
+                // The channel was closed without a result, so the attempt never ran: the launcher
+                // had no thread for it. Report a failure, so that the caller retries.
                 Err(TryRecvError::Disconnected) => {
                     Err(ConnectionFailure::Unreachable { errno: None })
                 }

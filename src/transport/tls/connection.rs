@@ -1,4 +1,4 @@
-//! Sends frames to one peer.
+//! An outgoing TLS connection, which sends frames to one peer.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,8 +23,8 @@ pub(super) struct TlsOpener {
     pub(super) url: String,
     pub(super) watcher: Arc<Watcher>,
     pub(super) addresses: PeerAddresses,
-    /// How many encrypted bytes may wait for space in the socket. A single frame may exceed this
-    /// limit.
+    /// How many encrypted bytes may wait for space in the socket. A larger frame is still accepted
+    /// if nothing else waits.
     pub(super) max_held: usize,
 }
 
@@ -111,7 +111,7 @@ struct TlsConnection {
     is_lost: bool,
 }
 
-/// An encrypted frame that is not completely written.
+/// An encrypted frame that has not been completely written to the socket yet.
 struct Unsent {
     bytes: Vec<u8>,
     written: usize,

@@ -1,7 +1,7 @@
-//! Receives the frames of all peers.
+//! Receives the frames of all peers in a cluster with TLS.
 //!
-//! During a turn of its loop, the input thread reads only authenticated connections. Between two
-//! turns, the inlet accepts a few new connections, and advances a single handshake by one step.
+//! During an iteration of its loop, the input thread reads only authenticated connections. Between
+//! two iterations, it accepts a few new connections, and advances a single handshake by one step.
 //! Because this work is bounded, a flood of new connections can delay the peers' frames only
 //! briefly.
 
@@ -25,43 +25,46 @@ use crate::trace::log;
 use crate::transport::tls::protocol::{Acceptor, Action};
 use crate::transport::{Inlet, Received, Rejected};
 
-/// The token of the waker. No socket uses it.
+/// The mio token of the event with which the output thread wakes the input thread. No socket uses
+/// this token.
 const WAKER: Token = Token(usize::MAX);
 
 /// The maximum number of socket events that one wait collects. Any remaining events are collected
 /// by the next wait.
 const EVENTS_AT_ONCE: usize = 1_024;
 
-/// The maximum number of bytes that the inlet reads from one authenticated connection before it
-/// moves on to the next connection.
+/// The maximum number of bytes that the input thread reads from one authenticated connection before
+/// it moves on to the next connection.
 const READ_BYTES: usize = 128 << 10;
 
-/// The maximum number of bytes that the inlet reads from an unauthenticated connection in one
-/// handshake step. A real peer's whole handshake is smaller than this.
+/// The maximum number of bytes that the input thread reads from an unauthenticated connection in
+/// one handshake step. A real peer's whole handshake is smaller than this.
 const HANDSHAKE_READ_BYTES: usize = 2 << 10;
 
 /// The maximum number of socket reads in one call of `receive`. Without a limit, a peer could keep
 /// the call from returning by sending bytes that never complete a frame.
 const READS_AT_ONCE: usize = 256;
 
-/// The maximum number of connections that are accepted between two turns of the input thread.
+/// The maximum number of connections that are accepted between two iterations of the input thread's
+/// loop.
 const ACCEPTS_AT_ONCE: usize = 16;
 
-/// The limit for the queue of rejections that the input thread has not collected yet. While the
-/// queue is full, the inlet stops accepting connections and advancing handshakes.
+/// How many reports of rejected connections may wait for the input thread to collect them. While
+/// this many are waiting, no connections are accepted and no handshakes advance.
 const MAX_REJECTIONS: usize = 64;
 
-/// The listener and the incoming connections, which an [`Acceptor`] authenticates and decrypts.
+/// Owns the listening socket and the incoming connections. It passes their bytes to an
+/// [`Acceptor`], which authenticates the clients and decrypts their frames.
 pub(super) struct TlsInlet {
     poll: Poll,
     events: Events,
-    /// The output thread uses this waker to wake the input thread. The inlet keeps a reference so
-    /// that the waker stays open after the output thread exits, because closing the waker would
-    /// cancel a wake-up that is still pending.
+    /// The output thread uses this waker to wake the input thread. This reference keeps the waker
+    /// open after the output thread exits, because closing the waker would cancel a wake-up that is
+    /// still pending.
     waker: Arc<mio::Waker>,
     listener: Listener,
-    /// The sockets of the incoming connections. Whenever the acceptor has no pending actions, this
-    /// map contains exactly the connections that the acceptor tracks.
+    /// The sockets of the incoming connections. Once `perform_actions` has run, this map contains
+    /// exactly the connections that `acceptor` tracks.
     connections: BTreeMap<Token, AcceptedSocket>,
     acceptor: Acceptor<Token>,
     lookup: Lookup,
@@ -74,8 +77,8 @@ pub(super) struct TlsInlet {
 struct AcceptedSocket {
     socket: Socket,
     /// Whether an event has reported that the connection was closed or has failed. That event is
-    /// not repeated, so the inlet must keep reading the remaining bytes until a read reports the
-    /// end.
+    /// not repeated, so the input thread must keep reading the remaining bytes until a read reports
+    /// the end.
     is_ending: bool,
 }
 
@@ -123,7 +126,8 @@ impl TlsInlet {
                 self.perform_actions();
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            // The other side or the network may end a connection at any time.
+            // Any other error means that the other side or the network has ended the connection.
+            // That is normal, so close it without a report.
             Err(_) => self.forget(id),
         }
     }
@@ -187,7 +191,8 @@ impl TlsInlet {
         self.acceptor.handle_lost(id);
     }
 
-    /// Returns how long the inlet may sleep if there is no event.
+    /// Returns how long the input thread may block while it waits for socket events. `None` means
+    /// no limit.
     fn idle_time(&self) -> Option<Duration> {
         if self.acceptor.has_input() || !self.rejections.is_empty() {
             return Some(Duration::ZERO);
@@ -203,9 +208,9 @@ impl TlsInlet {
             if error.kind() != io::ErrorKind::Interrupted {
                 return Err(error);
             }
-            // The interruption may mean that the process was suspended and has just resumed. Poll
-            // again without blocking, so that the next turn reads the bytes that arrived during the
-            // pause.
+            // A signal has interrupted the poll, which may mean that this server was suspended and
+            // has just resumed. Poll again without blocking, so that the input thread next reads
+            // the bytes that arrived during the pause.
             timeout = Some(Duration::ZERO);
         }
         for event in &self.events {

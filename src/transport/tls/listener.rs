@@ -1,4 +1,4 @@
-//! The listening socket of the inlet.
+//! The socket on which a server with TLS listens for its peers.
 
 use std::fs;
 use std::io;
@@ -21,7 +21,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) struct Listener {
     socket: Socket,
     state: State,
-    /// Declared last, so that the path stays locked until the socket has been closed.
+    /// Keeps other servers from using the path of an `ipc://` url. Declared last, so that the path
+    /// stays locked until the socket has been closed.
     _lock: Option<PathLock>,
 }
 
@@ -38,7 +39,7 @@ enum State {
 /// A new connection.
 pub(super) struct Accepted {
     pub(super) socket: Socket,
-    /// `None` for a Unix socket.
+    /// The IP address from which the connection comes, or `None` for a Unix socket.
     pub(super) address: Option<IpAddr>,
 }
 
@@ -77,9 +78,9 @@ impl Listener {
         }
     }
 
-    /// Accepts the next connection, if there is one. Errors are never fatal, and the listener just
-    /// tries again. This is because they can have temporary causes, such as a client that aborts,
-    /// or another thread that uses up the file descriptors.
+    /// Accepts the next connection, if there is one. After an error, the listener just tries again,
+    /// because the cause can be temporary: a client may have aborted, or another thread may have
+    /// used up the file descriptors.
     pub(super) fn accept(&mut self, now: Instant) -> Option<Accepted> {
         if now < self.poll_timeout(now)? {
             return None;

@@ -1,11 +1,12 @@
 //! Looks up the current addresses of peers.
 //!
 //! Handshakes from the known addresses of peers get priority, so the server needs to keep those
-//! addresses up to date. Outgoing connection attempts resolve a peer's url too, but only after its
-//! last address has failed, and not at all for a peer that has removed this server. If a peer
-//! restarts at a new address, its handshakes have no priority until then, and a flood of other
-//! connections could lock it out. The acceptor therefore requests a lookup when a connection
-//! arrives from an unknown address.
+//! addresses up to date. Otherwise a flood of other connections could lock out a peer that has
+//! restarted at a new address. So a connection from an unknown address triggers a DNS lookup.
+//!
+//! The lookups of outgoing connection attempts are not enough. An attempt resolves the peer's url
+//! only after the last address has failed, and no attempts are made to a peer that has removed this
+//! server from its configuration.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};

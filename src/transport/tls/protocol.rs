@@ -26,20 +26,20 @@ use rustls::{CommonState, ConnectionCommon};
 
 use crate::key::PublicKey;
 
-/// The byte with which the acceptor tells a client that the client's key was accepted. The acceptor
-/// sends no other application data.
+/// The byte that the listening side sends after the handshake, to tell the client that its key was
+/// accepted. The listening side sends no other application data.
 const CONFIRMATION: u8 = b'+';
 
-/// The first byte of ZMTP, the wire protocol of libzmq. A server that starts with this byte was
-/// probably configured without keys.
+/// The first byte of ZMTP, the wire protocol of libzmq. If the other side of a connection sends
+/// this byte first, it was probably configured without TLS.
 const ZMTP_SIGNATURE: u8 = 0xff;
 
 /// Passes as many of `bytes` to rustls as it accepts in one read, and lets rustls process them.
 /// Advances `bytes` past the consumed part.
 fn feed<Side>(tls: &mut ConnectionCommon<Side>, bytes: &mut &[u8]) -> io::Result<()> {
     if tls.read_tls(bytes)? == 0 {
-        // rustls accepts no more bytes once the other side has closed the TLS session with
-        // `close_notify`.
+        // rustls has taken none of the bytes. It stops taking them once the other side has closed
+        // the TLS session with `close_notify`, so report the end of the connection.
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
     tls.process_new_packets().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
@@ -54,7 +54,8 @@ fn decrypt<Side>(
 ) -> io::Result<()> {
     loop {
         let mut reader = tls.reader();
-        // An error only means that there is no plaintext now.
+        // An error from `fill_buf` only means that there is no plaintext now, so it just ends this
+        // inner loop.
         while let Ok(plaintext @ [_, ..]) = reader.fill_buf() {
             let len = plaintext.len();
             handle(plaintext)?;
@@ -73,8 +74,8 @@ fn take_output<Side>(tls: &mut ConnectionCommon<Side>) -> io::Result<Vec<u8>> {
     while tls.wants_write() {
         tls.write_tls(&mut bytes)?;
     }
-    // The result may be queued, and the queue's memory limit counts only the vector's length. Free
-    // the spare capacity, which would go uncounted.
+    // The caller may queue these bytes, and the queue's memory limit counts only the vector's
+    // length. Free the spare capacity, which would go uncounted.
     bytes.shrink_to_fit();
     Ok(bytes)
 }

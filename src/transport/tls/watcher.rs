@@ -37,7 +37,8 @@ impl Watcher {
         Self { registry, flags: Mutex::default(), notify }
     }
 
-    /// Wakes the output thread if this is the token of an outgoing socket.
+    /// If `token` belongs to an outgoing socket, records that the socket has an event, and wakes
+    /// the output thread.
     pub(super) fn handle_event(&self, token: Token) {
         if let Some(has_event) = self.flags().get(&token) {
             has_event.store(true, Ordering::SeqCst);

@@ -22,9 +22,9 @@ use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener};
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How many messages libzmq may queue for one peer. Without a limit, messages would pile up for a
-/// peer that reads nothing but keeps asking for frames to be resent. [`Held`] already limits the
-/// memory for shared bodies. This limit is needed for the headers and the small bodies, which take
-/// up to [`MAX_FIRST_PART`] bytes per message.
+/// peer that reads nothing but keeps asking for frames to be resent. The byte limit in [`Held`]
+/// covers only large frame bodies. This limit bounds the memory for headers and small bodies, which
+/// take up to [`MAX_FIRST_PART`] bytes per message.
 const SEND_HWM: i32 = 1 << 15;
 
 /// The largest message part that an outgoing socket accepts from the other side, in bytes. A peer
@@ -42,7 +42,8 @@ const MAX_RECEIVED: i64 = 4_096;
 pub(super) struct ZmqOpener {
     pub(super) peer: Pid,
     pub(super) context: Arc<zmq::Context>,
-    /// How many bytes of bodies may wait in libzmq. A single body may exceed this limit.
+    /// How many bytes of frame bodies libzmq may queue for the peer. A larger body is still
+    /// accepted if no other is queued.
     pub(super) max_held: usize,
 }
 
@@ -54,8 +55,9 @@ impl Opener for ZmqOpener {
         _keys: Option<&Arc<Keyring>>,
         timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError> {
-        // An only address is used in any case. If it is wrong, the server there rejects the frames,
-        // and so can report the mistake too.
+        // If the peer has several addresses, check that this one really leads to the peer. If it
+        // has just one, connect without the check: should a different server listen there, that
+        // server rejects the frames, and so can report the mistake too.
         if candidate.has_alternatives && !identity::is_listener(self.peer, &test_socket, timeout)? {
             let source = io::Error::other("another server listens there");
             return Err(OpenError { cause: ConnectionFailure::OtherServer, source });
@@ -67,15 +69,17 @@ impl Opener for ZmqOpener {
     }
 }
 
-/// A DEALER socket that sends each frame as one message. A small frame is one part. In a larger
-/// one, the body is a second part, which libzmq shares instead of copying it.
+/// A DEALER socket that sends each frame as one libzmq message. A small frame is copied into a
+/// single part. The body of a larger frame becomes a second part, which libzmq sends without
+/// copying it.
 struct ZmqConnection {
     socket: zmq::Socket,
     held: Held,
-    /// When to check whether the connection still exists.
+    /// The time of the next check whether the connection still exists.
     check_at: Duration,
-    /// Whether the last send has succeeded, and came after the last check. It then stands in for the
-    /// next check, which saves a system call.
+    /// Whether the latest send succeeded and happened after `poll` last checked the connection. If
+    /// so, `poll` assumes that the connection is open and skips its next check, which saves a
+    /// system call.
     has_sent: bool,
 }
 
@@ -85,8 +89,9 @@ impl ZmqConnection {
         let socket = context.socket(zmq::DEALER)?;
         set_common(&socket, url)?;
         socket.set_sndhwm(SEND_HWM)?;
-        // A peer sends no messages on this connection. Limit incoming messages anyway, so that an
-        // unrelated program at this address cannot fill this process's memory.
+        // This connection only carries frames to the peer, which sends nothing back on it. Limit
+        // incoming messages anyway, so that an unrelated program at this address cannot fill this
+        // server's memory.
         socket.set_rcvhwm(1)?;
         socket.set_maxmsgsize(MAX_RECEIVED)?;
         // Make the socket writable only while it is connected, and disable libzmq's automatic
@@ -171,7 +176,8 @@ impl Connection for ZmqConnection {
 
     fn close(self: Box<Self>, linger: Duration) {
         let millis = i32::try_from(linger.as_millis()).unwrap_or(i32::MAX);
-        // If this fails, the socket keeps its linger time of zero.
+        // Let libzmq send the queued frames for up to `linger` after the socket is dropped. If
+        // setting that option fails, libzmq discards them at once.
         let _ = self.socket.set_linger(millis);
     }
 }

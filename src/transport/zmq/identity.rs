@@ -1,11 +1,13 @@
 //! Finds out which server listens at an address.
 //!
-//! A host name can have an address that leads to the wrong machine. For example, each machine with
-//! Docker has 172.17.0.1, so that address leads to a server on the local one. libzmq connects there
-//! without complaint, and the frames then go astray until the connection counts as silent.
+//! A host name can resolve to an address that leads to the wrong machine. For example, every
+//! machine with Docker has the address 172.17.0.1, so a connection to that address never leaves the
+//! local machine. If another server listens there, libzmq connects to it without complaint, and the
+//! frames go to the wrong server until the connection times out for lack of acknowledgements.
 //!
-//! Each server therefore has its pid as the identity of its listening socket. libzmq sends that in
-//! its [handshake](https://rfc.zeromq.org/spec/23/), but does not show it to the other side.
+//! To detect a wrong address, each server sets its pid as the identity of its listening socket.
+//! libzmq sends the identity in its [handshake](https://rfc.zeromq.org/spec/23/), but does not
+//! reveal it to the connecting application. So this module reads the handshake with a plain socket.
 
 use std::io::{self, Read, Write};
 use std::time::Duration;
@@ -16,23 +18,25 @@ use crate::id::Pid;
 
 const GREETING_LEN: usize = 64;
 
-/// The greeting of ZMTP 3.0 without security. Zeros fill up the rest.
+/// The first bytes of a handshake in ZMTP 3.0, the wire protocol of libzmq, without security. They
+/// are padded with zeros to `GREETING_LEN` bytes.
 const GREETING: &[u8] = b"\xff\0\0\0\0\0\0\0\0\x7f\x03\0NULL";
 
-/// Returns the identity of a server's listening socket.
+/// Returns the name that the listening socket of server `pid` announces in libzmq's handshake.
 pub(super) fn of(pid: Pid) -> Vec<u8> {
     format!("server {pid}").into_bytes()
 }
 
-/// Begins a handshake, and returns whether the listener is this server. Blocks until it answers.
+/// Begins libzmq's handshake on `socket`, and returns whether the other end is server `pid`. Blocks
+/// until the other end answers, or a read exceeds `timeout`.
 pub(super) fn is_listener(pid: Pid, mut socket: &Socket, timeout: Duration) -> io::Result<bool> {
     let mut greeting = GREETING.to_vec();
     greeting.resize(GREETING_LEN, 0);
     socket.set_read_timeout(Some(timeout))?;
     socket.write_all(&greeting)?;
 
-    // The listener's greeting is followed by its command READY: flags, a length, and a body whose
-    // last property is the identity.
+    // The other end sends its own greeting, and then the ZMTP command READY: a byte of flags, a
+    // length byte, and a body that ends with the socket's identity.
     let mut head = [0; GREETING_LEN + 2];
     socket.read_exact(&mut head)?;
     let [.., length] = head;

@@ -17,7 +17,7 @@ use crate::link::frame::Frame;
 use crate::link::wire::{self, DecodeError, HEADER_LEN};
 use crate::transport::{Inlet, Received, Rejected};
 
-/// How many messages libzmq reads ahead for each connection.
+/// How many received messages libzmq queues for each connection before it stops reading from it.
 const RECEIVE_HWM: i32 = 256;
 
 /// A DEALER socket that receives each frame as one message.

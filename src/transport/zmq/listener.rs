@@ -1,4 +1,4 @@
-//! The listening socket of the inlet.
+//! The libzmq socket on which a server listens for its peers.
 
 use std::io;
 use std::net::IpAddr;
@@ -32,7 +32,8 @@ pub(super) struct Listener {
     socket: zmq::Socket,
     monitor: SocketMonitor,
     waker: ZmqWaker,
-    /// Declared last, so that the path stays locked until the socket has been closed.
+    /// Keeps other servers from using the path of an `ipc://` url. Declared last, so that the path
+    /// stays locked until the socket has been closed.
     _lock: Option<PathLock>,
 }
 
@@ -121,8 +122,8 @@ impl Drop for Listener {
     }
 }
 
-/// Fails unless the process can open [`DESCRIPTORS`] more descriptors. This opens sockets,
-/// because a sandbox may forbid any particular file.
+/// Fails unless the process can open [`DESCRIPTORS`] more file descriptors. The check opens sockets
+/// rather than a file, because a sandbox might deny access to that file.
 fn check_free_descriptors() -> io::Result<()> {
     let mut sockets = Vec::with_capacity(DESCRIPTORS);
     for _ in 0..DESCRIPTORS {

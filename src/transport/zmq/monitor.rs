@@ -11,10 +11,10 @@ use super::socket::{next_part, poll};
 /// name is local to a libzmq context, and a context has at most one listening socket.
 const ENDPOINT: &str = "inproc://monitor";
 
-/// The events that libzmq reports.
+/// The events to subscribe to: a failed handshake, and the closing of the listening socket.
 const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32 | SocketEvent::CLOSED as i32;
 
-/// Follows the events of one socket.
+/// Receives libzmq's events for the listening socket.
 pub(super) struct SocketMonitor {
     events: zmq::Socket,
     /// Whether `events` may have something to read. While this is false, `next_event` skips the

@@ -31,7 +31,8 @@ pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
     Bytes::from_owner(Owner(message))
 }
 
-/// Keeps a frame's body alive, and counted in `Held`, for as long as libzmq uses the body's bytes.
+/// Keeps a frame's body alive for as long as libzmq uses its bytes. Until then, the body also
+/// counts against the connection's memory limit (`Held`).
 struct Lent {
     /// Declared before `_counted`, so that the body is released before its bytes are subtracted
     /// from the count.

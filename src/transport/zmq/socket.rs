@@ -7,11 +7,12 @@ use crate::link::wire::HEADER_LEN;
 use crate::transport::ACCEPT_TIMEOUT;
 use crate::transport::net::keepalive;
 
-/// A frame of up to this many bytes travels as a message with one part. Copying so small a body
-/// behind its header is cheaper than a second part.
+/// A frame of up to this many bytes is sent as a single-part libzmq message. For such a small
+/// frame, copying the header and the body into one part is cheaper than sending the body as a
+/// second part.
 pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + 256;
 
-/// Sets the options that the sockets of both directions share.
+/// Sets the options that the listening socket and the outgoing sockets have in common.
 pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
     socket.set_linger(0)?;
     socket.set_ipv6(url.starts_with("tcp://["))?;

@@ -38,7 +38,7 @@ impl ZmqWaker {
         zmq::PollItem::from_fd(self.reader.as_raw_fd(), zmq::POLLIN)
     }
 
-    /// Clears all wake-ups.
+    /// Discards the pending wake-up bytes, so that the next wait blocks again.
     pub(super) fn drain(&self) {
         let mut scratch = [0; 64];
         loop {

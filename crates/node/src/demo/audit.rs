@@ -7,22 +7,25 @@ use raft_cluster::Pid;
 
 #[derive(Default)]
 pub struct Audit {
-    /// By recipient and sender.
+    /// The messages between each pair of servers, keyed first by recipient and then by sender.
     links: BTreeMap<Pid, BTreeMap<Pid, Link>>,
     redelivered: usize,
 }
 
 #[derive(Default)]
 struct Link {
-    /// All texts differ.
+    /// The texts of the messages, in the order in which they were sent. No two are equal, so a text
+    /// identifies its message.
     sent: Vec<String>,
     received: usize,
-    /// A restarted recipient first gets the messages that its old process had not acknowledged.
+    /// Whether the next message is allowed to repeat one that was already received. That is so
+    /// after the recipient was killed, because its new process first gets the messages that the old
+    /// one had not acknowledged.
     may_rewind: bool,
 }
 
 impl Audit {
-    /// Records a broadcast.
+    /// Records that server `from` has broadcast `text` to the other servers of `cluster`.
     pub fn sent(&mut self, from: Pid, cluster: &[Pid], text: &str) {
         for &to in cluster.iter().filter(|&&to| to != from) {
             self.links.entry(to).or_default().entry(from).or_default().sent.push(text.into());
@@ -69,7 +72,9 @@ impl Audit {
 
 #[test]
 fn messages_may_repeat_only_right_after_a_restart() {
-    // Returns the pending and the redelivered messages. `!` kills the recipient.
+    // Sends "a", "b" and "c", and then replays `history`: a letter is a message that arrives, and
+    // `!` means that the recipient is killed and restarted. Returns the numbers of pending and of
+    // redelivered messages, or `None` if the audit rejects the history.
     let check = |history: &str| {
         let mut audit = Audit::default();
         let from = Pid::new(1);

@@ -1,4 +1,4 @@
-//! Runs the servers of the demo, and passes their messages to the audit.
+//! Runs the servers of the demo, and checks the messages that they receive with an `Audit`.
 
 use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
@@ -21,13 +21,14 @@ use crate::signals::Trigger;
 
 pub const PIDS: [Pid; 5] = [Pid::new(1), Pid::new(2), Pid::new(3), Pid::new(4), Pid::new(5)];
 
-/// Only libzmq can connect servers without keys.
+/// Whether the demo must use TLS. A cluster without TLS needs libzmq, which this build may lack.
 const NEEDS_KEYS: bool = !cfg!(feature = "zmq");
 
-/// Enough for one step on a busy machine.
+/// How long the demo waits for messages to arrive or for servers to exit. This is long enough even
+/// on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A line of `--json`, with the fields that the demo needs.
+/// A line that a server prints with `--json`, reduced to the fields that the demo needs.
 #[derive(Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 enum Line {
@@ -41,7 +42,8 @@ enum Line {
     Other,
 }
 
-/// Dropping the cluster kills its servers, and then removes their directory.
+/// The servers of the demo. Dropping the cluster kills them, and then removes the temporary
+/// directory with their configuration.
 pub struct Cluster {
     running: BTreeMap<Pid, Child>,
     relays: BTreeMap<Pid, Relay>,
@@ -53,7 +55,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a relay for each server, and writes a configuration that leads its peers there.
+    /// Starts a TCP relay in front of each server's port, and writes a configuration in which the
+    /// servers connect to each other through these relays.
     pub fn new(interrupt: Trigger) -> Result<Self> {
         let directory = tempfile::Builder::new()
             .permissions(Permissions::from_mode(0o700))
@@ -114,7 +117,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Makes the relay of each peer of `sender` cut the next connection that gets busy.
+    /// Arranges for one connection to each peer of `sender` to be cut: the first that carries
+    /// `BYTES_BEFORE_CUT` more bytes through that peer's relay.
     pub fn request_cuts(&self, sender: Pid) {
         for (&pid, relay) in &self.relays {
             if pid != sender {
@@ -131,7 +135,8 @@ impl Cluster {
     /// Kills a server, and returns its process id.
     pub fn kill(&mut self, pid: Pid) -> Result<u32> {
         let process_id = self.running.remove(&pid).context("no such server")?.process_id();
-        // The end of its output must not be mistaken for the end of its next process.
+        // Wait for the killed process's `Output::Closed`. If it arrived after the server's restart,
+        // it would look as if the new process had exited.
         loop {
             match self.output.recv_timeout(TIMEOUT)? {
                 Output::Closed(closed) if closed == pid => break,
@@ -167,7 +172,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Handles the output of the servers. Returns whether `is_done` became true in time.
+    /// Handles the output of the servers until `is_done` returns true or `timeout` expires. Returns
+    /// false on a timeout.
     fn run_until(&mut self, timeout: Duration, is_done: impl Fn(&Self) -> bool) -> Result<bool> {
         let timeout = after(timeout);
         while !is_done(self) {

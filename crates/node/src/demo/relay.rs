@@ -10,11 +10,12 @@ use anyhow::{Context, Result};
 use crate::console::warn;
 use crate::threads;
 
-/// How many bytes a connection carries before it is cut. Handshakes and heartbeats are much
-/// smaller, so a cut hits a connection that is busy with messages.
+/// How many more bytes a connection must carry, once a cut is requested, before it is cut.
+/// Handshakes and heartbeats are much smaller, so the cut hits a connection that is busy with
+/// messages.
 pub const BYTES_BEFORE_CUT: usize = 8 << 10;
 
-/// A port in front of a server. Its threads run until the process exits.
+/// A TCP proxy in front of one server. Its threads run until the process exits.
 pub struct Relay {
     address: SocketAddr,
     cuts: Arc<Cuts>,
@@ -35,8 +36,9 @@ impl Relay {
         let cuts = Arc::clone(&relay.cuts);
         threads::spawn("relay", move || {
             for peer in listener.incoming() {
-                // If the server is not running, this closes the connection. The peer takes that
-                // for a refusal, so it notices a crash as quickly as without a relay.
+                // If the server is not running, `continue` closes the peer's connection. The peer
+                // treats that as a refused connection, so it notices a crash as quickly as without
+                // a relay.
                 let (Ok(peer), Ok(server)) = (peer, TcpStream::connect(server)) else { continue };
                 if let Err(error) = splice(peer, server, Arc::clone(&cuts)) {
                     warn(format_args!("cannot forward a connection: {error:#}"));
@@ -61,7 +63,8 @@ impl Relay {
     }
 }
 
-/// Starts a thread for each direction. When one ends, for whatever reason, so does the other.
+/// Forwards bytes between `peer` and `server`, with one thread for each direction. When either
+/// thread ends, for whatever reason, so does the other.
 fn splice(peer: TcpStream, server: TcpStream, cuts: Arc<Cuts>) -> Result<()> {
     peer.set_nodelay(true)?;
     server.set_nodelay(true)?;
@@ -79,7 +82,9 @@ fn splice(peer: TcpStream, server: TcpStream, cuts: Arc<Cuts>) -> Result<()> {
     Ok(())
 }
 
-/// Copies bytes to the server. A cut discards the last ones, which the peer has already sent.
+/// Copies bytes from `peer` to `server`, until the connection ends or is cut. Once a cut is
+/// requested, it happens after `BYTES_BEFORE_CUT` more bytes. A cut discards the bytes that were
+/// just read, so data that the peer has already sent is lost.
 fn forward_until_cut(mut peer: impl Read, mut server: impl Write, cuts: &Cuts) -> io::Result<()> {
     let mut buffer = [0; 4096];
     let mut since_request = 0;

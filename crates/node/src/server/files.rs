@@ -12,11 +12,12 @@ use crate::console::warn;
 use crate::signals::Trigger;
 use crate::threads;
 
-/// How often `--watch-config` reads the files. Notifications would miss changes: Kubernetes
-/// replaces a link on the path, and network file systems send none.
+/// How often `--watch-config` reads the configuration and the secret key. It polls because file
+/// change notifications are unreliable: Kubernetes updates a file by replacing a symbolic link on
+/// its path, and network file systems send no notifications.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The contents of the files.
+/// The contents of the configuration file and of the secret key file.
 pub struct Settings {
     pub config: Config,
     pub secret_key: Option<SecretKey>,
@@ -42,7 +43,9 @@ impl Files {
         Ok(Settings { config, secret_key: secret_key.transpose()? })
     }
 
-    /// Reloads the files in a thread of its own, since a file system can hang.
+    /// Reloads the configuration and the secret key when `reload` fires, or when `--watch-config`
+    /// finds a change. Returns the channel on which the results arrive. The files are read on a
+    /// separate thread, because a file system can hang.
     pub fn watch(self, initial: Settings, reload: Trigger) -> Result<Receiver<Result<Settings>>> {
         let (sender, reloads) = bounded(0);
         let mut applied = fingerprint(&Ok(initial));
@@ -78,7 +81,8 @@ impl Files {
     }
 }
 
-/// The settings or their error, in a form that can be compared.
+/// The result of loading the configuration and the secret key, in a form that can be compared to
+/// detect a change.
 type Fingerprint = Result<(Config, Option<PublicKey>), String>;
 
 fn fingerprint(settings: &Result<Settings>) -> Fingerprint {
@@ -87,7 +91,8 @@ fn fingerprint(settings: &Result<Settings>) -> Fingerprint {
     Ok((config.clone(), secret_key.as_ref().map(SecretKey::public_key)))
 }
 
-/// Accepts a new value when it is seen twice in a row, which skips a file that is being written.
+/// Reports a change only after the same new value was read twice in a row, so that a half-written
+/// file is ignored.
 struct Debouncer<T> {
     applied: T,
     previous: Option<T>,

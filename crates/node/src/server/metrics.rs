@@ -11,10 +11,11 @@ use raft_cluster::prometheus::Collector;
 use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
 
-/// How many connections are served at once. Each takes a thread, and further ones wait.
+/// How many HTTP connections are handled at once. Each takes a thread, and further connections
+/// wait.
 const MAX_CONNECTIONS: usize = 16;
 
-/// How long a connection may be idle. By default, Prometheus waits as long for a scrape.
+/// How long an HTTP connection may be idle. This equals the default scrape timeout of Prometheus.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts an HTTP server, which runs until the process ends.

@@ -11,7 +11,8 @@ use serde_json::{Value, json};
 use crate::args::Args;
 use crate::console::{Exit, Stdout, warn};
 
-/// A field of a JSON object. A list of them keeps its order, which a [`Value`] does not.
+/// The name and the value of a field in a JSON object. Objects are printed from a list of these,
+/// because a [`Value`] would not keep the fields in order.
 type Field = (&'static str, Value);
 
 pub struct Printer {
@@ -35,8 +36,9 @@ impl Printer {
         self.print(text, "listening", &[("url", json!(url))]);
     }
 
-    /// Prints that a peer is up before its first message, and that it left after its last one. For
-    /// that, the caller must receive the envelopes before the events.
+    /// Prints messages and events, ordered so that a peer's `Up` event comes before its first
+    /// message, and its `Left` event after its last message. For this to work, the caller must take
+    /// `envelopes` from the inbox before it takes `events` from their channel.
     pub fn traffic(&mut self, envelopes: &[Envelope], events: &[Event]) {
         let mut departures = Vec::new();
         for (index, event) in events.iter().enumerate() {
@@ -79,7 +81,8 @@ impl Printer {
         }
     }
 
-    /// Prints the last line, and reports an error of stdout.
+    /// Prints the server's final message counts. Returns `Exit::Incomplete` if writing to stdout
+    /// has failed, unless the reader just closed the pipe.
     pub fn ended(mut self, stats: &Stats) -> Exit {
         let received = stats.messages_received;
         let undelivered = stats.undelivered();
@@ -165,7 +168,7 @@ fn envelope_fields(envelope: &Envelope) -> [Field; 3] {
         Recipient::Broadcast => json!("broadcast"),
         Recipient::Peer(pid) => json!(pid),
     };
-    // A JSON string cannot hold other bytes than UTF-8.
+    // A JSON string must be valid UTF-8, so any other message is printed as an array of bytes.
     let msg = match str::from_utf8(&envelope.msg) {
         Ok(text) => ("msg", json!(text)),
         Err(_) => ("bytes", json!(envelope.msg[..])),

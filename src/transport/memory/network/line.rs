@@ -1,4 +1,4 @@
-//! One direction between two servers, and its faults.
+//! The simulated network link from one server to another, and the faults that are injected into it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -8,18 +8,19 @@ use fastrand::Rng;
 use super::route::Route;
 
 /// The longest delay of a duplicated or reordered frame. It must be shorter than the peer timeout.
-/// Once a peer has been silent for the peer timeout, a server may accept frames even from an older
-/// process of that peer, so frames that were delayed for so long could make an older process take
-/// the place of the current one.
+/// After a peer has been silent for that long, a server accepts a process of the peer that seems
+/// older, because the peer may have restarted with its clock set back. A frame with a longer delay
+/// could therefore make the server switch back to the peer's old process.
 const DETOUR: Duration = Duration::from_secs(3);
 
-/// The faults that are injected into the traffic from one server to another. Each share is a
-/// probability between 0.0 and 1.0.
+/// The faults that are injected into the traffic from one server to another. `loss`, `repeats` and
+/// `detours` are probabilities between 0.0 and 1.0.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Faults {
-    /// Until this time all frames are lost, and no attempt to connect is answered.
+    /// The link is cut until this time: all frames on it are lost, and no attempt to connect is
+    /// answered.
     pub(crate) cut_until: Duration,
-    /// All frames that are sent before this time arrive at this time.
+    /// The link is stalled until this time: it holds frames back, and delivers them afterwards.
     pub(crate) stalled_until: Duration,
     /// Refuses all attempts to connect, as a firewall does.
     pub(crate) refuses: bool,
@@ -35,12 +36,12 @@ pub(crate) struct Faults {
     pub(crate) rate: Option<u64>,
 }
 
-/// Simulates the network path from one server to another. Each line has its own random number
-/// generator, so traffic on other lines does not affect which frames this line loses or delays.
+/// Simulates the network link from one server to another. Each link has its own random number
+/// generator, so traffic on other links does not affect which frames this one loses or delays.
 pub(crate) struct Line {
     pub(crate) faults: Faults,
-    /// The arrival time of the last frame that was sent in order, rather than on a detour. The next
-    /// such frame cannot arrive before this time.
+    /// The arrival time of the last frame that was not picked for reordering. The next such frame
+    /// cannot arrive before this time, which keeps these frames in order.
     last_arrival: Duration,
     rng: Rng,
 }

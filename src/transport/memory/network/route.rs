@@ -1,4 +1,4 @@
-//! One direction between two servers.
+//! Identifies the simulated network link from one server to another.
 
 use crate::id::Pid;
 use crate::link::frame::Header;
@@ -15,7 +15,7 @@ impl Route {
         Self { from: header.from, to: header.to }
     }
 
-    /// Returns the way back.
+    /// Returns the route in the opposite direction.
     #[cfg(test)]
     pub(crate) fn reversed(self) -> Self {
         Self { from: self.to, to: self.from }

@@ -1,4 +1,4 @@
-//! The receiving ends of all TLS connections of a server, and their limits.
+//! Handles all incoming TLS connections of a server, and limits the resources that they use.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
@@ -47,14 +47,16 @@ pub(crate) struct Acceptor<Id> {
     /// separately to connections from the peers' addresses and to connections from elsewhere.
     spare_slots: usize,
     addresses: PeerAddresses,
-    /// The urls of the peers are not looked up before this time.
+    /// The earliest time for the next DNS lookup of the peers' urls. Lookups are rate-limited,
+    /// because any connection from an unknown address triggers one.
     next_lookup: Instant,
     /// All unauthenticated connections.
     admission: PendingConnections<Id>,
     /// The TLS state of each unauthenticated connection. An entry is created only when the
     /// connection's first bytes are read.
     handshakes: BTreeMap<Id, Box<Handshake>>,
-    /// Handshakes are postponed until this time. See `START_GRACE`.
+    /// No handshake is processed before this time. A server that starts without peers waits briefly
+    /// for the application to add them: see `START_GRACE`.
     opens_at: Instant,
     established: BTreeMap<Id, Established>,
     /// The established connections with bytes to read, in the order in which they are read.
@@ -148,7 +150,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Returns the established connection that the caller reads next.
+    /// Returns the next authenticated connection that the caller should read from, if any is
+    /// readable.
     pub(crate) fn poll_readable(&mut self) -> Option<Id> {
         let id = self.readable.pop_front()?;
         self.established.get_mut(&id)?.is_readable = false;
@@ -166,8 +169,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         self.admission.poll_slice(now)
     }
 
-    /// Ends a time slice from `poll_handshake`, and deducts its duration from the time budget for
-    /// handshakes.
+    /// Records that the caller has finished the handshake step that `poll_handshake` permitted, and
+    /// deducts the step's duration from the CPU time that handshakes may use.
     pub(crate) fn end_slice(&mut self, slice: TimeSlice<Id>, now: Instant) {
         self.admission.end_slice(slice, now);
     }
@@ -287,8 +290,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         }
     }
 
-    /// Frees a slot for a new connection from `peer`. If the peer already has
-    /// `CONNECTIONS_PER_PEER` connections, closes the one that has been idle the longest.
+    /// Makes room for a new connection from `peer`. If the peer already has `CONNECTIONS_PER_PEER`
+    /// connections, closes the one that has been idle the longest.
     fn free_slot_for(&mut self, peer: Pid) {
         let connections = self.established.iter().filter(|(_, it)| it.peer.pid == peer);
         if connections.clone().count() < CONNECTIONS_PER_PEER {

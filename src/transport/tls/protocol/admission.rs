@@ -16,16 +16,17 @@ use std::time::{Duration, Instant};
 
 use crate::transport::ACCEPT_TIMEOUT;
 
-/// Determines how much CPU time an idle pool can save up for a burst of handshakes: its share of
-/// this period. For example, a pool that is entitled to a tenth of the thread's time can use 50 ms
-/// at once.
+/// Limits how much unused CPU time can be saved up for a burst of handshakes. Each pool of
+/// unauthenticated connections can save its share of this period. For example, a pool that may use
+/// a tenth of the input thread's time can spend 50 ms at once.
 const BURST: Duration = Duration::from_millis(500);
 
-/// The most that a pool is charged for one handshake step. A step never needs this much CPU time,
-/// so a longer measurement means that the thread was descheduled during the step.
+/// The most that one handshake step counts against the CPU time budget for handshakes. A step never
+/// needs this much CPU time, so a longer measurement means that the thread was descheduled during
+/// the step.
 const LONGEST_SLICE: Duration = Duration::from_millis(5);
 
-/// Where a connection comes from.
+/// Whether a connection comes from a known IP address of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     PeerAddress,
@@ -33,9 +34,9 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// Returns how much wall-clock time the pool needs to earn `slice` of CPU time. Handshakes from
-    /// the peers' addresses may use a quarter of the thread's time, and handshakes from elsewhere
-    /// may use a tenth.
+    /// Returns how much wall-clock time must pass for handshakes from this origin to earn `slice`
+    /// of CPU time. Handshakes from the peers' addresses may use a quarter of the input thread's
+    /// time, and handshakes from elsewhere may use a tenth.
     fn cost(self, slice: Duration) -> Duration {
         match self {
             Self::PeerAddress => slice * 4,
@@ -47,7 +48,7 @@ impl Origin {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Source {
     pub(super) origin: Origin,
-    /// `None` for a Unix socket.
+    /// The IP address from which the connection comes, or `None` for a Unix socket.
     pub(super) address: Option<IpAddr>,
 }
 
@@ -62,8 +63,8 @@ pub(crate) struct TimeSlice<Id> {
 /// All unauthenticated connections of a server. The caller identifies each connection by a value of
 /// type `Id`.
 pub(super) struct PendingConnections<Id> {
-    /// The source of each connection in the two pools. It is used to find a connection's pool and
-    /// queue from its id.
+    /// Where each connection comes from. This tells which of the two pools below holds the
+    /// connection, and in which queue.
     sources: BTreeMap<Id, Source>,
     peer_addresses: Pool<Id>,
     elsewhere: Pool<Id>,
@@ -104,7 +105,7 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         oldest.find(|slot| now >= slot.deadline).map(|slot| slot.id)
     }
 
-    /// Records that a connection is readable, and is therefore waiting for a time slice.
+    /// Records that a connection is readable, so that `poll_slice` can pick it to be read.
     pub(super) fn handle_readable(&mut self, id: Id) {
         if let Some(source) = self.source(id) {
             self.pool(source.origin).mark_readable(source.address, id);
@@ -126,8 +127,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         self.pool(slice.origin).charge(slice.origin.cost(length), slice.began);
     }
 
-    /// Returns the earliest time at which a handshake times out, or at which a readable connection
-    /// may get a time slice.
+    /// Returns the earliest time at which a handshake times out, or at which the CPU time budget
+    /// allows a waiting connection to be read.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let due = [self.peer_addresses.poll_timeout(), self.elsewhere.poll_timeout()];
         due.into_iter().flatten().min()
@@ -141,7 +142,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
     }
 }
 
-/// The connections of one origin.
+/// The unauthenticated connections of one [`Origin`]: either those from the peers' addresses, or
+/// all others. They share a connection limit and a CPU time budget.
 struct Pool<Id> {
     /// The connections of each address, the oldest first. No queue is empty.
     queues: BTreeMap<Option<IpAddr>, VecDeque<Slot<Id>>>,

@@ -20,7 +20,8 @@ pub(crate) struct Client {
     own_key: PublicKey,
     peer: Pid,
     is_confirmed: bool,
-    /// The first byte that the other side has sent.
+    /// The first byte that the other side has sent. If the handshake fails, this byte shows whether
+    /// the other side speaks libzmq's protocol instead of TLS.
     first_byte: Option<u8>,
 }
 
@@ -58,13 +59,16 @@ impl Client {
         self.is_confirmed
     }
 
-    /// Returns what an error from [`handle_bytes`](Self::handle_bytes) says about the keys.
+    /// Returns the cause of an error from [`handle_bytes`](Self::handle_bytes), if the error shows
+    /// a problem with the keys: the peer runs without TLS, one side has rejected the other's key,
+    /// or a different server has answered. Returns `None` for any other error.
     pub(crate) fn mismatch(&self, error: &io::Error) -> Option<ConnectionFailure> {
         if self.first_byte == Some(ZMTP_SIGNATURE) {
             return Some(ConnectionFailure::Keys(KeyMismatch::PeerHasNone));
         }
         match error.get_ref()?.downcast_ref()? {
-            // Until the peer has proved its identity, anyone could have sent this alert.
+            // This alert says that the peer has rejected this server's key. Believe it only if the
+            // peer has already proved its identity, because before that anyone could send it.
             Error::AlertReceived(AlertDescription::AccessDenied) => {
                 proven_key(&self.tls).map(|_| ConnectionFailure::Keys(KeyMismatch::OwnKeyRejected))
             }
@@ -76,8 +80,8 @@ impl Client {
         }
     }
 
-    /// Returns whether the keys with which both ends authenticated are still valid according to
-    /// `keys`.
+    /// Returns whether `keys` still contains the TLS keys with which both ends authenticated this
+    /// connection.
     pub(crate) fn matches(&self, keys: &Keyring) -> bool {
         let peer = proven_key(&self.tls).and_then(|key| keys.owner(key));
         peer == Some(self.peer) && keys.secret.public_key() == self.own_key

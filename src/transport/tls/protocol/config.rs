@@ -25,7 +25,8 @@ use crate::key::{Keyring, PublicKey};
 pub(super) const UNLISTED_KEY: Error =
     Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
-/// The error for a listener whose key belongs to another server than the peer.
+/// The error for an outgoing connection that has reached the wrong server: the key that the other
+/// side presents belongs to this cluster, but not to the intended peer.
 pub(super) const OTHER_SERVER: Error = Error::InvalidCertificate(CertificateError::NotValidForName);
 
 /// The cryptographic algorithms that connections use. They are chosen here, so that they do not

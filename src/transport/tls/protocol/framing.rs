@@ -1,4 +1,5 @@
-//! Delimits the frames in the plaintext of a connection.
+//! Marks where each frame ends in the decrypted byte stream of a TLS connection. Each frame has
+//! this layout:
 //!
 //! | bytes | field |
 //! |---|---|
@@ -20,7 +21,7 @@ pub(super) fn prefix(body: &[u8]) -> io::Result<[u8; PREFIX_LEN]> {
     u32::try_from(body.len()).map(u32::to_le_bytes).map_err(io::Error::other)
 }
 
-/// Collects bytes until they form a frame.
+/// Splits the decrypted byte stream of a connection into frames.
 #[derive(Debug)]
 pub(crate) struct Deframer {
     max_body: usize,

@@ -49,8 +49,9 @@ impl Handshake {
         keys: &Keyring,
         reply: &mut Vec<u8>,
     ) -> Result<Option<PeerIdentity>, Rejection> {
-        // The client speaks libzmq's protocol. Reject it without sending a TLS alert, because
-        // libzmq would mistake the alert for a greeting of its own protocol.
+        // A client whose very first byte is `ZMTP_SIGNATURE` speaks libzmq's protocol instead of
+        // TLS. Reject it without sending a TLS alert, because libzmq would mistake the alert for a
+        // greeting of its own protocol.
         if self.received_bytes == 0 && bytes.first() == Some(&ZMTP_SIGNATURE) {
             return Err(Rejection::OtherSecurity);
         }
@@ -63,7 +64,7 @@ impl Handshake {
         peer.map_err(|error| rejection(&error))
     }
 
-    /// Returns the connection, to read the frames that follow the handshake.
+    /// Returns the TLS session of a completed handshake, from which the caller then reads frames.
     pub(super) fn into_connection(self) -> ServerConnection {
         self.tls
     }

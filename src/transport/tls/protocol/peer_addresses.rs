@@ -38,7 +38,7 @@ impl PeerAddresses {
         self.lock().entry(peer).or_default().authenticated = address;
     }
 
-    /// Returns whether this address belongs to a peer of this keyring.
+    /// Returns whether `address` is a known address of a peer that `keys` lists.
     pub(crate) fn contains(&self, address: IpAddr, keys: &Keyring) -> bool {
         self.lock().iter().any(|(peer, known)| {
             let has_address =
@@ -47,7 +47,7 @@ impl PeerAddresses {
         })
     }
 
-    /// Returns the url of each peer of this keyring.
+    /// Returns the url of each peer that `keys` lists.
     pub(super) fn urls(&self, keys: &Keyring) -> Vec<(Pid, String)> {
         let known = self.lock();
         let with_url = |peer: &Pid| Some((*peer, known.get(peer)?.url.clone()?));
