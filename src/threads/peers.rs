@@ -90,8 +90,8 @@ impl<P: Peer> Peers<P> {
         &mut self.peers[at]
     }
 
-    /// Removes a peer. The closure `retire` extracts the peer's link, which is kept in case the
-    /// peer is added again.
+    /// Removes a peer. The closure `retire` extracts the peer's link, the protocol's state with its
+    /// sequence numbers. It is kept, because a peer that is added again still expects those numbers.
     pub(crate) fn remove(&mut self, pid: Pid, retire: impl FnOnce(P) -> P::Link) {
         let Some(at) = self.position(pid) else { return };
         self.due.remove(at);

@@ -25,8 +25,8 @@ use crate::transport::ConnectionEvent;
 /// The time after which an attempt to connect fails if it gets no answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// [`Network::heal`] drops every frame in flight that would need at least this much longer to
-/// arrive. Frames that were delayed by a fault therefore cannot turn up long after the network has
+/// [`Network::heal`] drops every frame in flight whose remaining travel time is at least this
+/// long. Frames that were delayed by a fault therefore cannot turn up long after the network has
 /// healed.
 const HEALED: Duration = Duration::from_millis(20);
 
