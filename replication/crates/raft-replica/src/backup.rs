@@ -71,7 +71,7 @@ pub use crate::machine::CommandOutcome;
 pub use crate::machine::Rehearsal;
 use crate::machine::RequestLimits;
 use crate::program::ProgramHash;
-use crate::storage::Directory;
+use crate::storage::{self, Directory};
 
 /// Writes a backup of a stopped server. Its directory may be read-only or corrupt, and stays
 /// unchanged.
@@ -147,6 +147,17 @@ pub fn from_directory_with_base(
 pub fn inspect_directory(directory: &Path) -> Result<BackupInfo, BackupError> {
     let locked = Directory::open_read_only(directory)?;
     Source::stopped(locked.clone())?.write(io::sink())
+}
+
+/// Returns the server that owns a data directory, or `None` if its identity file is corrupt. Unlike
+/// [`inspect_directory`], this reads only that small file, and also works while the server runs.
+///
+/// # Errors
+///
+/// Fails if the file is missing, cannot be read, or has an unknown format.
+#[doc(hidden)]
+pub fn directory_pid(directory: &Path) -> Result<Option<Pid>, BackupError> {
+    Ok(storage::read_pid(directory)?)
 }
 
 /// Returns the hash of an executable, as it appears in [`BackupInfo::program`].

@@ -45,6 +45,7 @@ mod tests;
 pub(crate) use directory::Directory;
 pub(crate) use error::{OpenError, WriteError};
 pub(crate) use files::{DiskSpace, Files};
+pub(crate) use identity::read_pid;
 pub(crate) use import::Import;
 pub(crate) use inspect::{Inspection, Standing, inspect};
 pub(crate) use log::history::{History, Retention};

@@ -237,6 +237,16 @@ Examples:
         #[arg(value_hint = ValueHint::FilePath)]
         file: Option<Location>,
     },
+    /// Describe a running or stopped server for `plan`, as JSON. Only the playbooks need this
+    #[command(hide = true)]
+    Survey {
+        /// The server's configuration file
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Check the request of a playbook on standard input, and print its plan as JSON
+    #[command(hide = true)]
+    Plan,
     /// Create, rotate and retire keys
     #[command(after_help = "\
 Examples:
@@ -360,6 +370,11 @@ pub struct Restore {
     /// Drop the commands without asking
     #[arg(short, long, requires = "before")]
     pub yes: bool,
+    /// Count the commands in this backup of the present cluster that the restore drops
+    ///
+    /// The count is complete if that backup was written with the restored one as its --base.
+    #[arg(long, value_name = "CURRENT", value_hint = ValueHint::FilePath)]
+    pub replaces: Option<PathBuf>,
     /// Drop the whole state
     ///
     /// Use this to empty a cluster, or to migrate to a new program by sending it the old state as

@@ -13,7 +13,8 @@ use raft_replica::backup::{RestoreOptions, RestoreTime};
 use raft_replica::{BackupInfo, Config, LogPosition, backup};
 use tempfile::TempDir;
 
-use crate::args::{Location, Restore};
+use crate::args::{Location, Restore, wrong_use};
+use crate::loss::Loss;
 use crate::new_file::{Existing, NewFile};
 use crate::output::{Outcome, ask, byte_bar, cell, escape, note, spinner, table};
 
@@ -129,6 +130,18 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
     if prepared.replays_commands() && !args.allow_replay {
         require_same_program(prepared.info(), args.program.as_deref())?;
     }
+    let loss = match (&args.replaces, &args.file) {
+        (None, _) => None,
+        (Some(current), Location::File(file)) => {
+            Some(Loss::count(file, prepared.info().time, current)?)
+        }
+        (Some(_), Location::Standard) => {
+            return Err(wrong_use("with --replaces, the backup must be a file").into());
+        }
+    };
+    if let Some(loss) = &loss {
+        note(loss);
+    }
     let dropped = prepared.dropped_commands();
     if let Some(index) = before {
         let noun = if dropped == 1 { "command" } else { "commands" };
@@ -165,7 +178,10 @@ pub fn restore(args: &Restore, directory: &Path) -> Result<Outcome> {
         format!("Restored{extent}. {advice}.")
     };
     let mut outcome = describe(&info, &conclusion)?;
-    if before.is_some() {
+    if let Some(loss) = loss {
+        outcome.json["dropped_commands"] = (dropped + loss.commands).into();
+        outcome.json["may_drop_more"] = (!loss.is_complete).into();
+    } else if before.is_some() {
         outcome.json["dropped_commands"] = dropped.into();
     }
     Ok(outcome)

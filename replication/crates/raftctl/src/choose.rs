@@ -10,13 +10,13 @@ use crate::args::ChooseLog;
 use crate::description::Description;
 use crate::output::{Outcome, cell, escape, warn};
 
-struct Choice<'a> {
+pub struct Choice<'a> {
     /// The position of the chosen log among all, from 0.
-    position: usize,
-    log: &'a Description,
+    pub position: usize,
+    pub log: &'a Description,
     /// The program that most servers of the cluster ran last. In the middle of an upgrade, the
     /// chosen log may come from one of the others.
-    prevailing_program: Option<&'a str>,
+    pub prevailing_program: Option<&'a str>,
     /// How many voters have an intact log.
     intact_voters: usize,
 }
@@ -28,11 +28,7 @@ pub fn run(args: &ChooseLog) -> Result<Outcome> {
     }
     let choice = choose(&logs).context("none of these servers has a log; restore a backup")?;
     if !choice.has_majority() {
-        let shortfall = format!(
-            "the intact logs are from only {} of {} voters, so answered commands may be missing",
-            choice.intact_voters,
-            choice.log.voters().count(),
-        );
+        let shortfall = choice.shortfall();
         ensure!(
             args.allow_minority,
             "{shortfall}; inspect more servers, or pass --allow-minority if they are lost for good"
@@ -50,8 +46,8 @@ pub fn run(args: &ChooseLog) -> Result<Outcome> {
     Ok(Outcome::new(escape(&text), json))
 }
 
-/// Returns `None` if no log has any entry.
-fn choose(logs: &[Description]) -> Option<Choice<'_>> {
+/// Returns `None` if no log has any entry. Of equally good logs, the last one wins.
+pub fn choose(logs: &[Description]) -> Option<Choice<'_>> {
     // A server that has missed a restore still has the former cluster's log, whose terms and
     // indexes may well be higher. Only the time tells which cluster ran last.
     let with_entries = logs.iter().filter(|log| log.cluster_id.is_some());
@@ -80,8 +76,17 @@ fn choose(logs: &[Description]) -> Option<Choice<'_>> {
 }
 
 impl Choice<'_> {
-    fn has_majority(&self) -> bool {
+    pub fn has_majority(&self) -> bool {
         2 * self.intact_voters > self.log.voters().count()
+    }
+
+    /// Describes the risk of a choice without a majority.
+    pub fn shortfall(&self) -> String {
+        format!(
+            "the intact logs are from only {} of {} voters, so answered commands may be missing",
+            self.intact_voters,
+            self.log.voters().count(),
+        )
     }
 }
 

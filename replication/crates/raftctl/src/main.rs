@@ -13,15 +13,18 @@ mod config;
 mod description;
 mod init;
 mod log;
+mod loss;
 mod member;
 mod new_file;
 mod output;
+mod plan;
 mod reconfigure;
 mod rehearse;
 mod replay;
 mod set_aside;
 mod source;
 mod status;
+mod survey;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -98,6 +101,8 @@ fn run(args: &Args) -> Result<ExitCode> {
         Command::Rehearse(rehearse) => rehearse::run(rehearse)?,
         Command::Inspect { file: Some(file) } => backup::inspect_file(file)?,
         Command::Inspect { file: None } => backup::inspect_directory(args.directory()?)?,
+        Command::Survey { config } => survey::run(&args.client()?, args.directory()?, config)?,
+        Command::Plan => plan::run()?,
         Command::Keygen(_) | Command::Completions { .. } if args.json => {
             return Err(wrong_use("this command has no output in JSON").into());
         }

@@ -1,4 +1,4 @@
-# Stops the cluster, saves its most up-to-date log in the folder backups, and starts a new cluster with
+# Stops the cluster, saves its most up-to-date log as backups/replaced-TIME.backup, and starts a new cluster with
 # the release of this directory. Without options, that keeps every command and its result.
 #
 #   -e backup=FILE           go back to this backup
@@ -9,117 +9,230 @@
 #   -e undo_upgrade=true     the same, for all commands since the latest upgrade
 #   -e restore_options=...   pass --reset-time, --keep-time or --without-state to `raftctl restore`
 #   -e confirmed=true        do not ask
-- name: Install the files
-  ansible.builtin.import_playbook: files.yml
+#
+# The variable `plan` comes from raftctl:
+#
+#   serving   the machines whose servers have a leader
+#   leader    the one of these that leads, or none if the cluster does not serve
+#   voter     a machine on which the new cluster can begin, preferably the leader's
+#   started   the machines on which systemd runs the server
+#   held      the machines that an earlier restore has stopped
+#   changes   sentences about the servers that move, join or leave
+#   program, prevailing_program   the release of the leader, and that of most servers
+- name: Look at the machines
+  ansible.builtin.import_playbook: survey.yml
+
+- name: Check the request
+  hosts: servers
+  any_errors_fatal: true
+  tasks:
+    - name: Check the options
+      ansible.builtin.assert:
+        that:
+          - not ansible_check_mode
+          - "[backup is defined, base is defined, undo_upgrade | default(false) | bool] | select | length <= 1"
+        fail_msg: A restore has no --check, and takes only one of the options backup, base and undo_upgrade.
+        quiet: true
+      run_once: true # noqa: run-once[task]
+
+    - name: Check the working directory
+      ansible.builtin.import_tasks: tasks/directory.yml
+
+    - name: Describe the request
+      ansible.builtin.set_fact:
+        restore_request:
+          has_backup: "{{ backup is defined }}"
+          majority_lost: "{{ majority_lost | default(false) | bool }}"
+
+    - name: Compare the inventory with the machines
+      ansible.builtin.import_tasks: tasks/plan.yml
+      vars:
+        request:
+          restore: "{{ restore_request }}"
+
+# A machine that fails here takes no part in the new cluster, and the run ends with an error.
+- name: Copy the files
+  hosts: servers
+  timeout: "{{ patience }}"
+  tasks:
+    # Each server gets a new key, because the old cluster may have revoked its present one.
+    - name: Stage the files
+      ansible.builtin.import_tasks: tasks/stage.yml
+      vars:
+        needs_new_key: true
 
 - name: Replace the cluster
   hosts: servers
   any_errors_fatal: true
   vars:
-    machines: "{{ ansible_play_hosts | map('extract', hostvars) }}"
-    # The new cluster leaves out the machines that are away, so that their old data cannot disturb it.
-    listed_keys: {}
-    with_logs: "{{ machines | selectattr('log.stdout', 'search', 'cluster_id.: .[0-9a-f]') }}"
-    choice: "{{ chosen.stdout | from_json }}"
-    best: "{{ with_logs[choice.position].inventory_hostname if with_logs else '' }}"
-    # The new cluster begins where the backup already is, so that no upload prolongs the outage.
-    origin: "{{ (machines | selectattr('voter') | first).inventory_hostname if backup is defined else best }}"
-    source: "{{ home }}/{{ 'incoming' if backup is defined else 'outgoing' }}.backup"
     undoes_upgrade: "{{ undo_upgrade | default(false) | bool }}"
-    base_file: "{{ 'before-upgrade.backup' if undoes_upgrade else 'incoming.backup' if base is defined else '' }}"
     replays: "{{ replay | default(false) | bool or undoes_upgrade }}"
-    cut: "{{ '--before ' ~ before | quote if before is defined else '' }}"
-    extra: "{{ restore_options | default('') }}"
+    drops_state: "{{ '--without-state' in restore_options | default('') }}"
+    # The file from which the new cluster starts.
+    source: "{{ transfer ~ '/incoming.backup' if backup is defined else home ~ '/outgoing.backup' }}"
+    # The machine that tries the restore while the old cluster still runs, if any can.
+    tester: "{{ plan.voter if backup is defined else plan.leader }}"
+    # The new cluster begins where the file already is, so that no upload prolongs the outage.
+    origin: "{{ plan.voter if backup is defined else choice.best }}"
+    save_log: >-
+      {{ ctl }} backup {{ home }}/outgoing.backup --force
+      {% if base is defined %} --base {{ transfer }}/incoming.backup {% endif %}
+      {% if undoes_upgrade %} --base {{ home }}/before-upgrade.backup {% endif %}
   tasks:
-    - name: Check the request
-      ansible.builtin.assert:
-        that:
-          - not ansible_check_mode
-          - 2 * ansible_play_hosts | length > groups.servers | length
-          - backup is undefined or not base_file
-        fail_msg: A restore needs most machines of inventory.yml, has no --check, and takes either a backup or a base.
-        quiet: true
+    - name: Plan again, without the machines that have failed
+      ansible.builtin.import_tasks: tasks/plan.yml
+      vars:
+        request:
+          restore: "{{ restore_request }}"
 
-    - name: Compare the clock with yours, because the time of a cluster never goes back
+    - name: Read the clock
       ansible.builtin.command: date +%s
       register: clock
-      failed_when: (clock.stdout | int - now().timestamp()) | abs > 30
       changed_when: false
 
+    - name: Compare it with yours, because the time of a cluster never goes back
+      ansible.builtin.fail:
+        msg: The clock of {{ inventory_hostname }} differs from yours by {{ difference }} s. Correct the one that is wrong.
+      vars:
+        difference: "{{ (clock.stdout | int - now().timestamp()) | abs | int }}"
+      when: difference > 30
+
     - name: Require that no server runs on a machine that is retired or out of reach. Stop it, or switch it off
-      ansible.builtin.wait_for: {host: "{{ item }}", port: 4001, state: stopped, timeout: 10}
+      ansible.builtin.wait_for:
+        host: "{{ item }}"
+        port: 4001
+        state: stopped
+        timeout: 10
       loop: "{{ groups.all | difference(ansible_play_hosts) }}"
-      run_once: true # noqa: run-once[task]
+      when: inventory_hostname == plan.voter
+
+    - name: Stage the configuration
+      ansible.builtin.template:
+        src: config.json.j2
+        dest: "{{ staged }}/config.json"
+        mode: "0644"
+        validate: env -C {{ staged }} {{ program }} {{ options }} --check-files --pid {{ pid }} --config %s --secret-key secret.key
+      vars:
+        # The new cluster leaves out the machines that are away, so that their old data cannot disturb it.
+        listed_keys: {}
+      changed_when: false
 
     - name: Upload the backup or the base
       ansible.builtin.import_tasks: tasks/upload.yml
-      when: base is defined or backup is defined and inventory_hostname == origin
+      vars:
+        upload: "{{ backup if backup is defined else base }}"
+      when: base is defined or (backup is defined and inventory_hostname == tester)
 
-    - name: Prepare the new cluster from the given backup, while the old one still serves
-      ansible.builtin.import_tasks: tasks/stage.yml
-      when: backup is defined and inventory_hostname == origin
+    - name: Try the restore while the old cluster still runs
+      when: inventory_hostname == tester
+      block:
+        - name: Back up the running server
+          ansible.builtin.command: "{{ save_log }}"
+          when: backup is undefined
+          changed_when: false
 
-    - name: Ask for confirmation. Any answer but yes ends the run here, before it stops a server
+        # If the given backup can be continued, no snapshot hides any of these commands.
+        - name: Back up the commands that the given backup lacks, in order to count them
+          ansible.builtin.shell: "{{ save_log }} --base {{ source }} || {{ save_log }}"
+          when: backup is defined and inventory_hostname in plan.serving
+          changed_when: false
+
+        - name: Prepare the new cluster
+          ansible.builtin.import_tasks: tasks/convert.yml
+          vars:
+            applied: "{{ plan }}"
+
+    - name: Say what the restore does
+      ansible.builtin.debug:
+        msg: "{{ lookup('template', 'question.j2') }}"
+      run_once: true # noqa: run-once[task]
+
+    - name: Ask for confirmation
       ansible.builtin.pause:
-        prompt: >-
-          This stops the cluster, and starts a new one with {{ release }}.
-          {{ 'ALL COMMANDS AFTER ' ~ backup ~ ' ARE LOST.' if backup is defined else '' }}
-          {{ 'ALL COMMANDS FROM ' ~ before ~ ' ON ARE LOST.' if cut else '' }}
-          {{ 'RESULTS THAT CLIENTS HAVE RECEIVED MAY CHANGE.' if replays else '' }}
-          If a later step fails, the cluster stays stopped: see "An unfinished restore" in the book.
-          Type yes to continue
+        prompt: Type yes to do this
+      run_once: true # noqa: run-once[task]
       register: answer
-      failed_when: answer.user_input != 'yes'
       when: not confirmed | default(false) | bool
 
-    # The unit refuses to start beside this file, so not even a reboot brings the old cluster back.
-    - name: Stop the server, and keep it stopped
-      ansible.builtin.shell: |
-        set -e
-        if [ -d {{ home }}/data ]; then {{ as_service }} touch {{ home }}/data/hold; sync {{ home }}/data; fi
-        systemctl stop {{ service }}
-      changed_when: true
-
-    - name: Inspect its log
-      ansible.builtin.command: "{{ ctl }} inspect --json"
-      register: log
-      failed_when: false
-      changed_when: false
-
-    - name: Choose the most up-to-date log. Without a majority, pass -e majority_lost=true or -e backup=FILE
-      ansible.builtin.command:
-        cmd: /usr/local/bin/raftctl choose-log - --json {{ '--allow-minority' if backup is defined or majority_lost | default(false) | bool else '' }}
-        stdin: "{{ with_logs | map(attribute='log.stdout') | join }}"
-      register: chosen
-      run_once: true # noqa: run-once[task]
-      when: with_logs | length > 0 or backup is undefined
-      changed_when: false
-
-    - name: Back up that log
-      ansible.builtin.command: "{{ ctl }} backup {{ home }}/outgoing.backup --force {{ '--base ' ~ home ~ '/' ~ base_file if base_file else '' }}"
-      when: inventory_hostname == best
-      changed_when: true
-
-    - name: Continue from that log
-      when: backup is undefined and inventory_hostname == best
+    - name: End a run that is declined
+      when: answer is not skipped and answer.user_input != 'yes'
       block:
-        - name: Let the release that ran turn the commands into a snapshot. If it cannot, pass -e replay=true
-          ansible.builtin.command: >-
-            {{ raftctl }} compact {{ source }} {{ source }} --force --allow-replay
-            --program /opt/{{ service }}/{{ choice.prevailing_program | string | basename | quote }} -- {{ replay_options }}
-          when:
-            - raft_service | bool and not (cut or replays)
-            - "[choice.program, choice.prevailing_program] is not subset([program | basename])"
+        - name: Delete the prepared data directory
+          ansible.builtin.command: "{{ as_service }} rm -rf {{ home }}/restored"
+          when: inventory_hostname == tester
+          changed_when: false
+
+        - name: Report that nothing has changed
+          ansible.builtin.fail:
+            msg: The restore is declined, and the cluster is unchanged. Without a terminal, pass -e confirmed=true.
+          run_once: true # noqa: run-once[task]
+
+    # No link points at this file, so that a repeated command cannot restore it by accident.
+    - name: Name the file for the old cluster's log
+      ansible.builtin.set_fact:
+        saved_as: replaced-{{ now(utc=true, fmt='%Y%m%dT%H%M%SZ') }}.backup
+
+    - name: Stop the old cluster, and save its log
+      vars:
+        # How far back a log reaches differs between the servers. If the leader stops last, it keeps the most up-to-date
+        # log, so the restore uses the one that was tried.
+        stops_last: "{{ inventory_hostname == plan.leader and (before is defined or base is defined or undoes_upgrade) }}"
+      block:
+        - name: Stop the servers
+          ansible.builtin.import_tasks: tasks/hold.yml
+          when: not stops_last
+
+        - name: Stop the leader
+          ansible.builtin.import_tasks: tasks/hold.yml
+          when: stops_last
+
+        - name: Inspect the log
+          ansible.builtin.command: "{{ ctl }} inspect --json"
+          register: log
+          failed_when: false
+          changed_when: false
+
+        - name: Choose the most up-to-date log, on the machine `choice.best`
+          ansible.builtin.import_tasks: tasks/plan.yml
+          vars:
+            request:
+              choose_log: "{{ restore_request }}"
+            plan_name: choice
+
+        - name: Back up that log
+          ansible.builtin.command: "{{ save_log }}"
+          when: inventory_hostname == choice.best
           changed_when: true
 
         - name: Prepare the new cluster from that log
-          ansible.builtin.import_tasks: tasks/stage.yml
+          ansible.builtin.import_tasks: tasks/convert.yml
+          vars:
+            applied: "{{ choice }}"
+          when: backup is undefined and inventory_hostname == choice.best
 
         - name: Fetch the log, in case this machine dies before the others have the state
           ansible.builtin.import_tasks: tasks/fetch.yml
+          when: backup is undefined and inventory_hostname == choice.best
+      rescue:
+        - name: Allow the old server to start again
+          ansible.builtin.command: "{{ as_service }} rm -f {{ home }}/data/hold"
+          when: inventory_hostname not in plan.held
+          failed_when: false
+          changed_when: true
 
-    - name: Write the configuration
-      ansible.builtin.template: {src: config.json.j2, dest: "{{ etc }}/config.json", mode: "0644"}
+        - name: Start the old server again
+          ansible.builtin.systemd_service:
+            name: "{{ service }}"
+            state: started
+          when: inventory_hostname in plan.started
+          failed_when: false
+
+        - name: Report the failure
+          ansible.builtin.fail:
+            msg: The restore has failed for the reason above. It has set no data aside, and has started the servers that it had stopped.
+
+    - name: Install the files
+      ansible.builtin.import_tasks: tasks/install.yml
 
     # The first server goes ahead, so that the next run always finds either the old cluster or the new one.
     - name: Switch the first server to the new cluster
@@ -131,15 +244,22 @@
       when: inventory_hostname != origin
 
     - name: Start the server
-      ansible.builtin.systemd_service: {name: "{{ service }}", enabled: true, state: started}
+      ansible.builtin.systemd_service:
+        name: "{{ service }}"
+        enabled: true
+        state: started
 
     - name: Wait for the servers
       ansible.builtin.import_tasks: tasks/ready.yml
 
     - name: Fetch the log that the given backup has replaced, now that the outage is over
       ansible.builtin.import_tasks: tasks/fetch.yml
-      when: backup is defined and inventory_hostname == best
+      when: backup is defined and inventory_hostname == choice.best
 
     - name: Report that the new cluster runs. Any machine that was away needs rejoin.yml
-      ansible.builtin.debug: {msg: "The old cluster ran until {{ (log.stdout | from_json).time }}. Its data is in backups/latest.backup."}
-      when: inventory_hostname == best
+      ansible.builtin.debug:
+        msg: The old cluster ran until {{ choice.time }}. Its data is in backups/{{ saved_as }}
+      when: inventory_hostname == choice.best
+
+    - name: Notice a commit that was pushed meanwhile, since this run may have put older tokens back
+      ansible.builtin.import_tasks: tasks/checkout.yml

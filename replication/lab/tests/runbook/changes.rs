@@ -34,7 +34,7 @@ fn the_same_program_serves_again_after_a_poison_and_has_every_answered_command()
 
         site.run(&format!("sed -i /{SCRIPT}/d clients/tokens"));
         site.play(&format!("restore.yml -e before={index}"));
-        let review = site.run(&format!("raftctl log backups/latest.backup --from {index}"));
+        let review = site.run(&format!("raftctl log backups/replaced-* --from {index}"));
         assert!(review.contains(r#""delay_seconds":18446744073709551615"#), "{review}");
 
         assert_eq!(code_of(retrying_client.join().unwrap()), "expired");
@@ -87,9 +87,7 @@ fn undoing_a_mistake_behind_a_snapshot_loses_only_the_commands_that_it_lists() {
         site.run("for machine in 1 2 3; do await $machine ready; ctl $machine snapshot; done");
 
         // The snapshots have replaced the command, so the restore fails without a base.
-        site.assert_refused(&format!("restore.yml -e before={mistake}"), "already includes entry");
-        site.follow("An unfinished restore");
-        load.await_further_writes();
+        site.assert_harmless(&format!("restore.yml -e before={mistake}"), "already includes entry");
         site.follow("Find the command");
         let find = r#"jq -r 'select(.command == "Clear").index' commands.jsonl"#;
         assert_eq!(site.run(find), format!("{mistake}\n"));

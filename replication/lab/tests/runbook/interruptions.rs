@@ -70,13 +70,13 @@ fn an_interrupted_replacement_continues() {
 fn servers_that_are_started_in_the_middle_of_a_restore_lose_no_command() {
     with_work_queue("", |site| {
         let work = Work::start(&[1, 2, 3]);
-        site.interrupt("restore.yml", "Link it as backups/latest.backup");
+        site.interrupt("restore.yml", "Fetch the backup");
         site.run(
             "if on 2 systemctl start $name; then exit 1; fi
             power-cycle 3
             if on 3 systemctl is-active $name; then exit 1; fi",
         );
-        site.assert_refused("deploy.yml", "A restore has stopped this server");
+        site.assert_refused("deploy.yml", "a restore has stopped the server");
         site.follow("An unfinished restore");
         work.await_progress();
         site.play("restore.yml");

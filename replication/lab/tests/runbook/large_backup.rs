@@ -50,7 +50,7 @@ fn a_restore_of_200_mb_keeps_every_answered_write() {
         operator.check();
         println!("200 MB: no write for {:.1?}", operator.load.take_longest_pause());
 
-        let saved = site.run("wc -c <backups/latest.backup");
+        let saved = site.run("wc -c <$(ls backups/replaced-* | tail -n 1)");
         assert!(saved.trim().parse::<usize>().unwrap() > BYTES);
         let length = Client::connect(3).unwrap().request(&["STRLEN", "large:12000"]).unwrap();
         assert_eq!(length, ":16384");

@@ -1,4 +1,4 @@
-//! Changes of the members, and servers that rejoin.
+//! Changes of the members and their addresses, and servers that rejoin.
 
 use crate::site::Site;
 use crate::{Operator, voters};
@@ -45,11 +45,15 @@ fn a_server_comes_back_after_the_loss_of_its_disk_its_machine_or_its_key() {
 
         let key = site.run("on 3 cat /etc/$name/public.key");
         site.crash(2);
-        site.follow_to_failure("Lost disk", "Remove the server");
+        site.follow_to_failure("Lost disk", "At present");
         site.run("ctl 3 ready; on 2 systemctl start $name; await 2 ready");
         operator.follow_and_check("Lost disk");
         assert!(!site.run("ctl 1 config").contains(key.trim()));
         assert_eq!(voters(site, 1), [1, 2, 3]);
+
+        site.run("sed -i s/10.0.0.3/10.0.1.3/ inventory.yml");
+        operator.follow_and_check("One new address");
+        assert_eq!(site.status(1)["members"][2]["url"], "tcp://10.0.1.3:4001");
     });
 }
 

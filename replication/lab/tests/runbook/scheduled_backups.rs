@@ -10,7 +10,10 @@ fn only_a_successful_backup_displaces_old_ones_and_updates_the_metric() {
     Site::with(|site| {
         site.follow("First start");
         site.run("on 1 systemctl is-active $name-backup.timer");
+        // The service's user can name files in this folder, but must not reach the operator's shell.
+        site.run(&format!("touch '{FOLDER}/z;touch injected'"));
         site.follow("Scheduled backups");
+        site.run("test ! -e machine-1/home/admin/injected");
         let metrics = site.run(&format!("cat {METRICS}"));
         assert!(metrics.starts_with(r#"raft_backup_timestamp_seconds{program="raft-kv"} 1"#));
 

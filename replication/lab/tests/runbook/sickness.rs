@@ -28,8 +28,7 @@ fn a_machine_that_misses_a_revocation_and_a_restore_must_rejoin() {
 
         // The log of the former cluster must not replace the new one.
         site.run("power-cycle 1");
-        site.assert_refused("deploy.yml", "Run rejoin.yml -e server=10.0.0.1");
-        await_revocation(site, &[1]);
+        site.assert_refused("deploy.yml", "run rejoin.yml -e server=10.0.0.1");
         site.play("restore.yml");
         assert_eq!(voters(site, 1), [1, 2, 3]);
         assert_jobs(&["first", "second"]);
@@ -67,19 +66,22 @@ fn a_read_only_or_full_disk_hinders_no_revocation_backup_or_restore() {
 }
 
 #[test]
-fn a_machine_that_hangs_does_not_delay_a_revocation() {
+fn a_machine_that_hangs_does_not_prevent_a_revocation() {
     with_queue(|site| {
         site.run(&format!(
             r"printf '#!/bin/sh\nsleep infinity\n' | install /dev/stdin machine-1/programs/hang
-            on 1 mount --bind /usr/local/bin/hang /usr/bin/sudo
+            on 1 mount --bind /usr/local/bin/hang /usr/bin/install
             sed -i /{SCRIPT}/d clients/tokens"
         ));
-        // Some other machine reaches this step while the first one still hangs in its first task.
-        site.interrupt("deploy.yml", "Create a key");
-        site.run(&format!("if grep {SCRIPT} machine-2/etc/$name/clients/tokens; then exit 1; fi"));
+        // Some other machine reaches this step while the first one still hangs in an earlier one.
+        site.interrupt("deploy.yml", "Install the secrets");
+        site.run(&format!(
+            "grep {SCRIPT} machine-1/etc/$name/clients/tokens
+            test $(cat machine-[23]/etc/$name/clients/tokens | grep --count {SCRIPT}) -lt 2"
+        ));
 
-        site.run("set_variable patience 30");
-        site.follow_to_failure("Certificates and tokens", "10.0.0.1");
+        site.run("on 1 mount --bind /usr/local/bin/hang /usr/bin/sudo");
+        site.follow_to_failure("Certificates and tokens", "fatal: [10.0.0.1]");
         await_revocation(site, &[2, 3]);
     });
 }

@@ -159,6 +159,34 @@ impl Site {
         output
     }
 
+    /// Works like [`assert_refused`](Self::assert_refused), and checks that the run has changed
+    /// nothing.
+    #[track_caller]
+    pub fn assert_harmless(&self, arguments: &str, error: &str) -> String {
+        self.assert_harmless_script(&self.adapt(&format!("ansible-playbook {arguments}")), error)
+    }
+
+    /// Works like [`assert_harmless`](Self::assert_harmless), but for any script.
+    #[track_caller]
+    pub fn assert_harmless_script(&self, script: &str, error: &str) -> String {
+        let before = self.fingerprint();
+        let output = self.run_to_failure(script);
+        assert_eq!(self.fingerprint(), before, "{output}");
+        assert!(output.contains(error), "{output}");
+        output
+    }
+
+    /// Describes the processes of the servers, the files that they read, and the members.
+    pub fn fingerprint(&self) -> String {
+        self.run(
+            "shopt -s nullglob
+            cksum machine-[123]/etc/$name/{clients/*,config.json,*.key} machine-?/etc/systemd/system/$name*.*
+            readlink machine-[123]/programs/$name
+            echo machine-?$data*
+            ctl 1 config",
+        ) + &self.processes()
+    }
+
     /// Runs a playbook, and kills it when one machine has completed the task with this name.
     pub fn interrupt(&self, arguments: &str, task: &str) {
         let command = self.adapt(&format!("ansible-playbook {arguments}"));
@@ -211,6 +239,7 @@ impl Site {
             "{script}\n{}\n{text}",
             output.status
         );
+        assert!(!text.contains("Unknown error"), "{text}");
         text
     }
 
@@ -244,6 +273,8 @@ impl Site {
             .env("ANSIBLE_HOME", format!("{directory}/ansible"))
             // All sites have the same addresses, so they must not share their ssh connections.
             .env("ANSIBLE_SSH_CONTROL_PATH_DIR", format!("{directory}/ansible/connections"))
+            // These are the defaults without `-C`. Compressing the programs would only cost CPU time.
+            .env("ANSIBLE_SSH_ARGS", "-o ControlMaster=auto -o ControlPersist=60s")
             .env("ANSIBLE_CALLBACK_PLUGINS", format!("{LAB}/tests/runbook/callbacks"))
             .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("LC_ALL", "C.UTF-8")

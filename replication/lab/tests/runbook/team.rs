@@ -2,7 +2,6 @@
 
 use crate::queue::{CORRECTED, SCRIPT, SHOP, enqueue, query_as, stage_release, with_queue};
 use crate::sickness::await_revocation;
-use crate::site::Site;
 
 /// Sets up a remote, and keeps the files of the test itself out of the repository.
 const REPOSITORY: &str = r#"
@@ -21,6 +20,8 @@ fn a_stale_checkout_cannot_bring_a_revoked_token_back() {
     with_queue(|site| {
         enqueue("kept");
         site.run(REPOSITORY);
+        site.assert_harmless("deploy.yml", "Set 'team: true'");
+        site.run("set_variable team true");
         site.follow_with("Work in a team", IDENTITY);
         site.run(&format!(
             "{IDENTITY}
@@ -37,11 +38,17 @@ fn a_stale_checkout_cannot_bring_a_revoked_token_back() {
         ));
         await_revocation(site, &[1, 2, 3]);
 
-        let before = fingerprint(site);
+        let from_export = format!(
+            "{IDENTITY}
+            git archive --prefix export/ HEAD | tar -x
+            cp -r raftctl releases export
+            cd export
+            GIT_CEILING_DIRECTORIES=$MACHINES ansible-playbook deploy.yml"
+        );
+        site.assert_harmless_script(&from_export, "not in an export");
         for playbook in ["deploy.yml", "restore.yml", "rejoin.yml -e server=10.0.0.1"] {
-            site.assert_refused(playbook, "Pull, commit and push first");
+            site.assert_harmless(playbook, "Pull, commit and push first");
         }
-        assert_eq!(fingerprint(site), before);
 
         site.run(&format!(
             "{IDENTITY}
@@ -56,7 +63,7 @@ fn a_stale_checkout_cannot_bring_a_revoked_token_back() {
 #[test]
 fn a_wrong_file_or_a_dry_run_changes_nothing() {
     with_queue(|site| {
-        let before = fingerprint(site);
+        let before = site.fingerprint();
         site.run(
             "cp clients/tokens tokens.saved; echo 'a-token-with-a-typo # comment' >>clients/tokens",
         );
@@ -71,15 +78,6 @@ fn a_wrong_file_or_a_dry_run_changes_nothing() {
         stage_release(site, CORRECTED);
         let output = site.play("deploy.yml --check --diff");
         assert!(output.contains("changed: [10.0.0.1]") && !output.contains(SHOP), "{output}");
-        assert_eq!(fingerprint(site), before);
+        assert_eq!(site.fingerprint(), before);
     });
-}
-
-/// Describes the processes of the servers, and the files that they read.
-fn fingerprint(site: &Site) -> String {
-    let files = site.run(
-        "cksum machine-[123]/etc/$name/{clients/*,config.json,*.key} machine-[123]/etc/systemd/system/$name.service
-        readlink machine-[123]/programs/$name",
-    );
-    files + &site.processes()
 }

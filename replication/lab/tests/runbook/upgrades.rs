@@ -35,7 +35,7 @@ fn the_previous_release_can_return_until_the_version_rises() {
         assert_running(site, ALL, "added-field");
 
         site.select_release(1);
-        site.follow_to_failure("Roll out", "An earlier release could change results");
+        site.follow_to_failure("Roll out", "an earlier one could change results");
         site.follow("Return without downtime");
         assert_running(site, ALL, "first");
 
@@ -44,8 +44,7 @@ fn the_previous_release_can_return_until_the_version_rises() {
         client(ALL).propose(&"Raise".into()).unwrap();
         site.select_release(1);
         assert!(site.follow("Roll back").contains("version is 1"));
-        site.follow_to_failure("After a majority", "Prove that the release can load");
-        site.follow("An unfinished restore");
+        site.assert_harmless("restore.yml", "Prove that the release can load");
         assert_running(site, ALL, "added-field");
         work.assert_intact(ALL);
     });
@@ -82,7 +81,7 @@ fn a_rollout_stops_at_the_first_server_that_diverges_and_that_server_rejoins() {
         site.assert_refused("deploy.yml --skip-tags rehearsal -e patience=30", "diverged");
         assert_running(site, &[1], "forgetful");
         // Another run must not go on either.
-        site.follow_to_failure("Roll out", "have diverged");
+        site.assert_refused("deploy.yml", "cannot stop: no: the responses of");
         assert_running(site, &[2, 3], "first");
 
         let processes = site.processes();

@@ -14,6 +14,8 @@
 //! detects those files, and treats the directory as corrupt.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
 
 use raft_cluster::Pid;
 use serde::{Deserialize, Serialize};
@@ -57,13 +59,13 @@ impl Identity {
         [MAGIC, &record::to_vec(&VERSION, 0), &record::to_vec(self, 0)].concat()
     }
 
-    /// Returns `None` if the content is corrupt.
-    fn decode(content: &[u8], files: &impl Files) -> Result<Option<Self>, OpenError> {
+    /// Returns `None` if the content is corrupt. `path` names the file in an error.
+    fn decode(content: &[u8], path: PathBuf) -> Result<Option<Self>, OpenError> {
         let Some(mut rest) = content.strip_prefix(MAGIC) else { return Ok(None) };
         let Some(version) = record::take(&mut rest, 0) else { return Ok(None) };
         match version.value {
             VERSION => Ok(record::read(rest, 0)),
-            version => Err(OpenError::UnknownFormat { path: files.path(IDENTITY), version }),
+            version => Err(OpenError::UnknownFormat { path, version }),
         }
     }
 
@@ -72,10 +74,21 @@ impl Identity {
     }
 }
 
+/// Returns the server that owns a data directory, or `None` if its `identity` file is corrupt.
+///
+/// This needs no lock, because the file is only ever replaced by a rename.
+pub(crate) fn read_pid(directory: &Path) -> Result<Option<Pid>, OpenError> {
+    let path = directory.join(IDENTITY);
+    let content = fs::read(&path)?;
+    let identity = Identity::decode(&content, path)?;
+    Ok(identity.map(|identity| identity.pid))
+}
+
 impl StoredMembers {
     pub(super) fn read(files: &impl Files, salvage: &mut Salvage) -> Result<Self, OpenError> {
         let content = salvage.read(files, IDENTITY)?;
-        let identity = Identity::decode(content.as_deref().unwrap_or_default(), files)?;
+        let path = files.path(IDENTITY);
+        let identity = Identity::decode(content.as_deref().unwrap_or_default(), path.clone())?;
         let is_known = |id: &MemberId| identity.as_ref().is_some_and(|own| own.knows(*id));
 
         let names = names::list(files)?;
@@ -92,7 +105,6 @@ impl StoredMembers {
             }
         }
 
-        let path = files.path(IDENTITY);
         let lacks_magic = content.as_ref().is_some_and(|bytes| !bytes.starts_with(MAGIC));
         if all.is_empty() && lacks_magic && !salvage.has_failed() {
             return Err(OpenError::ForeignFile(path));

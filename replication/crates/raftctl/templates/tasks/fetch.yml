@@ -1,20 +1,29 @@
+# Fetches outgoing.backup into the folder backups, under the name in the variable `saved_as`.
+
 # With `become`, `fetch` would pass the file through JSON, which takes minutes for a large state.
 - name: Hand the backup to the user who logs in
-  ansible.builtin.shell: chown --no-dereference "${SUDO_USER:-root}" {{ home }}/outgoing.backup
+  ansible.builtin.shell: |
+    set -e
+    umask 077
+    {{ as_service }} cat {{ home }}/outgoing.backup >{{ transfer }}/outgoing.new
+    chown "${SUDO_USER:-root}" {{ transfer }}/outgoing.new
+    mv {{ transfer }}/outgoing.new {{ transfer }}/outgoing.backup
   changed_when: true
 
-- name: Create the private folder backups, and name the file
-  ansible.builtin.shell: mkdir -p -m 700 backups && date -u +%Y%m%dT%H%M%SZ.backup
+- name: Create the private folder backups, unless it exists
+  ansible.builtin.command: mkdir -p -m 700 backups
   delegate_to: localhost
   become: false
-  register: fetched
   changed_when: false
 
 - name: Fetch the backup
-  ansible.builtin.fetch: {src: "{{ home }}/outgoing.backup", dest: "backups/{{ fetched.stdout }}", flat: true}
+  ansible.builtin.fetch:
+    src: "{{ transfer }}/outgoing.backup"
+    dest: backups/{{ saved_as }}
+    flat: true
   become: false
 
-- name: Link it as backups/latest.backup
-  ansible.builtin.file: {src: "{{ fetched.stdout }}", dest: "backups/latest.backup", state: link}
-  delegate_to: localhost
-  become: false
+- name: Delete the copy
+  ansible.builtin.file:
+    path: "{{ transfer }}/outgoing.backup"
+    state: absent

@@ -1,57 +1,33 @@
-- name: Create the group
-  ansible.builtin.group: {name: "{{ service }}", system: true}
-
-- name: Create the user
-  ansible.builtin.user: {name: "{{ service }}", group: "{{ service }}", system: true, home: "{{ home }}", create_home: false, shell: /usr/sbin/nologin}
-
-- name: Create the directories
-  ansible.builtin.file: {path: "{{ item.path }}", owner: "{{ item.owner }}", group: "{{ service }}", mode: "{{ item.mode }}", state: directory}
-  loop:
-    - {path: "{{ etc }}/clients", owner: root, mode: "0750"}
-    - {path: "/opt/{{ service }}", owner: root, mode: "0750"}
-    - {path: "{{ home }}", owner: "{{ service }}", mode: "0711"}
-
-# Each release is named after its hash, so no copy replaces a program that runs.
-- name: Copy the programs
-  ansible.builtin.copy: {src: "{{ item.src }}", dest: "{{ item.dest }}", mode: "0755"}
-  loop:
-    - {src: raftctl, dest: /usr/local/bin/raftctl}
-    - {src: "{{ release }}", dest: "{{ program }}"}
-    - {src: "{{ service }}-backup", dest: "{{ link }}-backup"}
-
-- name: Copy the certificate, the tokens and other secrets to a staging folder
-  ansible.builtin.copy: {src: clients, dest: "{{ etc }}/staged/", group: "{{ service }}", mode: "0640", directory_mode: "0750"}
-  diff: false
-
-- name: Let the release check them, and install them
-  ansible.builtin.command: {cmd: sh, stdin: "{{ lookup('template', 'install-clients.sh.j2') }}"}
-  register: secrets
-  changed_when: secrets.stdout != ''
-
-- name: Install the units
-  ansible.builtin.template: {src: "{{ item }}.j2", dest: "/etc/systemd/system/{{ item | replace('server', service, 1) }}", mode: "0644"}
-  loop: [server.service, server-backup.service, server-backup.timer]
-
-# A mounted bucket may refuse a new owner. The first backup shows whether the service can write there.
-- name: Create the folder for scheduled backups
-  ansible.builtin.file: {path: "/var/backups/{{ service }}", owner: "{{ service }}", mode: "0700", state: directory}
-  failed_when: false
-
-- name: Schedule the backups
-  ansible.builtin.systemd_service: {name: "{{ service }}-backup.timer", enabled: true, state: started, daemon_reload: true}
-
-- name: Create a key if the machine has none, and read its public half
+# A running server reloads its secrets, so each file must appear at once. The syncs keep a power cut from bringing a
+# revoked token back. The script prints the files that change.
+- name: Install the secrets and the units
   ansible.builtin.shell: |
     set -e
-    cd {{ etc }}
-    if [ ! -s public.key ]; then
-      rm -f secret.key
-      /usr/local/bin/raftctl keygen --out secret.key >public.new
-      chown {{ service }} secret.key
-      sync secret.key public.new
-      mv -v public.new public.key >&2
-      sync .
-    fi
-    cat public.key
-  register: key
-  changed_when: "'public.new' in key.stderr"
+    cd {{ staged }}
+    install -d -m 750 -g {{ service }} {{ etc }}/clients
+
+    put() {
+      if cmp -s "$1" "$2"; then return; fi
+      folder=$(dirname "$2")
+      cp --preserve=mode,ownership "$1" "$folder/.next"
+      sync "$folder/.next"
+      mv -v "$folder/.next" "$2"
+      sync "$folder"
+    }
+
+    for file in clients/*; do
+      if [ -e "$file" ]; then put "$file" "../$file"; fi
+    done
+    for file in ../clients/*; do
+      if [ ! -e "${file#../}" ]; then rm -fv "$file"; fi
+    done
+    sync ../clients
+
+    put backup {{ link }}-backup
+    put server.service /etc/systemd/system/{{ service }}.service
+    put server-backup.service /etc/systemd/system/{{ service }}-backup.service
+    put server-backup.timer /etc/systemd/system/{{ service }}-backup.timer
+    systemctl daemon-reload
+    systemctl enable --now {{ service }}-backup.timer
+  register: installation
+  changed_when: installation.stdout != ''

@@ -1,8 +1,8 @@
-- name: Require that all machines take part, and that they run the same release
-  ansible.builtin.assert:
-    that: groups.servers is subset(ansible_play_hosts) and running_releases | length == 1
-    fail_msg: An upgrade needs all machines, without --limit. Repair or retire dead ones, and complete or roll back the previous upgrade.
-    quiet: true
+- name: Start the servers that are stopped, still with the old release
+  ansible.builtin.systemd_service:
+    name: "{{ service }}"
+    state: started
+  when: inventory_hostname not in plan.serving
 
 - name: Wait for the servers
   ansible.builtin.import_tasks: ready.yml
@@ -12,18 +12,21 @@
   ansible.builtin.shell: |
     set -e
     file={{ home }}/rehearsal.backup
-    trap 'rm -f $file' EXIT
+    trap '{{ as_service }} rm -f $file' EXIT
     for base in /var/backups/{{ service }}/{{ service }}.*.backup; do :; done
     {{ ctl }} backup $file --force --base "$base" >&2 || {{ ctl }} backup $file --force >&2
     nice {{ raftctl }} rehearse $file --old {{ link }} --new {{ program }} \
-      {% for name in accept | default('') | split(',') | select %} --accept {{ name | quote }} {% endfor %} -- {{ replay_options }}
-  when: raft_service | bool and pid == (machines | selectattr('found.release') | last).pid
+      {% for name in accepted %} --accept {{ name | quote }} {% endfor %} -- {{ replay_options }}
+  vars:
+    accepted: "{{ accept | default('') | split(',') | select }}"
+  when: raft_service | bool and inventory_hostname == plan.other_release | last
   changed_when: false
   tags: rehearsal
 
 - name: Take a snapshot, so that the release starts from the results of the old one, and keep a backup
   ansible.builtin.shell: |
-    {{ ctl }} snapshot --timeout {{ patience }}s &&
+    set -e
+    {{ ctl }} snapshot --timeout {{ patience }}s
     {{ ctl }} backup {{ home }}/before-upgrade.backup --force
   throttle: 1
   changed_when: true

@@ -1,7 +1,8 @@
 - name: Upload and verify the given backup
   ansible.builtin.copy:
-    src: "{{ base | default(backup) }}"
-    dest: "{{ home }}/incoming.backup"
-    owner: "{{ service }}"
-    mode: "0600"
+    src: "{{ upload }}"
+    dest: "{{ transfer }}/incoming.backup"
+    group: "{{ service }}"
+    mode: "0640"
     validate: /usr/local/bin/raftctl inspect %s
+  diff: false

@@ -295,3 +295,22 @@ mod linux {
         expect_end_at_terminal(site.at_terminal("inspect -"), 1, "is a terminal");
     }
 }
+
+#[test]
+fn a_restore_counts_the_commands_that_the_present_cluster_would_lose() {
+    let site = Site::of(&[1]);
+    let server = site.start(1);
+    server.propose(&1).unwrap();
+    site.expect("-d 1 backup old", 0, "written and verified");
+    server.propose(&2).unwrap();
+    site.expect("-d 1 snapshot", 0, "the snapshot has all entries");
+    server.propose(&4).unwrap();
+    site.expect("-d 1 backup continued --base old", 0, "written and verified");
+    site.expect("-d 1 backup latest", 0, "written and verified");
+
+    let restore = "-d new restore old --config config.json --pid 1 --allow-replay --dry-run";
+    site.expect(&format!("{restore} --replaces continued"), 0, "the backup lacks: 2");
+    site.expect(&format!("{restore} --replaces latest"), 0, "the backup lacks: at least 1");
+    let everything = format!("{restore} --replaces continued --before 1 --json");
+    site.expect(&everything, 0, r#""dropped_commands": 3"#);
+}

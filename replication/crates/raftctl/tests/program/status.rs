@@ -48,3 +48,22 @@ fn conditions_show_in_the_table_below_it_and_in_json() {
     assert_eq!(first["severity"], "warning");
     assert_eq!(first["servers"][0], 2);
 }
+
+#[test]
+fn a_survey_names_the_owner_of_a_directory_whether_its_server_runs_or_not() {
+    let site = Site::of(&[7]);
+    let survey = || -> Value { site.stdout("-d 7 survey --config config.json").parse().unwrap() };
+    assert_eq!(survey()["pid"], Value::Null);
+
+    let servers = site.start_all();
+    let running = survey();
+    assert_eq!(running["pid"], 7);
+    assert_eq!(running["role"], "Leader");
+    assert_eq!(running["list"], running["configured"]);
+
+    drop(servers);
+    let stopped = survey();
+    assert_eq!(stopped["pid"], 7);
+    assert_eq!(stopped["list"], Value::Null);
+    assert_eq!(stopped["configured"], running["list"]);
+}

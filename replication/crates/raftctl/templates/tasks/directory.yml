@@ -1,0 +1,35 @@
+# Checks the working directory on your machine.
+- name: Check the checkout
+  ansible.builtin.import_tasks: checkout.yml
+
+- name: Look for dot files and folders in clients
+  ansible.builtin.command: find -L clients -mindepth 1 -maxdepth 1 ( -name '.*' -o ! -type f )
+  delegate_to: localhost
+  become: false
+  run_once: true # noqa: run-once[task]
+  register: unusual_files
+  check_mode: false
+  changed_when: false
+
+# `ansible-vault encrypt clients/*` would leave them unencrypted.
+- name: Refuse dot files and folders
+  ansible.builtin.fail:
+    msg: The folder clients may contain only plain files without a leading dot. Rename or remove {{ unusual_files.stdout_lines | join(', ') }}
+  run_once: true # noqa: run-once[task]
+  when: unusual_files.stdout != ''
+
+- name: Compute the hash of the release
+  ansible.builtin.stat:
+    path: "{{ release }}"
+    follow: true
+    checksum_algorithm: sha256
+  delegate_to: localhost
+  become: false
+  run_once: true # noqa: run-once[task]
+  register: release_file
+
+- name: Require that the release exists
+  ansible.builtin.fail:
+    msg: The release {{ release }} is not a readable file. Copy your program there, or correct `release` in group_vars/all.yml.
+  run_once: true # noqa: run-once[task]
+  when: release_file.stat.checksum is undefined
