@@ -290,9 +290,12 @@ fn a_reader_that_runs_out_of_messages_names_the_source_that_fails_later() {
 /// The outbox cannot become empty, because its reader waits until the job has failed.
 #[test]
 fn an_outbox_that_outlives_the_closure_is_noticed_behind_waiting_messages() {
+    let have_begun = Barrier::new(2);
     let has_ended = Barrier::new(2);
     let results = on_all(Cluster::new(2), move |cluster, pid| {
         let result = job(cluster, pid, [ONE]).run(|mailbox| {
+            // If the job failed sooner, server 2 would never call its closure.
+            have_begun.wait();
             if pid == TWO {
                 has_ended.wait();
                 return Ok(None);
