@@ -30,6 +30,7 @@ const TEMPLATES: &[(&str, &str)] = &templates![
     "survey.yml",
     "tasks/checkout.yml",
     "tasks/convert.yml",
+    "tasks/describe.yml",
     "tasks/directory.yml",
     "tasks/fetch.yml",
     "tasks/give-up.yml",

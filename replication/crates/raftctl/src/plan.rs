@@ -8,7 +8,7 @@
 //! **A plan is safe to use in commands and paths, although any machine may lie.** The command runs
 //! on the operator's machine, names machines only as the inventory does, and names programs only by
 //! a [`ProgramHash`](inventory::ProgramHash). The other values from machines are keys, which go into
-//! a JSON file, and escaped text for the operator.
+//! a JSON file, addresses that are only tested for an open port, and escaped text for the operator.
 
 mod deploy;
 mod inventory;

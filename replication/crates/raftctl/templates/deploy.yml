@@ -17,6 +17,8 @@
 #   bootstraps, upgrades, changes_members
 - name: Look at the machines
   ansible.builtin.import_playbook: survey.yml
+  vars:
+    known_options: "{{ ['accept', 'bootstrap', 'downgrade', 'restart'] + (['server'] if rejoining is defined else []) }}"
 
 - name: Check the request
   hosts: servers
@@ -245,6 +247,22 @@
       when:
         - not ansible_check_mode
         - inventory_hostname in plan.new or bootstrap | default(false) | bool
+
+    - name: Compare the members with the inventory, if the cluster had no leader when the run began
+      when: not ansible_check_mode and plan.guide is none and not plan.bootstraps
+      block:
+        - name: Look at the machine again
+          ansible.builtin.import_tasks: tasks/describe.yml
+
+        - name: Plan the next run
+          ansible.builtin.import_tasks: tasks/plan.yml
+          vars:
+            plan_name: next_plan
+
+        - name: Report that the members are unchanged
+          ansible.builtin.fail:
+            msg: The cluster serves again, but it had no leader that could change its members. Run deploy.yml once more.
+          when: next_plan.changes_members or groups.retired | default([]) | length > 0
 
 - name: Retire servers
   hosts: retired

@@ -17,10 +17,13 @@
 #   voter     a machine on which the new cluster can begin, preferably the leader's
 #   started   the machines on which systemd runs the server
 #   held      the machines that an earlier restore has stopped
+#   outsiders the addresses at which this run cannot stop a server
 #   changes   sentences about the servers that move, join or leave
 #   program, prevailing_program   the release of the leader, and that of most servers
 - name: Look at the machines
   ansible.builtin.import_playbook: survey.yml
+  vars:
+    known_options: [backup, base, before, confirmed, majority_lost, replay, restore_options, undo_upgrade]
 
 - name: Check the request
   hosts: servers
@@ -97,13 +100,13 @@
         difference: "{{ (clock.stdout | int - now().timestamp()) | abs | int }}"
       when: difference > 30
 
-    - name: Require that no server runs on a machine that is retired or out of reach. Stop it, or switch it off
+    - name: Require that no server runs outside this run. Stop it, or list its machine under `servers`
       ansible.builtin.wait_for:
-        host: "{{ item }}"
-        port: 4001
+        host: "{{ item.host }}"
+        port: "{{ item.port }}"
         state: stopped
         timeout: 10
-      loop: "{{ groups.all | difference(ansible_play_hosts) }}"
+      loop: "{{ plan.outsiders }}"
       when: inventory_hostname == plan.voter
 
     - name: Stage the configuration
@@ -231,17 +234,25 @@
           ansible.builtin.fail:
             msg: The restore has failed for the reason above. It has set no data aside, and has started the servers that it had stopped.
 
-    - name: Install the files
-      ansible.builtin.import_tasks: tasks/install.yml
+    - name: Switch to the new cluster
+      block:
+        - name: Install the files
+          ansible.builtin.import_tasks: tasks/install.yml
 
-    # The first server goes ahead, so that the next run always finds either the old cluster or the new one.
-    - name: Switch the first server to the new cluster
-      ansible.builtin.import_tasks: tasks/switch.yml
-      when: inventory_hostname == origin
+        # The first server goes ahead, so that the next run always finds either the old cluster or the new one.
+        - name: Switch the first server to the new cluster
+          ansible.builtin.import_tasks: tasks/switch.yml
+          when: inventory_hostname == origin
 
-    - name: Switch the others
-      ansible.builtin.import_tasks: tasks/switch.yml
-      when: inventory_hostname != origin
+        - name: Switch the others
+          ansible.builtin.import_tasks: tasks/switch.yml
+          when: inventory_hostname != origin
+      rescue:
+        - name: Report that the cluster is stopped
+          ansible.builtin.fail:
+            msg: >-
+              THE CLUSTER IS STOPPED, because a machine has failed for the reason above.
+              Repair that machine or leave it out with --limit '!HOST', and run the same command again.
 
     - name: Start the server
       ansible.builtin.systemd_service:

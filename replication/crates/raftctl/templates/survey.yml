@@ -1,5 +1,6 @@
-# Checks Ansible's settings, and looks at each machine. This changes nothing. All other playbooks begin with it.
-- name: Check Ansible's settings
+# Checks the settings, and looks at each machine. This changes nothing. All other playbooks begin with it,
+# and pass the names of their options in `known_options`.
+- name: Check the settings
   # With localhost, this play also runs if Ansible has found no inventory.
   hosts: all:localhost
   any_errors_fatal: true
@@ -21,40 +22,47 @@
         quiet: true
       run_once: true # noqa: run-once[task]
 
-    - name: Require that the inventory has servers
+    - name: Require that the run includes a server
       ansible.builtin.assert:
-        that: groups.servers | default([]) | length > 0
-        fail_msg: inventory.yml lists no machine under `servers`.
+        that: groups.servers | default([]) | intersect(ansible_play_hosts_all) | length > 0
+        fail_msg: This run includes no machine that inventory.yml lists under `servers`. List one, and leave out --limit.
         quiet: true
+      run_once: true # noqa: run-once[task]
+
+    # Ansible itself only warns about such a line, and skips it.
+    - name: Require that each machine is listed under `hosts`
+      ansible.builtin.assert:
+        that: misplaced | length == 0
+        fail_msg: In inventory.yml, indent the line of {{ misplaced | join(', ') }} so that it is under `hosts`.
+        quiet: true
+      vars:
+        inventory_groups: "{{ lookup('file', 'inventory.yml') | from_yaml | dict2items | map(attribute='value') | select }}"
+        misplaced: "{{ inventory_groups | map('list') | flatten | difference(['hosts', 'vars', 'children']) }}"
+      run_once: true # noqa: run-once[task]
+
+    # Otherwise a typo such as `-e befor=18` or `votr: false` would be ignored.
+    - name: Require that each variable is known
+      ansible.builtin.fail:
+        msg: >-
+          This playbook does not know {{ unknown | join(', ') }}. Its options are {{ known_options | join(', ') }}.
+          A variable of your own needs a default in group_vars/all.yml.
+      vars:
+        settings: "{{ lookup('file', 'group_vars/all.yml') | from_yaml | list }}"
+        known: "{{ known_options + settings + ['pid', 'info', 'groups', 'group_names', 'playbook_dir'] }}"
+        unknown: "{{ hostvars[inventory_hostname].keys() | reject('match', 'ansible_|inventory_') | difference(known) }}"
+      when: unknown | length > 0
+
+    # Ansible takes any word that it does not know, such as `ture`, for false.
+    - name: Require that each switch is true or false
+      ansible.builtin.fail:
+        msg: Set {{ item }} to true or false.
+      loop: [bootstrap, confirmed, downgrade, majority_lost, raft_service, replay, restart, team, undo_upgrade]
+      when: lookup('vars', item, default=false) | string | lower not in ['true', 'false', 'yes', 'no']
       run_once: true # noqa: run-once[task]
 
 # A machine that fails here takes no part in later plays, and the run ends with an error.
 - name: Look at the machines
   hosts: servers
   tasks:
-    # The answer may be forged, so no task uses it. It goes to `raftctl plan` on your machine, in tasks/plan.yml.
-    - name: Describe the machine # noqa: risky-shell-pipe
-      ansible.builtin.shell:
-        cmd: |
-          answer() { if test "$@"; then echo true; else echo false; fi; }
-          earlier_releases() {
-            for file in /opt/{{ service }}/*; do
-              if [ {{ link }} -nt "$file" ]; then basename "$file"; fi
-            done
-          }
-          cat <<END
-          {
-            "release": "$(readlink {{ link }} | xargs -r basename)",
-            "earlier_releases": "$(earlier_releases | xargs)",
-            "key": "$(cat {{ etc }}/public.key)",
-            "has_identity": $(answer -e {{ home }}/data/identity),
-            "is_held": $(answer -e {{ home }}/data/hold),
-            "is_started": $(answer -n "$(systemctl is-active {{ service }} | grep ^activ)"),
-            "server": $({{ ctl }} survey --config {{ etc }}/config.json || echo null)
-          }
-          END
-      register: survey
-      # The others wait for a machine that hangs here, even with a revocation.
-      timeout: 60
-      check_mode: false
-      changed_when: false
+    - name: Look at the machine
+      ansible.builtin.import_tasks: tasks/describe.yml

@@ -43,9 +43,11 @@ fn raft_kv_keeps_its_writes_through_restarts_an_upgrade_and_a_rollback() {
         assert!(site.follow("Diagnose").contains("1 more voter may fail"));
 
         operator.follow_and_check("Secrets of your own");
-        site.run(
-            "on 1 'grep -z ^WEBHOOK_SECRET= /proc/$(systemctl show -P MainPID raft-kv)/environ'",
-        );
+        let environment = "on 1 'cat /proc/$(systemctl show -P MainPID raft-kv)/environ'";
+        assert!(site.run(environment).contains("WEBHOOK_SECRET="));
+        site.run("rm clients/environment");
+        site.play("deploy.yml");
+        assert!(!site.run(environment).contains("WEBHOOK_SECRET="));
 
         site.run("cp releases/$name-{1,2}; echo another release >>releases/$name-2");
         site.select_release(2);

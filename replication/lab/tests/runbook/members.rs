@@ -58,6 +58,18 @@ fn a_server_comes_back_after_the_loss_of_its_disk_its_machine_or_its_key() {
 }
 
 #[test]
+fn a_run_that_finds_no_leader_says_that_it_has_not_changed_the_members() {
+    Site::with(|site| {
+        site.follow("First start");
+        site.run("for machine in 1 2; do on $machine systemctl stop $name; done");
+        site.list(&[1, 2], &[3]);
+        site.follow_to_failure("Change the members", "Run deploy.yml once more");
+        site.follow("Change the members");
+        assert_eq!(voters(site, 1), [1, 2]);
+    });
+}
+
+#[test]
 fn a_new_server_that_started_before_an_interruption_is_added() {
     Site::with(|site| {
         site.list(&[1], &[]);

@@ -28,7 +28,9 @@ fn a_wrong_inventory_changes_nothing() {
         swapped_pids,
         mistyped_address,
         repeated_line,
+        misplaced_line,
         new_machine_alone,
+        retired_machine_alone,
         removal_of_a_needed_server,
     ]);
 }
@@ -40,6 +42,10 @@ fn a_wrong_file_or_option_changes_nothing() {
         rejoin_with_wrong_tokens,
         dot_file_and_folder,
         missing_release,
+        mistyped_name,
+        mistyped_switch,
+        mistyped_port,
+        folder_as_backup,
         failed_rehearsal,
     ]);
 }
@@ -70,10 +76,21 @@ fn repeated_line(site: &Site) {
     site.assert_harmless("deploy.yml", "duplicate");
 }
 
+fn misplaced_line(site: &Site) {
+    site.list(&[1, 2, 3, 4], &[]);
+    site.run("sed -i 's/  10.0.0.4/10.0.0.4/' inventory.yml");
+    site.assert_harmless("deploy.yml", "indent the line of 10.0.0.4");
+}
+
 fn new_machine_alone(site: &Site) {
     site.list(&[1, 2, 3, 4], &[]);
     let output = site.assert_harmless("deploy.yml --limit 10.0.0.4", "leave out --limit");
     assert!(!output.contains("bootstrap=true") && !output.contains("restore.yml"), "{output}");
+}
+
+fn retired_machine_alone(site: &Site) {
+    site.list(&[1, 2], &[3]);
+    site.assert_harmless("deploy.yml --limit 10.0.0.3", "leave out --limit");
 }
 
 fn removal_of_a_needed_server(site: &Site) {
@@ -101,6 +118,29 @@ fn dot_file_and_folder(site: &Site) {
 fn missing_release(site: &Site) {
     site.select_release(7);
     site.assert_harmless("deploy.yml", "releases/jobs-7 is not a readable file");
+}
+
+fn mistyped_name(site: &Site) {
+    site.assert_harmless("restore.yml -e befor=18", "does not know befor");
+    site.assert_harmless("deploy.yml -e server=10.0.0.3", "does not know server");
+    site.run("sed -i 's/pid: 3/&, votr: false/' inventory.yml");
+    site.assert_harmless("deploy.yml", "does not know votr");
+}
+
+fn mistyped_switch(site: &Site) {
+    site.assert_harmless("deploy.yml -e restart=ture", "Set restart to true or false");
+    site.run("set_variable raft_service ture");
+    site.assert_harmless("restore.yml", "Set raft_service to true or false");
+}
+
+fn mistyped_port(site: &Site) {
+    site.run("set_variable client_port 808");
+    site.assert_harmless("restore.yml", "Correct the client_port 808");
+}
+
+fn folder_as_backup(site: &Site) {
+    site.assert_harmless("backup.yml -e base=clients/", "is not a file");
+    assert_eq!(site.run("find machine-?/var/lib -name incoming.backup"), "");
 }
 
 fn failed_rehearsal(site: &Site) {

@@ -85,6 +85,22 @@ fn a_restore_replaces_a_revoked_key_and_a_late_failure_starts_the_old_cluster_ag
     });
 }
 
+#[test]
+fn a_restore_leaves_no_old_server_running_and_says_if_it_leaves_all_stopped() {
+    with_queue(|site| {
+        enqueue("kept");
+        site.list(&[1], &[]);
+        site.assert_harmless("restore.yml -e majority_lost=true", "10.0.0.2:4001 to stop");
+
+        site.list(&[1, 2, 3], &[]);
+        site.run("on 3 mount --bind -o ro /etc/systemd/system /etc/systemd/system");
+        site.run("set_variable options \"'--insecure --tokens clients/tokens --drain 1'\"");
+        site.assert_refused("restore.yml", "THE CLUSTER IS STOPPED");
+        site.play("restore.yml --limit '!10.0.0.3'");
+        assert_jobs(&["kept"]);
+    });
+}
+
 /// Runs a restore without confirming it, and returns its output.
 fn decline(site: &Site, options: &str) -> String {
     let script = format!("ansible-playbook restore.yml {options}");

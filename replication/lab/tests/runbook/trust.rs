@@ -24,6 +24,7 @@ fn neither_a_machine_nor_its_service_gains_anything_from_a_playbook() {
         forged_command(site);
         unsafe_settings(site);
         planted_link(site);
+        garbled_backup(site);
         site.run("test ! -e forged");
         assert_jobs(&["kept"]);
     });
@@ -60,4 +61,16 @@ fn planted_link(site: &Site) {
     let output = site.run("ansible-playbook backup.yml -e base=private.backup || true");
     assert_eq!(site.run("on 1 find /etc -user $name -not -name secret.key"), "");
     assert_eq!(output.matches("failed=0").count(), 3, "{output}");
+}
+
+fn garbled_backup(site: &Site) {
+    site.run(
+        r#"install /dev/stdin machine-1/programs/garble <<'END'
+#!/bin/sh
+case $* in *' cat '*) echo junk ;; *) exec /usr/local/bin/real-runuser "$@" ;; esac
+END
+        on 1 'cp /usr/sbin/runuser /usr/local/bin/real-runuser; mount --bind /usr/local/bin/garble /usr/sbin/runuser'"#,
+    );
+    site.assert_refused("backup.yml", "Verify the backup that has arrived");
+    site.run("raftctl log backups/latest.backup | grep kept");
 }

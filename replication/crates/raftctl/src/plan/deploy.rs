@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, anyhow, bail, ensure};
+use raft_replica::Pid;
 use raft_replica::admin::ServerList;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -36,6 +37,9 @@ pub struct Plan {
 }
 
 pub fn plan(mut inventory: Inventory, request: &Request) -> Result<Plan> {
+    // This includes the machines that are to rejoin, so that one lying machine cannot have them
+    // emptied while they serve.
+    inventory.agreed_list()?;
     // The remaining checks then see these machines as they will be, so no check can fail only after
     // a server was emptied.
     if let Some(hosts) = &request.rejoining {
@@ -124,13 +128,22 @@ fn require_minority(
              state; name only a minority, and leave out --limit. A lost majority needs restore.yml"
         );
     };
-    let members =
-        inventory.hosts(|machine, _| rejoining.contains(&machine.host) && is_listed(machine, list));
-    ensure!(
-        2 * members.len() <= list.servers.len(),
-        "only a minority of the servers can rejoin at once; a majority needs restore.yml"
-    );
+    let listed_voters = list.servers.iter().filter(|(_, server)| server.voter);
+    let listed_voters: Vec<Pid> = listed_voters.map(|(pid, _)| *pid).collect();
+    // A machine may have forged the list, so the inventory must agree.
+    for voters in [listed_voters, inventory.voters()] {
+        ensure!(
+            !has_most_voters(inventory, rejoining, &voters),
+            "only a minority of the voters can rejoin at once; a majority needs restore.yml"
+        );
+    }
     Ok(())
+}
+
+fn has_most_voters(inventory: &Inventory, hosts: &[String], voters: &[Pid]) -> bool {
+    let machines = inventory.servers.iter().filter(|machine| hosts.contains(&machine.host));
+    let count = machines.filter(|machine| voters.contains(&machine.pid)).count();
+    2 * count > voters.len()
 }
 
 /// A mistyped address would otherwise replace a healthy member, or retire the wrong machine.
@@ -163,6 +176,13 @@ fn require_listed_members(inventory: &Inventory, list: &ServerList) -> Result<()
         let has_listed_key = listed.is_some_and(|listed| listed.keys.contains(&state.key));
         state.has_data() && !has_listed_key
     });
+    ensure!(
+        !has_most_voters(inventory, &strangers, &inventory.voters()),
+        "the cluster on {} does not know {}, which are most of the voters; find out which side has \
+         the right data, and list only that side in inventory.yml at first",
+        inventory.hosts(|_, state| state.list().is_some()).join(", "),
+        strangers.join(", ")
+    );
     ensure!(
         strangers.is_empty(),
         "the server on {0} was removed, has lost its key, or has missed a restore; run rejoin.yml \

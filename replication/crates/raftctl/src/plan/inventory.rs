@@ -15,7 +15,7 @@ pub struct Line {
     url: String,
     pid: Value,
     voter: Value,
-    /// The output of `survey.yml`, unless the machine takes no part in the run.
+    /// The output of `tasks/describe.yml`, unless the machine takes no part in the run.
     survey: Option<String>,
     /// The output of `inspect --json`, once a restore has stopped the server.
     #[serde(default)]
@@ -39,7 +39,7 @@ pub struct Machine {
     pub log: String,
 }
 
-/// What `survey.yml` has found on a machine. The default describes a new machine.
+/// What `tasks/describe.yml` has found on a machine. The default describes a new machine.
 #[derive(Default, Deserialize)]
 pub struct State {
     /// The release that is selected.
@@ -86,6 +86,12 @@ impl Inventory {
     pub fn hosts(&self, condition: impl Fn(&Machine, &State) -> bool) -> Vec<String> {
         let matching = self.present().filter(|(machine, state)| condition(machine, state));
         matching.map(|(machine, _)| machine.host.clone()).collect()
+    }
+
+    /// Returns the pids that are to vote, whether their machines take part in the run or not.
+    pub fn voters(&self) -> Vec<Pid> {
+        let voters = self.servers.iter().filter(|machine| machine.is_voter);
+        voters.map(|machine| machine.pid).collect()
     }
 
     /// Returns the names of the machines under `servers` that take no part in the run.

@@ -1,6 +1,6 @@
 //! The decisions of `restore.yml`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, bail, ensure};
 use raft_replica::{Pid, Role};
@@ -30,9 +30,16 @@ pub struct Plan {
     voter: String,
     started: Vec<String>,
     held: Vec<String>,
+    outsiders: BTreeSet<Address>,
     changes: Vec<String>,
     program: Option<ProgramHash>,
     prevailing_program: Option<ProgramHash>,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Address {
+    host: String,
+    port: u16,
 }
 
 /// The most up-to-date log. All fields are `None` if no machine has a log.
@@ -49,6 +56,14 @@ pub struct Choice {
 impl Request {
     fn needs_majority(&self) -> bool {
         !self.has_backup && !self.majority_lost
+    }
+}
+
+impl Address {
+    fn parse(url: &str) -> Option<Self> {
+        let (host, port) = url.strip_prefix("tcp://")?.rsplit_once(':')?;
+        let host = escape(host.trim_matches(['[', ']']));
+        Some(Self { host, port: port.parse().ok()? })
     }
 }
 
@@ -74,6 +89,7 @@ pub fn plan(inventory: &Inventory, request: &Request) -> Result<Plan> {
         voter: voter.host.clone(),
         started: inventory.hosts(|_, state| state.is_started),
         held: inventory.hosts(|_, state| state.is_held),
+        outsiders: outsiders(inventory),
         changes: changes(inventory),
         program: leader.and_then(|(_, state)| state.release.clone()),
         prevailing_program: prevailing_release(inventory),
@@ -154,6 +170,22 @@ fn prevailing_release(inventory: &Inventory) -> Option<ProgramHash> {
         with_data.filter_map(|(_, state)| state.release.as_ref()).collect();
     let popularity = |release: &&ProgramHash| releases.iter().filter(|it| *it == release).count();
     releases.iter().copied().max_by_key(popularity).cloned()
+}
+
+/// Returns the addresses of the servers that this run cannot stop. If those still ran, they could
+/// go on answering clients beside the new cluster. This includes members that the inventory lacks.
+fn outsiders(inventory: &Inventory) -> BTreeSet<Address> {
+    let mut urls: Vec<&String> = inventory.all().map(|machine| &machine.url).collect();
+    for (pid, server) in inventory.known_lists().into_iter().flat_map(|list| &list.servers) {
+        // The run reaches such a server even if its machine has a new address.
+        let has_its_data =
+            |(machine, state): (&Machine, &State)| machine.pid == *pid && state.has_data();
+        if !inventory.present().any(has_its_data) {
+            urls.push(&server.url);
+        }
+    }
+    urls.retain(|url| inventory.present().all(|(machine, _)| machine.url != **url));
+    urls.into_iter().filter_map(|url| Address::parse(url)).collect()
 }
 
 /// Describes how the servers of the new cluster differ from those of the old one.

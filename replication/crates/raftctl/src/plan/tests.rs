@@ -256,6 +256,32 @@ fn only_a_minority_of_named_and_present_machines_can_rejoin() {
 }
 
 #[test]
+fn learners_do_not_turn_most_voters_into_a_minority() {
+    let mut site = Site::healthy();
+    let learner = json!({"url": "tcp://10.0.0.4:4001", "keys": ["key 4"], "voter": false});
+    for number in 1..=3 {
+        site.survey(number)["server"]["list"]["servers"]["4"] = learner.clone();
+    }
+    // The inventory promotes the learner, which has no vote yet.
+    site.servers.push(line("10.0.0.4", 4));
+    site.assert_refused(&rejoin(&["10.0.0.1", "10.0.0.2"]), "only a minority");
+}
+
+#[test]
+fn a_machine_that_claims_to_be_the_whole_cluster_gets_no_healthy_majority_emptied() {
+    let mut site = Site::healthy();
+    let servers = &mut site.survey(3)["server"]["list"]["servers"];
+    *servers = json!({"3": servers["3"]});
+    site.assert_refused(&rejoin(&["10.0.0.1", "10.0.0.2"]), "disagree");
+
+    site.stop(1);
+    site.stop(2);
+    let advice = site.assert_refused(&deploy(), "most of the voters");
+    assert!(!advice.contains("rejoin"), "{advice}");
+    site.assert_refused(&rejoin(&["10.0.0.1", "10.0.0.2"]), "only a minority");
+}
+
+#[test]
 fn a_rejoin_rolls_a_minority_back_but_begins_no_upgrade() {
     let mut site = Site::healthy();
     site.survey(1)["release"] = json!(NEXT_RELEASE);
@@ -321,7 +347,7 @@ fn a_restore_is_tried_on_the_leader_with_the_release_of_most_servers() {
     site.stop(3);
     let expected = json!({
         "serving": ["10.0.0.1", "10.0.0.2"], "leader": "10.0.0.2", "voter": "10.0.0.2",
-        "started": ["10.0.0.1", "10.0.0.2"], "held": [], "changes": [],
+        "started": ["10.0.0.1", "10.0.0.2"], "held": [], "outsiders": [], "changes": [],
         "program": NEXT_RELEASE, "prevailing_program": RELEASE,
     });
     assert_eq!(site.plan(&restore()), expected);
@@ -342,6 +368,21 @@ fn a_restore_names_the_servers_that_move_join_or_leave() {
         "Server 3 at tcp://10.0.0.3:4001 is LEFT OUT.",
     ]);
     assert_eq!(site.plan(&restore())["changes"], expected);
+}
+
+#[test]
+fn a_restore_names_each_address_at_which_it_cannot_stop_a_server() {
+    let request = json!({"restore": {"has_backup": true, "majority_lost": false}});
+    let address = |host: &str| json!({"host": host, "port": 4001});
+    for mut site in [Site::healthy(), Site::stopped()] {
+        // Server 1 moves with its data, 2 gets a new machine, and the line of 3 is missing.
+        site.line(1)["url"] = json!("10.0.1.1:4001");
+        *site.line(2) = empty_machine("10.0.0.22", 2);
+        site.servers.pop();
+        site.retired.push(line("10.0.0.4", 4));
+        let expected = ["10.0.0.2", "10.0.0.3", "10.0.0.4"].map(address);
+        assert_eq!(site.plan(&request)["outsiders"], json!(expected));
+    }
 }
 
 #[test]

@@ -18,6 +18,12 @@
   run_once: true # noqa: run-once[task]
   when: unusual_files.stdout != ''
 
+# A restore would otherwise stop the old cluster, and then find that no server of the new one can listen.
+- name: Refuse a port at which the server cannot listen
+  ansible.builtin.fail:
+    msg: Correct the client_port {{ client_port }}. Only root can listen below 1024, and the servers use 4001 among themselves.
+  when: client_port | int < 1024 or client_port | int == 4001
+
 - name: Compute the hash of the release
   ansible.builtin.stat:
     path: "{{ release }}"

@@ -27,3 +27,9 @@
   ansible.builtin.file:
     path: "{{ transfer }}/outgoing.backup"
     state: absent
+
+- name: Verify the backup that has arrived
+  ansible.builtin.command: raftctl inspect backups/{{ saved_as }}
+  delegate_to: localhost
+  become: false
+  changed_when: false

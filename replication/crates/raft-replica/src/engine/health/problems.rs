@@ -306,7 +306,8 @@ fn without_leader(
     let lost = membership.pids(membership.voters().filter(is_lost));
     if !lost.is_empty() && !membership.has_quorum(|id| !is_lost(&id)) {
         let message = format!(
-            "no leader: the majority is lost without the data of {}; restore a backup",
+            "no leader: the majority is lost without the data of {}; restore the most recent \
+             log or backup that is left",
             list(&lost)
         );
         return Condition::problem(ConditionKind::LostData, message).about(lost);
