@@ -75,8 +75,8 @@ fn run_client(config: &Config) -> Result<()> {
 /// A worker process that is up.
 struct Worker {
     incarnation: Incarnation,
-    /// The task that the worker is running. It gets only one at a time, so faster workers get more
-    /// tasks, and the broker never blocks on its outbox.
+    /// The task that the worker is running. A worker gets only one task at a time, so faster
+    /// workers get more tasks, and the broker never blocks on its outbox.
     task: Option<Task>,
 }
 
@@ -170,7 +170,7 @@ fn run_worker(config: &Config, pid: Pid) -> Result<()> {
                 let number: u64 = task.parse_json()?;
                 mailbox.outbox.send(task.reply_json(&(number * number))?)?;
             }
-            // A task may still be in the inbox, but nobody would receive its result any more.
+            // Stop once the broker is gone, even if a task is waiting: nobody would get the result.
             recv(server.events()) -> event => match event? {
                 Event::Left { peer: BROKER, .. }
                 | Event::Down { peer: BROKER, .. }

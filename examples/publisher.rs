@@ -68,8 +68,8 @@ fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
             recv(ticks) -> _ => {
                 let vote = if tally.version % 3 == 0 { "tea" } else { "coffee" };
                 tally.count(vote.to_owned());
-                // Without `or_return`, votes would pile up for subscribers that are away, and a
-                // slow one would block this thread.
+                // `or_return` skips a subscriber that cannot take the vote now. Otherwise votes
+                // would pile up for absent subscribers, and a slow one would block this thread.
                 let update = Envelope::json(Recipient::Broadcast, vote)?.with_id(tally.version);
                 mailbox.outbox.send(update.or_return())?;
             }

@@ -41,7 +41,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         if let Ok(Err(error)) = question.join() {
             println!("server 1 asked a server that left: {error}");
         }
-        // A question to a server that is not there waits for it until the deadline.
+        // Server 2 is gone, so `ask` waits for it to come back, and fails after the timeout.
         if let Err(error) = ask_one.ask(TWO, "are you back?", Duration::from_millis(100)) {
             println!("server 1 asked a server that is not there: {error}");
         }

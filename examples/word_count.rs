@@ -38,7 +38,7 @@ fn count_words(config: &Config, pid: Pid, text: impl BufRead) -> Result<(), JobE
         Ok(counts)
     })?;
 
-    // Only now is it certain that the counts are complete.
+    // Print only after `run` has returned `Ok`. If a server failed, the counts could be incomplete.
     for (word, count) in counts {
         println!("{word} {count}");
     }

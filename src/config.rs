@@ -172,14 +172,14 @@ impl Config {
     /// Returns the url of a server, or `None` if the pid is not listed.
     ///
     /// The url is normalized: it begins with `tcp://` or `ipc://`, and the same address always
-    /// yields the same url. A port above 65535 is replaced by its remainder modulo 65536.
+    /// yields the same url. A port above 65535 wraps around modulo 65536, as it does in libzmq.
     pub fn url(&self, pid: Pid) -> Option<&str> {
         self.members.get(&pid).map(|member| member.url.as_str())
     }
 
-    /// Returns the field `listen` of a server, if it is set. This is where the server listens.
+    /// Returns the address on which a server listens, if its field `listen` sets one.
     ///
-    /// Without this field, the url decides. If the url contains an address or a path, the server
+    /// Otherwise the server's url decides. If the url contains an IP address or a path, the server
     /// listens there. If the url contains a host name, the server listens on all addresses of its
     /// machine. The exception is `localhost`, for which it listens only on `127.0.0.1`.
     ///
@@ -190,7 +190,7 @@ impl Config {
         self.members.get(&pid)?.listen
     }
 
-    /// Returns where a server listens: the field `listen`, or else what follows from its url.
+    /// Returns where a server listens: its field `listen`, or else an address derived from its url.
     /// `tcp://*:PORT` stands for all addresses of its machine.
     pub(crate) fn endpoint(&self, pid: Pid) -> Option<String> {
         let member = self.members.get(&pid)?;

@@ -62,12 +62,13 @@ enum Cause {
     /// The peer's address accepts connections, and no reason is known why the peer is unavailable.
     Accepts,
     Mistake(Mistake),
-    /// The server at the peer's url showed this configuration mistake, and has since stopped
-    /// listening.
+    /// This configuration mistake was found while a server still listened at the peer's url. That
+    /// server has since stopped listening.
     GaveUp(Mistake),
 }
 
-/// A mistake in the configuration of either server, which shows only while both of them run.
+/// A mistake in the configuration of this server or the peer. It can be detected only while both
+/// are running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Mistake {
     Keys(KeyMismatch),
@@ -111,8 +112,9 @@ impl Diagnosis {
         }
     }
 
-    /// Explains why a peer is unavailable although its address accepts connections. The text
-    /// guesses at a cause only if there is no rejected frame to mention instead.
+    /// Explains why a peer is unavailable although its address accepts connections. If this server
+    /// has rejected a frame from an unidentified sender (`untraced`), the text suggests no cause,
+    /// because `Display` goes on to report that rejection.
     fn explain_silence(&self) -> &'static str {
         match self.condition {
             _ if self.untraced.is_some() => "its address accepts connections",
@@ -156,8 +158,8 @@ impl fmt::Debug for Diagnosis {
 }
 
 impl Condition {
-    /// Returns whether the peer has told this server that it has stopped or finished. Any cause in
-    /// the diagnosis then explains why no restarted process of the peer can be reached.
+    /// Returns whether the peer has told this server that it has stopped or finished. If so, the
+    /// diagnosis's `cause` does not say why the peer ended, but why it has been unreachable since.
     fn has_ended(self) -> bool {
         matches!(self, Self::Stopped | Self::Finished)
     }

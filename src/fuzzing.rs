@@ -1,5 +1,5 @@
-//! Opens the decoders to the fuzz targets. It is not part of the API and may change in any
-//! version.
+//! Lets the fuzz targets call the decoders. This module is not part of the API and may change in
+//! any version.
 
 use bytes::Bytes;
 

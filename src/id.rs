@@ -100,7 +100,8 @@ impl Incarnation {
         Self(number.to_wire())
     }
 
-    /// Returns the number, or `None` in an envelope that was not sent yet.
+    /// Returns the number that identifies the process, or `None` for the default value, which an
+    /// envelope has until it is sent.
     pub(crate) fn number(self) -> Option<IncarnationNumber> {
         IncarnationNumber::from_wire(self.0)
     }
@@ -119,8 +120,8 @@ impl fmt::Display for Incarnation {
 pub(crate) struct IncarnationNumber(NonZeroU64);
 
 impl IncarnationNumber {
-    /// Draws a new number: the time of day in nanoseconds. It is greater than all numbers that this
-    /// process drew before.
+    /// Returns the number that identifies a new run of a server: the Unix time in nanoseconds,
+    /// raised if necessary to exceed every number that this function has returned before.
     #[expect(
         clippy::disallowed_methods,
         reason = "read once per server, and the order is only a hint"

@@ -134,9 +134,9 @@ impl<'a> Job<'a> {
     /// job then fails after 5 s, without waiting for the rest of the timeout.
     ///
     /// If the inbox stays empty for the whole timeout, the job does not fail, because its sources
-    /// may still be computing. The server warns once, and names the sources that still hold an
-    /// outbox. The warning goes to the log if a subscriber of `tracing` takes it, and otherwise to
-    /// standard error.
+    /// may still be computing. The server warns once, and names the sources that have not yet
+    /// dropped their outboxes. The warning goes to `tracing` if a subscriber is enabled for it, and
+    /// otherwise to standard error.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.settings.timeout = timeout;
         self

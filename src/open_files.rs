@@ -16,8 +16,8 @@ pub(crate) fn limit() -> usize {
     usize::try_from(limit).unwrap_or(usize::MAX)
 }
 
-/// Raises the soft limit of open files to `FOR_TESTS`, so that one process can run many servers, or
-/// as far as the hard limit allows.
+/// Raises the soft limit on open files, so that one process can run many servers. The new limit is
+/// `FOR_TESTS` or the hard limit, whichever is lower.
 pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let wanted = limit.maximum.map_or(FOR_TESTS, |maximum| maximum.min(FOR_TESTS));

@@ -50,7 +50,8 @@ pub struct Collector {
 }
 
 impl Collector {
-    /// Creates a collector for the server of this monitor. It keeps working after the server ends.
+    /// Creates a collector for the server that `monitor` observes. The collector keeps working
+    /// after the server ends.
     pub fn new(monitor: Monitor) -> Self {
         Self { monitor }
     }

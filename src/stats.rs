@@ -16,9 +16,9 @@ use crate::rejection::Rejection;
 pub struct Stats {
     /// Messages passed to the network. Resent messages count once.
     pub messages_sent: u64,
-    /// Messages received for the inbox. A batch of messages is counted before it enters the inbox.
-    /// If the inbox ends in the middle of a batch, this therefore includes some messages that never
-    /// entered it.
+    /// Messages received for the inbox. Small messages arrive in batches, and a whole batch is
+    /// counted before its first message enters the inbox. So if the inbox ends, the count can
+    /// include messages that never entered it.
     pub messages_received: u64,
     /// Messages that were addressed to a pid that is not a peer, or were put into the
     /// [outbox](crate::Server::outbox_to) of a different peer.
@@ -27,8 +27,8 @@ pub struct Stats {
     /// [ended](crate::Server#ending). They are not returned to the sender. A broadcast counts as
     /// one.
     pub discarded: u64,
-    /// Undelivered messages to peers that were [removed](crate::Server::reconfigure) since. All of
-    /// them were returned to the sender.
+    /// Undelivered messages to peers that have since been [removed](crate::Server::reconfigure)
+    /// from the configuration. All these messages were returned to the sender.
     pub removed: u64,
     /// Rejected frames and connections by reason.
     pub rejections: Rejections,
@@ -57,8 +57,9 @@ impl Stats {
         self.peers.iter().find(|peer| peer.pid == pid)
     }
 
-    /// Returns how many messages have left the outboxes and are not acknowledged: those that are
-    /// queued or in flight, were returned to the sender, or were discarded.
+    /// Returns how many messages the server has taken from its outboxes, but no peer has
+    /// acknowledged. Each of them is either still queued for a peer, in flight, returned to the
+    /// sender, or discarded.
     ///
     /// The result can be above zero although [`finish`](crate::Server::finish) succeeds, because it
     /// includes messages that `finish` ignores, such as questions and replies.
@@ -80,7 +81,7 @@ pub struct PeerStats {
     pub pid: Pid,
     /// Whether the peer is up.
     pub state: PeerState,
-    /// The peer's current or last process, or `None` if it was never heard.
+    /// The peer's current or last process, or `None` if this server has never heard from the peer.
     pub incarnation: Option<Incarnation>,
     /// The time since the peer was last heard, or `None` if it was never heard. A living peer is
     /// heard at least about once per [heartbeat](crate::Builder::heartbeat) interval.
@@ -101,21 +102,21 @@ pub struct PeerStats {
     pub queued: u64,
     /// Messages that were sent and not acknowledged yet.
     pub in_flight: u64,
-    /// The age of the oldest message that is queued or in flight, since it was taken from its
-    /// outbox. `None` if there is no such message.
+    /// How long ago the oldest queued or in-flight message was taken from its outbox. `None` if
+    /// there is no such message.
     pub oldest_unacknowledged: Option<Duration>,
     /// The bytes that are queued or in flight in the fullest [stream](crate::Server#streams) to the
-    /// peer. Each batch of small messages and each large message counts 128 bytes more.
+    /// peer. This includes an overhead of 128 bytes for each large message and for each batch of
+    /// small messages.
     pub window_bytes: u64,
     /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the
     /// stream block. The limit is at most the [window](crate::Builder::window). While the peer is
-    /// up, it can be lower, to keep queueing delays short: the bytes that the peer acknowledges
-    /// within some milliseconds, but at least 1 MiB. Envelopes with
+    /// up, the server keeps queueing delays short by lowering the limit to its congestion window,
+    /// which adapts to the connection as in TCP, but not below 1 MiB. Envelopes with
     /// [`or_return`](crate::Envelope::or_return) may always use the whole window.
     ///
-    /// `window_bytes` can exceed this limit, since an empty stream accepts a message of any size,
-    /// and while the peer is away, a stream also accepts the one message that takes it over the
-    /// limit.
+    /// `window_bytes` can exceed this limit. An empty stream accepts a message of any size, and a
+    /// stream to a peer that is away accepts the one message that crosses the limit.
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
@@ -144,20 +145,21 @@ pub struct PeerStats {
     pub received: u64,
     /// Messages to this server that the peer gave up on, for example during a long outage.
     pub missed: u64,
-    /// The total time that the peer blocked an outbox of this server, or kept this server waiting
-    /// while it was ending.
+    /// The total time that the peer blocked an outbox of this server, or kept this server from
+    /// ending.
     pub blocked: Duration,
     /// Failed attempts to connect to the peer.
     pub connection_failures: ConnectionFailures,
 }
 
-/// The number of returned messages to one peer, by [`ReturnReason`](crate::ReturnReason).
+/// How many messages for one peer were returned to the sender, for each
+/// [`ReturnReason`](crate::ReturnReason).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ReturnCounts {
     /// The message was larger than this server or the peer accepts.
     pub too_large: u64,
-    /// The peer was down, and its window was full or the message was sent with
+    /// The peer was down, and either its send window was full or the message was sent with
     /// [`or_return`](crate::Envelope::or_return).
     pub peer_down: u64,
     /// The peer's send window was full, and the message was sent with
@@ -166,8 +168,9 @@ pub struct ReturnCounts {
     /// The peer had restarted, and the message, such as a reply, was meant only for its old
     /// process.
     pub restarted: u64,
-    /// The peer had stopped or closed its inbox, and its window was full or the message, such as a
-    /// reply, was meant only for that process. Or the peer had removed this server.
+    /// The peer had stopped or closed its inbox, and the message could not wait for a restart:
+    /// either the send window was full, or the message was meant only for the current process, as a
+    /// reply is. This also counts messages to a peer that had removed this server.
     pub inbox_closed: u64,
     /// The peer was removed from the configuration.
     pub removed: u64,
@@ -201,7 +204,7 @@ pub struct Rejections {
     pub too_large: u64,
     /// Acknowledgements of messages that were never sent.
     pub false_acknowledgement: u64,
-    /// Unauthenticated connections, whose key is not listed for any peer, and their frames.
+    /// Connections on which the other side presented no key that is listed for a peer.
     pub unlisted_key: u64,
     /// Frames that a peer sent in the name of another server.
     pub impostor: u64,
@@ -265,8 +268,8 @@ pub struct ConnectionFailures {
     /// the connection, or this process may be out of file descriptors. A [`Diagnosis`](crate::Diagnosis)
     /// names the error.
     pub unreachable: u64,
-    /// The other side closed the connection during the handshake. It is another program or
-    /// another server, or the keys of the two servers do not match.
+    /// The other side closed the connection during the handshake. Either a different program or
+    /// server listens at the peer's address, or the keys of the two servers do not match.
     pub handshake: u64,
     /// The peer accepted the connection, but for some seconds there was no sign that frames reach
     /// it. If this repeats, a part of the network may have a smaller MTU and drop large packets.
@@ -308,7 +311,7 @@ pub enum PeerState {
     Awaited,
     /// The peer is heard.
     Up,
-    /// The peer is heard, but has not heard this server for the
+    /// This server receives from the peer, but the peer has received nothing from it for the
     /// [peer timeout](crate::Builder::peer_timeout).
     OneWay,
     /// The peer was silent for the [peer timeout](crate::Builder::peer_timeout), or refused

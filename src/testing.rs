@@ -227,8 +227,8 @@ impl Network {
         self.change(&both_ways(a, b), move |faults| faults.loss = share);
     }
 
-    /// Ends all faults. The servers connect again within about a second. Frames that are still
-    /// delayed are lost.
+    /// Ends all faults. The servers connect again within about a second. Frames that would take
+    /// another 20 ms or more to arrive are dropped, so that none turns up long after the faults.
     pub fn heal(&self) {
         self.driver.with(network::Network::heal);
     }

@@ -1,4 +1,5 @@
-//! The log of a server. Only this module uses the crate `tracing`, and only with that feature.
+//! The log of a server. Only this module uses the `tracing` crate, and only if the `tracing`
+//! feature is enabled.
 //!
 //! The server logs changes of state, but not individual messages.
 //!
@@ -38,8 +39,8 @@ macro_rules! log {
 
 pub(crate) use log;
 
-/// Logs a warning of the server that must not go unnoticed. If no subscriber takes it, the warning
-/// goes to standard error instead, unless that would block.
+/// Logs a warning that must not go unnoticed. If no `tracing` subscriber is enabled for it, writes
+/// it to standard error instead, unless the write would block.
 pub(crate) fn warn_loudly(warning: &str) {
     #[cfg(feature = "tracing")]
     if tracing::enabled!(target: "raft_cluster::server", tracing::Level::WARN) {
@@ -94,7 +95,8 @@ pub(crate) struct Scope {
 
 #[cfg(feature = "tracing")]
 impl Scope {
-    /// Creates the span of a server. Its level is `error`, so it is enabled whenever any event is.
+    /// Creates the `tracing` span of a server. The span has the level `error`, so that it stays
+    /// enabled at every log level.
     pub(crate) fn of_server(pid: Pid, incarnation: Incarnation) -> Self {
         let span = tracing::error_span!(
             target: "raft_cluster::server", "server", pid = pid.as_u32(), incarnation = %incarnation);

@@ -136,9 +136,9 @@ pub(crate) trait Inlet: Send {
     /// connections that were authenticated with one of the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) {}
 
-    /// Keeps a busy input thread from missing socket events. After each iteration of its loop, the
-    /// thread must call either [`wait`](Self::wait) or this method, which does not block. This
-    /// method either checks for events at once, or makes the next iteration check for them.
+    /// Checks for socket events without blocking, or makes the input thread's next loop iteration
+    /// check for them. The thread must call this after each iteration in which it is too busy to
+    /// call [`wait`](Self::wait), because it would otherwise not notice those events.
     fn rearm(&mut self) -> io::Result<()> {
         Ok(())
     }

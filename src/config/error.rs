@@ -1,4 +1,4 @@
-//! The error of a configuration, and the place that it names.
+//! Configuration errors, whose messages say where in the configuration the mistake is.
 
 use std::error::Error;
 use std::fmt::{self, Display};
@@ -66,7 +66,7 @@ impl Place {
         Self(format!("{self}, in `object`"))
     }
 
-    /// Returns the place of the server at this position of the list, counted from 1.
+    /// Names an entry of the server list, for use in an error message. `position` counts from 1.
     pub(super) fn server(&self, position: usize, pid: Option<Pid>) -> Self {
         match pid {
             Some(pid) => Self(format!("{self}, server {position} (pid {pid})")),

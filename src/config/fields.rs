@@ -71,7 +71,7 @@ impl<'a> Field<'a> {
         serde_json::from_str(value.get()).map(Some).map_err(wrong_type)
     }
 
-    /// Returns an error that names this field. `mistake` continues the sentence.
+    /// Returns an error whose message names this field, followed by `mistake`, as in "is missing".
     pub(super) fn error(self, mistake: impl fmt::Display) -> ConfigError {
         self.place.error(format!("field `{}` {mistake}", self.name))
     }
@@ -111,7 +111,7 @@ pub(super) fn pid_of(entry: &RawValue) -> Option<Pid> {
     serde_json::from_str(pid.get()).ok()
 }
 
-/// Describes a value in messages. Numbers and strings are shown as they are.
+/// Describes a JSON value for an error message. Numbers and strings are shown as they are.
 pub(super) fn describe(json: &RawValue) -> String {
     match json.get() {
         text if text.starts_with('{') => "an object".to_owned(),

@@ -9,7 +9,7 @@ use crate::key::PublicKey;
 /// How many keys a server may list: an old one and a new one.
 const MAX_KEYS: usize = 2;
 
-/// The expected value of the field, for error messages.
+/// Describes what the `public_key` field must contain, for error messages.
 const WANTED: &str =
     "a string, the server's public key, or a list of two, the old key and the new one";
 

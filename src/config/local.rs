@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
-/// The first port that needs no special rights. If binding to port 0 yields no new port,
-/// `free_ports` counts up from here instead.
+/// The first unprivileged port. If the system assigns no port, or one that `free_ports` already
+/// has, `free_ports` counts up from here instead.
 const FIRST: u16 = 1_024;
 
-/// Returns this many different ports of `127.0.0.1` that are free, as far as the system knows.
+/// Returns `count` different ports of `127.0.0.1` that are free, as far as the system knows.
 ///
 /// Keeps each port open until all are found, so that the system does not assign a port twice. If
 /// the process runs out of sockets, closes the open ones and continues.
@@ -24,7 +24,8 @@ pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
         let Some(port) = named.or_else(|| others.find(|port| !ports.contains(port))) else { break };
         match listener {
             Some(listener) => {
-                // A port that cannot be reserved is still free, and will probably stay so.
+                // `reserve` keeps the system from giving the port to another socket. If it fails,
+                // use the port anyway, because it will probably stay free.
                 let _ = reserve(&listener);
                 kept.push(listener);
             }

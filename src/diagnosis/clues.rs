@@ -57,13 +57,14 @@ struct Findings {
     /// When this server began to use the current url and keys.
     since: Duration,
     attempt: Option<Attempt>,
-    /// The last frames with the peer's pid that were rejected.
+    /// The latest series of rejected frames that claimed to come from the peer.
     rejected: Option<RejectedFrames>,
     /// When this server last received a frame that it had itself sent to the peer. This happens if
     /// the peer's url leads back to this server.
     looped_at: Option<Duration>,
-    /// The configuration mistake of the server that last listened at the peer's url. It is kept
-    /// only while every attempt to connect is refused.
+    /// The configuration mistake that was diagnosed before the peer's url began to refuse
+    /// connections. A misconfigured peer soon exits, so the mistake still explains its absence.
+    /// This is cleared as soon as an attempt to connect is not refused.
     last_mistake: Option<Mistake>,
 }
 
@@ -74,9 +75,9 @@ struct Attempt {
     /// If the attempt was refused, the time since the first of the consecutive refusals.
     refused_for: Option<Duration>,
     at: Duration,
-    /// When the previous attempt to connect ended. Frames that arrived before then do not count as
-    /// evidence, because they may come from a process that no longer listens at the peer's url. If
-    /// a configuration mistake persists, it shows again on each new connection.
+    /// When the previous attempt to connect ended. A diagnosis ignores frames that arrived before
+    /// then, because they may come from a process that no longer listens at the peer's url. This
+    /// hides no lasting configuration mistake, because each new connection reveals it again.
     previous_at: Duration,
 }
 
@@ -132,8 +133,8 @@ impl Clues {
         now: Duration,
     ) {
         // A misconfigured peer soon gives up and exits, and its address then refuses connections.
-        // So if this attempt was refused, keep any mistake that was diagnosed before, because it
-        // still explains why the peer never answered. Any other result clears the mistake.
+        // So after a refused attempt, a configuration mistake that was found earlier still explains
+        // why the peer never answered, and is kept. After any other result, it is forgotten.
         self.findings.last_mistake = match self.cause(Condition::NeverAnswered) {
             _ if result != Err(ConnectionFailure::Refused) => None,
             Some(Cause::Mistake(mistake) | Cause::GaveUp(mistake)) => Some(mistake),
@@ -152,15 +153,15 @@ impl Clues {
     pub(crate) fn note_rejection(&mut self, frame: RejectedFrames) {
         let findings = &mut self.findings;
         findings.rejected = Some(frame.after(findings.rejected));
-        // `last_mistake` is set only while the peer's url refuses connections, so the server that
-        // listened there has gone. If that server was blamed for rejected frames, this further
-        // frame shows that some other process sends them. Withdraw the blame.
+        // `Mistake::Frames` here means that the earlier rejected frames were attributed to a server
+        // at the peer's url, which has since stopped listening. Such frames are still arriving, so
+        // they must come from another process. Forget that diagnosis.
         if matches!(findings.last_mistake, Some(Mistake::Frames(_))) {
             findings.last_mistake = None;
         }
     }
 
-    /// Explains why the peer is in this condition. `untraced` holds the most recent rejected frames
+    /// Explains why the peer is unavailable. `untraced` holds the most recent rejected frames
     /// that suggest a configuration mistake, but cannot be traced to a particular peer.
     pub(crate) fn diagnose(
         &self,
@@ -170,10 +171,10 @@ impl Clues {
         now: Duration,
     ) -> Diagnosis {
         let cause = self.cause(condition);
-        // Rejected frames from an unidentified sender can explain two cases: the peer is
-        // unavailable although its address accepts connections, or it never answered. In the second
-        // case nothing needs to listen at the peer's url, because the peer may have been started
-        // with another pid, and so at another url.
+        // Rejected frames from an unidentified sender may come from this peer, if it is
+        // misconfigured. Mention them if the peer's url accepts connections. Also mention them if
+        // the peer has never answered: it may have been started with the wrong pid, in which case
+        // it listens at a different url.
         let may_explain = condition == Condition::NeverAnswered || cause == Some(Cause::Accepts);
         let is_current = |frames: &RejectedFrames| {
             frames.first_at >= self.absent_since(condition)
@@ -224,16 +225,16 @@ impl Clues {
         }
     }
 
-    /// Returns the configuration mistake that received frames reveal, if any, for a peer whose
-    /// address accepted the connection in `attempt`.
+    /// Looks for a configuration mistake that explains why the peer is unavailable although
+    /// `attempt` connected to its address. The evidence is the frames that this server received.
     fn mistake(&self, condition: Condition, attempt: Attempt) -> Option<Mistake> {
         if self.findings.looped_at.is_some_and(|at| at >= attempt.previous_at) {
             return Some(Mistake::LeadsBack);
         }
         let rejected = self.findings.rejected?;
-        // Rejected frames do not explain why the peer is unavailable if the peer's own frames were
-        // being accepted at the same time. That is the case on a one-way link, where the peer's
-        // frames still arrive, and if the rejections began before the peer became unavailable.
+        // If this server was accepting the peer's frames while it rejected these, the rejections do
+        // not explain why the peer is unavailable. This happens in two cases: the link is one-way,
+        // so the peer's frames still arrive, or the rejections began before the link failed.
         let is_beside_peer =
             condition == Condition::OneWay || rejected.first_at < self.absent_since(condition);
         let is_current = rejected.last_at >= attempt.previous_at;
@@ -257,7 +258,8 @@ mod tests {
         clues.diagnose(PEER, Condition::NeverAnswered, None, at(60_000)).cause
     }
 
-    /// Returns the clues about an address that accepts connections, while frames are rejected.
+    /// Returns the clues for a peer that accepts connections, but whose frames this server rejects
+    /// because they belong to another cluster.
     fn with_other_name() -> Clues {
         let mut clues = Clues::new();
         clues.note_attempt(Ok(()), None, at(1));

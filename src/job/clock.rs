@@ -6,8 +6,8 @@ use std::time::Duration;
 /// ten times a second, so a longer gap means that the process was suspended.
 pub(super) const LONGEST_STEP: Duration = Duration::from_millis(500);
 
-/// Measures for how long the process has run. A suspended process cannot hear its peers, and they
-/// are often suspended too, so that time must not count towards any timeout.
+/// A clock that stops while this server's process is suspended. A suspension must not count towards
+/// any timeout, because the server cannot hear its peers then, and they are often suspended too.
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     /// The real time of the last reading.

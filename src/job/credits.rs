@@ -44,7 +44,7 @@ pub(super) struct Account {
     allowed: u64,
     pub(super) received: u64,
     read: u64,
-    /// The other server's credit: we allow it to send to us while its total is below this.
+    /// The other server's credit: it may send to us until it has sent this many bytes in total.
     pub(super) granted: u64,
     /// How many unread bytes the other server may have in our inbox before it has to wait. It is 0
     /// unless we read from that server.
@@ -84,9 +84,8 @@ impl Credits {
         })
     }
 
-    /// Returns a recipient that does not list this server as a source, if there is one. A message
-    /// to it could never be sent, because it will never grant the flow-control credit that sending
-    /// requires.
+    /// Returns a recipient that does not list this server as a source, if there is one. Such a
+    /// recipient never grants flow-control credit, so a message to it could never be sent.
     pub(super) fn non_reader(&self, to: Recipient) -> Option<Pid> {
         match to {
             Recipient::Peer(peer) if !self.accounts.contains_key(&peer) => Some(peer),

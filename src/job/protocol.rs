@@ -16,7 +16,7 @@ use crate::job::status::{Control, Manifest, Outcome, Stage, Status};
 use crate::message::Recipient;
 
 /// How long a server waits before it tells its peers that the application has dropped its outbox.
-/// There is no delay once the closure has returned `Ok`.
+/// There is no delay once the closure passed to `Job::run` has returned `Ok`.
 ///
 /// A failing closure drops its outbox just before it returns the error. Without this delay, the
 /// peers' inboxes would end before the error reaches them, and their closures would fail with a
@@ -36,10 +36,13 @@ pub(super) const STUCK_TIME: Duration = Duration::from_secs(1);
 const MAX_REASON: usize = 1_000;
 
 /// When a peer reports that the job has failed, this server waits up to this long to hear from all
-/// servers that the peer knows, and only then fails too. If this server exited at once and was
-/// restarted, its new process would meet those servers while they are still in the failed run, and
-/// fail again. The wait is limited because a server with a different configuration may never be
-/// heard.
+/// servers that the peer knows, and only then fails too.
+///
+/// Before a failed server exits, it waits until the servers that it hears have failed as well. It
+/// would not wait for one that it has never heard. After a quick restart, it could then meet that
+/// server still in the failed run, and fail again.
+///
+/// The time is limited because a server with a different configuration may never be heard.
 const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 
 /// The longest pause between two calls of `advance`, which checks the timeouts.
@@ -67,8 +70,8 @@ pub(super) struct Protocol {
     stage: Stage,
     /// The job's success or failure, as this server first learned it, and the time at which it did.
     outcome: Option<(Outcome, Duration)>,
-    /// If a peer reports that the job has ended, this server first waits to hear from all servers
-    /// that the peer knows ([`CATCH_UP_TIME`] says why). This is the time at which that wait began.
+    /// When this server learned from a peer that the job has ended, if it had not yet heard from
+    /// all servers that the peer knows. It waits for them for up to [`CATCH_UP_TIME`] from then.
     lagging_since: Option<Duration>,
     /// The peers to which this server must still send a `Status`, the control message that reports
     /// its progress in the job.
@@ -82,22 +85,22 @@ pub(super) struct Protocol {
     outbox_ended_at: Option<Duration>,
     /// The time at which the application's closure last read a message.
     read_at: Option<Duration>,
-    /// The servers that this one is blocked on in a suspected deadlock, as last reported to the
-    /// peers in [`Status::waits_for`].
+    /// The servers whose flow-control credit this server is waiting for. It is empty unless this
+    /// server suspects a deadlock. The peers receive it in [`Status::waits_for`].
     waits_for: Vec<Pid>,
     /// Since when the inbox has been empty. It is `None` if a message has just arrived.
     starved_since: Option<Duration>,
     has_warned: bool,
 }
 
-/// The state of the application's closure. Other failures than `OutOfMessages` need no variant,
-/// because they end the job at once.
+/// The state of the closure passed to `Job::run`. `OutOfMessages` is the only failure with a
+/// variant, because every other failure ends the job at once.
 #[derive(Debug, PartialEq)]
 enum Closure {
     Running,
     Succeeded,
-    /// The closure has failed because its inbox has ended. That may be the fault of another server,
-    /// because a source that fails drops its outbox too.
+    /// The closure expected another message, but its inbox had ended. Another server may be to
+    /// blame: when its closure fails, it drops its outbox, which can end this inbox early.
     OutOfMessages {
         failure: Failure,
         since: Duration,
@@ -200,7 +203,8 @@ impl Protocol {
         self.is_running() && self.roster.contains(server, process)
     }
 
-    /// Returns whether a message of `size` bytes belongs to this run, and so goes into the inbox.
+    /// Returns whether a received message goes into the inbox, which it does if its sender takes
+    /// part in the running job. If so, counts its `size` in bytes for flow control.
     pub(super) fn handle_message(&mut self, from: Pid, process: Incarnation, size: usize) -> bool {
         let belongs = self.takes_part(from, process);
         if belongs {
@@ -285,7 +289,8 @@ impl Protocol {
     fn meet(&mut self, now: Duration) {
         let is_overdue = now >= self.settings.timeout;
         if let Some(mismatch) = self.roster.mismatch(&self.settings.manifest) {
-            // Wait for the servers that start later, so that they also learn of the mismatch.
+            // A peer has a different server list or run id. Before failing, wait for the servers
+            // that start later, so that they learn of this too.
             if self.roster.is_complete() || is_overdue {
                 self.fail(mismatch, now);
             }
@@ -348,9 +353,9 @@ impl Protocol {
         }
     }
 
-    /// If this server may be part of a deadlock, tells its peers which servers it is waiting on for
-    /// flow-control credit. That requires two things: the closure is stuck in `send` instead of
-    /// reading, and a source has run out of credit as a result.
+    /// If this server may be part of a deadlock, announces which servers it needs flow-control
+    /// credit from. A deadlock is possible if the closure is stuck in `send` instead of reading its
+    /// inbox, while a source cannot send any more until the closure reads.
     fn note_waiting(&mut self, channels: Channels, now: Duration) {
         let is_reading = self.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
         let is_stuck = channels.is_outbox_full && !is_reading;
@@ -366,11 +371,11 @@ impl Protocol {
         }
     }
 
-    /// Breaks a deadlock by raising the window (the limit on unread bytes) of each source that
-    /// waits for this server while this server waits for it, directly or through others.
+    /// Breaks a deadlock in which servers wait for each other in a cycle. If a source on the cycle
+    /// waits for this server, this server raises that source's window (its limit on unread bytes).
     ///
-    /// A server reports that it waits only if it has stopped reading. So if any server on the cycle
-    /// still reads, the others proceed at its pace, and no window grows.
+    /// A server that still reads its inbox never reports that it waits, so a cycle through it is
+    /// not treated as a deadlock. The other servers proceed at its pace, and no window grows.
     fn resolve_deadlock(&mut self) {
         for server in self.roster.follow(&self.waits_for, |status| &status.waits_for) {
             let waits_for = match self.roster.status(server) {
@@ -432,12 +437,13 @@ impl Protocol {
         match self.closure {
             Closure::Running => Some(ended_at + SENT_DELAY),
             Closure::Succeeded => Some(ended_at),
-            // The closure has failed, so the peers must not see a regular end of its messages.
+            // The closure has failed because its inbox ended. Do not let the peers believe that it
+            // has sent everything.
             Closure::OutOfMessages { .. } => None,
         }
     }
 
-    /// Returns whether a server sends no more, and all its messages have entered the inbox.
+    /// Returns whether `server` has finished sending, and all its messages have entered the inbox.
     fn has_received_all_from(&self, server: Pid) -> bool {
         if server == self.pid {
             return self.stage >= Stage::Sent;
@@ -487,9 +493,9 @@ impl Protocol {
     pub(super) fn poll_exit(&self, now: Duration) -> Option<Outcome> {
         let (outcome, since) = self.outcome.as_ref()?;
         let timeout = self.settings.timeout;
-        // Wait for each peer to confirm the outcome. But skip a peer that has sent no `Status`
-        // message within `timeout` of this server's start (`now` counts from there). Such a peer is
-        // not running a job, and will never confirm.
+        // Wait for each peer to confirm the outcome. `now` is the time since this server started.
+        // Once it reaches `timeout`, skip any peer that has sent no `Status` message. Such a peer
+        // is not running a job, and will never confirm.
         let may_repeat = |peer| now < timeout || self.roster.status(peer).is_some();
         let is_needed = !self.due.is_empty() || self.roster.uninformed(outcome).any(may_repeat);
         (!is_needed || now - *since >= timeout).then(|| outcome.clone())

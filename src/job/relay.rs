@@ -59,7 +59,8 @@ pub(super) struct Relay {
     backlog: VecDeque<Envelope>,
 }
 
-/// Connects the thread that runs the closure with the relay.
+/// The handle with which `Job::run` waits for the job to begin, passes the result of the
+/// application's closure to the `Relay` thread, and joins that thread.
 pub(super) struct Handle {
     beginning: Receiver<()>,
     result: Sender<Return>,
@@ -81,7 +82,8 @@ impl Handle {
     }
 
     /// Fails the job with this server's `own` failure, and blocks until the job has ended. Returns
-    /// the job's first failure, which may be a different one.
+    /// the job's first failure, which may be a different one. `kind` is `Return::Failure` or
+    /// `Return::RecvError`.
     pub(super) fn fail(self, kind: fn(Failure) -> Return, own: &Failure) -> Failure {
         self.finish(kind(own.clone())).err().unwrap_or_else(|| own.clone())
     }
@@ -154,9 +156,9 @@ impl Relay {
     /// Runs one iteration of the relay's loop: forwards messages in both directions, and advances
     /// the protocol. Returns how many envelopes it has received or sent.
     fn turn(&mut self, now: Duration) -> usize {
-        // Read the events before the inbox. A peer's last control message, which may report
-        // success, enters the inbox before its `Left` event is sent. So in this order the protocol
-        // never sees that a peer has left without also seeing that message.
+        // Read the events first and the inbox second, so that the protocol never sees a peer's
+        // `Left` event without the peer's last control message, which may report success. That
+        // message enters the inbox before the event is emitted.
         while let Ok(event) = self.server.events().try_recv() {
             self.handle_event(&event, now);
         }
@@ -259,8 +261,8 @@ impl Relay {
     fn receive(&mut self, envelope: Envelope) {
         let from = envelope.from;
         if wire::is_control(&envelope) {
-            // Ignore a control message that cannot be decoded. A server that runs a job never sends
-            // one, so its sender will be reported as not having joined the job.
+            // Ignore a control message that cannot be decoded. It can only come from a server that
+            // is not running a job, and that server will be reported as not having joined.
             if let Some(control) = wire::decode_control(&envelope) {
                 self.protocol.handle_control(from, envelope.incarnation, control);
             }
@@ -334,10 +336,10 @@ impl Relay {
             };
             let is_sent = match control {
                 Control::Status(_) => self.send_ahead(peer, envelope),
-                // Send credit (permission to send more) through the same outbox as the
-                // application's messages, unless that is full. If two outboxes to a peer are busy,
-                // large messages are split into smaller frames to keep both responsive, which
-                // halves their throughput.
+                // Send flow-control credit through the outbox for the application's messages, and
+                // use the separate status outbox only if that one is full. While two outboxes to a
+                // peer are busy, the server splits large messages into smaller frames to keep both
+                // responsive, which halves the throughput of those messages.
                 Control::Credit(_) => match self.network.outbox.try_send(envelope) {
                     Ok(()) => true,
                     Err(refused) => self.send_ahead(peer, refused.into_inner()),

@@ -90,8 +90,8 @@ impl Roster {
         self.peers.iter().filter_map(move |(&pid, peer)| is_away(peer).then_some(pid))
     }
 
-    /// Records that a process of a peer is up. Returns whether it was added to the view, which
-    /// lists the processes that take part in this run.
+    /// Records that a process of a peer is up. Returns whether this call added the process to
+    /// those that take part in this run of the job.
     pub(super) fn handle_up(&mut self, pid: Pid, incarnation: Incarnation) -> bool {
         let is_new = !self.contains(pid, incarnation);
         if is_new && self.is_final {
@@ -134,10 +134,12 @@ impl Roster {
         }
     }
 
-    /// Returns whether to [`store`](Self::store) a peer's progress report, or to ignore it because
-    /// it belongs to another run of the job. That happens in two ways. After this server restarts,
-    /// a peer resends the reports that this server's previous process did not acknowledge. And a
-    /// peer may start its next run of the job while this server is still ending the previous run.
+    /// Returns whether to [`store`](Self::store) a peer's progress report. The result is `false` if
+    /// the report belongs to another run of the job, which happens in two cases:
+    ///
+    /// - This server has restarted, and the peer resends reports that this server's previous
+    ///   process did not acknowledge.
+    /// - The peer has started its next run while this server is still ending the previous one.
     pub(super) fn accepts(&self, from: Pid, status: &Status) -> bool {
         self.agrees_on(self.pid, status) && (self.agrees_on(from, status) || !self.is_final)
     }
@@ -196,8 +198,8 @@ impl Roster {
         found
     }
 
-    /// Returns the success or failure that a peer has reported for this run, if any, and the
-    /// processes that this peer knows.
+    /// Returns the success or failure that a peer has reported for this run, if any. Also returns
+    /// the processes that take part in the run, as far as that peer knows.
     pub(super) fn announced_outcome(&self) -> Option<(&Outcome, &View)> {
         self.statuses().find_map(|(_, status)| {
             let outcome = status.outcome.as_ref().filter(|_| !self.conflicts_with(status))?;
@@ -288,7 +290,8 @@ fn summarize(causes: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    //! What the simulation does not reach: narrow races between runs, and large jobs.
+    //! Tests the cases that the simulation does not reach: narrow races between two runs of a job,
+    //! and large jobs.
 
     use super::*;
     use crate::id::IncarnationNumber;

@@ -26,9 +26,9 @@ pub(super) struct Status {
     /// The servers that the sender reads from.
     pub(super) sources: Vec<Pid>,
     pub(super) stage: Stage,
-    /// The total bytes of the messages that the sender has sent to this peer, as counted by
-    /// `credits::weight`. This control message can overtake them, so the peer uses the total to
-    /// check that it has received them all.
+    /// How many bytes of application messages have been sent to the recipient of this status, as
+    /// counted by `credits::weight`. A status can overtake those messages, so the recipient uses
+    /// this total to check that all of them have arrived.
     pub(super) sent: u64,
     /// The servers that must grant flow-control credit before the sender can send again. It is
     /// empty unless the sender suspects a deadlock.

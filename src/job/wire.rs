@@ -30,8 +30,9 @@ pub(super) fn decode_control(envelope: &Envelope) -> Option<Control> {
     if is_control(envelope) { envelope.parse_json().ok() } else { None }
 }
 
-/// Prepares an application message for sending, and escapes it if it has the control id. Also
-/// removes delivery options such as `or_return`, because a job must deliver every message.
+/// Prepares an application message for sending. Removes delivery options such as `or_return`,
+/// because a job must deliver every message. If the `msg_id` happens to be `CONTROL`, prepends
+/// `ESCAPE`, so that the receiver does not mistake the message for a control message.
 pub(super) fn encode_message(envelope: Envelope) -> Envelope {
     let mut plain = Envelope::broadcast(envelope.msg).with_id(envelope.msg_id);
     plain.to = envelope.to;

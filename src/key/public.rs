@@ -27,7 +27,7 @@ const CHARACTERS: usize = 2 * BYTES;
 pub struct PublicKey([u8; BYTES]);
 
 impl PublicKey {
-    /// Creates a key from its bytes (RFC 8032). It does not check that they belong to a secret key.
+    /// Creates a key from its bytes (RFC 8032), without checking that they form a valid public key.
     pub const fn from_bytes(bytes: [u8; BYTES]) -> Self {
         Self(bytes)
     }

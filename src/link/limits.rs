@@ -34,9 +34,9 @@ pub enum OnOutage {
 pub(crate) struct Limits {
     /// How many unacknowledged bytes a stream may hold.
     pub(crate) window: usize,
-    /// How many unacknowledged bytes a stream may hold, however small the congestion window is.
-    /// Apart from this minimum, a stream to a live peer normally makes the application wait once it
-    /// holds as many bytes as the congestion window, which keeps delays short.
+    /// To keep delays short, a stream to a live peer normally makes the application wait as soon as
+    /// its unacknowledged bytes fill the congestion window. If the congestion window is smaller
+    /// than this many bytes, this value is used instead.
     pub(crate) min_window: usize,
     pub(crate) on_outage: OnOutage,
     pub(crate) frames: FrameSizes,
@@ -71,7 +71,7 @@ pub(crate) struct FrameSizes {
 }
 
 impl FrameSizes {
-    /// A slow modem sends a frame of `min` bytes in a few seconds, and a fast network sends a frame
-    /// of `max` bytes in a few milliseconds.
+    /// The default bounds on the size of a frame. A slow modem sends `min` bytes in a few seconds,
+    /// and a fast network sends `max` bytes in a few milliseconds.
     pub(crate) const DEFAULT: Self = Self { min: 16 << 10, max: 1 << 20 };
 }

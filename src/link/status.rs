@@ -24,8 +24,8 @@ pub(crate) struct PeerStatus {
     pub(crate) is_one_way: bool,
     /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
-    /// The latest time at which the peer is known to have received a frame from this server. When a
-    /// peer comes up, this is set to the current time without such proof.
+    /// The latest time at which the peer is known to have received a frame from this server, or the
+    /// time at which the peer came up, whichever is later.
     pub(crate) confirmed_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
@@ -98,9 +98,9 @@ pub(crate) enum AckTiming {
     /// The acknowledgement gets no frame of its own, and travels with the next frame that is sent.
     #[default]
     Delayed,
-    /// If this server has just sent a payload, the acknowledgement waits briefly for the next one,
-    /// so that both share a frame. If no payload comes, or none was sent recently, a heartbeat
-    /// carries the acknowledgement.
+    /// If this server has just sent a payload, it waits briefly for another outgoing payload, whose
+    /// frame can carry the acknowledgement. If none follows, or none was sent recently, it sends
+    /// the acknowledgement in a heartbeat.
     Soon,
     /// The acknowledgement is sent at once, because the peer is waiting for it.
     Immediate,

@@ -2,10 +2,10 @@
 
 /// Whether an envelope is a question, an answer, or neither.
 ///
-/// An outgoing envelope keeps its role in bits 6 and 7, and a received one in bits 4 and 5. Only
-/// bits 6 and 7 are sent. So if the application forwards a received question, it travels as an
-/// ordinary message, which is correct because no [`Asker`](crate::Asker) of this server waits for
-/// the answer. The conversions only shift and mask bits, because they run for every envelope.
+/// If the application forwards a received question, it must travel as an ordinary message, because
+/// no [`Asker`](crate::Asker) of this server waits for the answer. So this byte holds the role of
+/// an outgoing envelope in bits 6 and 7, which are sent, and that of a received envelope in bits 4
+/// and 5, which are not. The conversions run for every envelope, so they only shift and mask bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Role(u8);
 
@@ -13,14 +13,15 @@ impl Role {
     pub(crate) const MESSAGE: Self = Self(0);
     /// An [`Asker`](crate::Asker) waits for the answer to this envelope.
     pub(crate) const QUESTION: Self = Self(1 << 6);
-    /// This envelope goes to an [`Asker`](crate::Asker), not into the inbox.
+    /// Marks an answer. It goes to the [`Asker`](crate::Asker) that asked, not into the inbox.
     pub(crate) const ANSWER: Self = Self(1 << 7);
 
     const TO_SEND: u8 = Self::QUESTION.0 | Self::ANSWER.0;
     const RECEIVED_SHIFT: u32 = 2;
 
-    /// Returns the role as it is sent, in the two highest bits of a byte. They are zero for a
-    /// received envelope, which is forwarded as an ordinary message.
+    /// Returns a byte whose two highest bits mark the envelope on the wire as a question or an
+    /// answer. If the application forwards an envelope that it has received, both bits are zero, so
+    /// the envelope travels as an ordinary message.
     #[inline]
     pub(crate) const fn to_wire(self) -> u8 {
         self.0 & Self::TO_SEND
@@ -34,8 +35,8 @@ impl Role {
         if role == Self::TO_SEND { None } else { Some(Self(role)) }
     }
 
-    /// Returns the role with which the envelope is sent. A received envelope becomes an ordinary
-    /// message.
+    /// Returns whether the envelope is sent as a question, an answer or an ordinary message. If the
+    /// application forwards an envelope that it has received, it is always an ordinary message.
     #[inline]
     pub(crate) const fn sent(self) -> Self {
         Self(self.to_wire())
@@ -84,7 +85,7 @@ impl Delivery {
         Self(bits & Self::ALL.0)
     }
 
-    /// Combines the options of both.
+    /// Returns the options that are set in `self` or in `other`.
     #[inline]
     pub(crate) const fn or(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -102,8 +103,8 @@ impl Delivery {
         self.has_any_of(Self::OR_RETURN)
     }
 
-    /// Returns whether the envelope must not be resent to a new process if the peer restarts. Both
-    /// options imply that.
+    /// Returns whether the envelope must not be resent to a new process if the peer restarts. That
+    /// is the case if it was sent with `for_incarnation` or `or_return`.
     pub(crate) const fn is_for_one_process(self) -> bool {
         self.has_any_of(Self::FOR_INCARNATION.or(Self::OR_RETURN))
     }

@@ -1,4 +1,4 @@
-//! The metrics: their names, by the conventions of Prometheus, and where their numbers come from.
+//! Names each metric by the conventions of Prometheus, and reads its value from `Stats`.
 
 use std::time::Duration;
 

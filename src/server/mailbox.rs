@@ -98,18 +98,18 @@ use crate::message::Envelope;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Mailbox {
-    /// Sends envelopes to the peers. Sending blocks while the outbox is full, and the outbox stays
-    /// full while a peer blocks it. See [`Event::Stalled`](crate::Event::Stalled).
+    /// Sends envelopes to the peers. Sending blocks while the outbox is full, and one slow peer can
+    /// keep it full. See [`Event::Stalled`](crate::Event::Stalled).
     pub outbox: Sender<Envelope>,
     /// Receives envelopes from the peers.
     ///
     /// After every outbox of this server is dropped and empty, the inbox ends as soon as each peer
-    /// has finished or is lost. [`finish`](crate::Server::finish) then fails if a peer was lost.
+    /// has finished, or has been away for so long that it counts as lost (5 s by default).
+    /// [`finish`](crate::Server::finish) then fails if a peer was lost.
     ///
-    /// Only a send reveals that a channel's receiver is gone. So if you drop the inbox, the server
-    /// notices when it tries to deliver the next envelope, and then tells its peers. But if unread
-    /// large messages have filled the inbox to twice the [window](crate::Builder::window) size, the
-    /// server stops delivering, and so cannot notice the drop. The peers then stay blocked until
-    /// you end the server.
+    /// If you drop the inbox, the server notices only when it next tries to put an envelope into
+    /// it, and then tells its peers. But the server stops trying once large unread messages have
+    /// filled the inbox to twice the [window](crate::Builder::window) size. If you drop the inbox
+    /// after that, the peers' outboxes stay blocked until you end the server.
     pub inbox: Receiver<Envelope>,
 }

@@ -121,8 +121,8 @@ pub enum StartError {
          every server a key, or build this program with that feature"
     )]
     NoZmq,
-    /// The configuration lists no keys, and the bundled libzmq was compiled in a way that would
-    /// crash it: with AVX, but without the flags that align its memory.
+    /// The cluster runs without TLS and so needs libzmq, but the bundled libzmq would crash. It was
+    /// compiled with AVX, but without the flags that align its memory.
     #[error(
         "the bundled libzmq would crash, because the C++ compiler was allowed to use AVX: add \
          `-DHAVE_POSIX_MEMALIGN -DZMQ_CACHELINE_SIZE=64` to the variable CXXFLAGS and build again, \
@@ -138,9 +138,9 @@ pub enum StartError {
     },
 }
 
-/// Names the server that owns a key, for an error message. If no owner is known, says nothing
-/// instead of calling the key unlisted, because the configuration may be partial. A replica of
-/// `raft-replica`, for example, starts with only its own entry.
+/// Returns the part of an error message that names the owner of a key, or an empty string if the
+/// owner is unknown. The key may still belong to a server, because the configuration may be
+/// partial. A replica of `raft-replica`, for example, starts with only its own entry.
 fn listed_for(owner: &Option<Pid>) -> String {
     match owner {
         Some(owner) => format!(", which is listed for server {owner}"),

@@ -8,8 +8,8 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BusyPoll {
-    /// The threads sleep while there is no work. If answers usually arrive quickly, the output
-    /// thread first polls for up to 150 µs.
+    /// The threads sleep while there is no work. But if the output thread's last wait for work was
+    /// shorter than 150 µs, it polls for up to 150 µs before it sleeps, unless the machine is busy.
     #[default]
     Adaptive,
     /// The threads sleep as soon as there is no work.
@@ -93,7 +93,7 @@ mod tests {
         Duration::from_micros(number)
     }
 
-    /// Returns how long a thread stays awake that runs out of work at `from` and polls every
+    /// Returns how long a thread stays awake if it runs out of work at `from` and then polls every
     /// `step`.
     fn awake_for(poller: &mut Poller, from: Duration, step: Duration) -> Duration {
         let mut now = from;

@@ -14,13 +14,13 @@ use crate::link::frame::Phase;
 use crate::report::EndCause;
 use crate::threads::clock::NEVER;
 
-/// An ending server waits for the peers to confirm its last acknowledgement, for up to
-/// `Builder::linger` or this time, whichever is longer. A peer that misses this acknowledgement
-/// would resend delivered messages after the server restarts.
+/// Before a server ends, it waits for each peer to confirm that the server's last acknowledgement
+/// has arrived. A peer that missed it would resend delivered messages after the server restarts.
+/// The wait is limited to `Builder::linger` or this time, whichever is longer.
 const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
-/// How the application ends a server. `Leave` can be followed by any other variant, which then
-/// replaces it.
+/// How the application ends a server. If it drops its outboxes (`Leave`) and later calls
+/// `shutdown`, for example, the later ending replaces `Leave`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Ending {
     /// All outboxes were dropped, and are empty.
@@ -49,12 +49,11 @@ impl Ending {
     }
 }
 
-/// Measures how long a peer has been away, for example because it is down. The peer has the linger
-/// time (5 s by default) to restart. After that it is *lost*, and an ending server no longer waits
-/// for it.
+/// Measures how long a peer has been away, for example because it is down. After `Builder::linger`
+/// (5 s by default), the peer is *lost*: this server no longer waits for it before exiting.
 ///
-/// Each thread has its own measurement, because a peer can be away in one direction only. For
-/// example, it may have closed its inbox and still be sending.
+/// The input and output threads measure this separately, because a peer can be away in one
+/// direction only. For example, it may have closed its inbox and still be sending.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Absence {
     linger: Duration,
@@ -80,8 +79,8 @@ impl Absence {
         self.since = self.since.map(|since| since + pause);
     }
 
-    /// Returns the time at which the peer will count as lost if it stays away, or [`NEVER`] if it
-    /// is not away.
+    /// Returns the time at which this server will stop waiting for an unavailable peer to come
+    /// back, or [`NEVER`] if the peer is available.
     pub(super) fn lost_at(&self) -> Duration {
         self.since.map_or(NEVER, |since| since + self.linger)
     }
@@ -91,7 +90,7 @@ impl Absence {
 /// every peer has finished or has been away too long, or when the idle timeout expires.
 pub(super) struct InboxEnd {
     idle_timeout: Option<Duration>,
-    /// Since when nothing has arrived, or `None` while the application still has an outbox.
+    /// When the idle timeout was last started, or `None` while the application still has an outbox.
     idle_since: Option<Duration>,
 }
 
@@ -100,8 +99,8 @@ impl InboxEnd {
         Self { idle_timeout, idle_since: None }
     }
 
-    /// Starts or restarts the idle timeout. Call this when the last outbox has ended, and
-    /// afterwards whenever messages arrive.
+    /// Starts or restarts the idle timeout. Call this once all outboxes are dropped and empty, and
+    /// again whenever messages arrive from a peer.
     pub(super) fn start(&mut self, now: Duration) {
         self.idle_since = Some(now);
     }
@@ -132,13 +131,14 @@ impl InboxEnd {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Countdown {
     pub(super) ending: Ending,
-    /// Whether the peers are told that this server has finished, or is only stopping. A later
-    /// ending does not change this, because a goodbye that was sent cannot be revoked.
+    /// What this server's goodbye tells the peers: that it has finished for good, or is only
+    /// stopping. A goodbye cannot be revoked, so this never changes, even if the application first
+    /// drops its outboxes and then calls `shutdown`.
     pub(super) phase: Phase,
     linger: Duration,
     began_at: Duration,
-    /// When the output thread learned that this server's inbox is closed. The time limit for the
-    /// peers to confirm the last acknowledgement counts from then.
+    /// When the output thread learned that this server's inbox is closed. From then on, the peers
+    /// have a limited time to confirm that they have received this server's final acknowledgement.
     inbox_closed_at: Option<Duration>,
 }
 
@@ -156,14 +156,14 @@ impl Countdown {
         Self { ending, phase, linger, began_at: now, inbox_closed_at: None }
     }
 
-    /// Switches to a later ending, such as `shutdown` after the outboxes were dropped. The time
-    /// limits of the new ending count from `now`.
+    /// Changes how the server ends, for example because the application calls `shutdown` after it
+    /// has dropped its outboxes. The time limits of the new `ending` count from `now`.
     pub(super) fn switch_to(&mut self, ending: Ending, now: Duration) {
         self.ending = ending;
         self.began_at = now;
     }
 
-    /// Extends the deadlines by `pause`, the time for which the process was paused.
+    /// Extends the deadlines by `pause`, the time for which this server was suspended.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.began_at += pause;
         self.inbox_closed_at = self.inbox_closed_at.map(|at| at + pause);
@@ -219,14 +219,14 @@ impl Countdown {
     }
 
     /// Returns the time at which the server stops waiting to deliver its goodbye, which tells the
-    /// peer that no more messages follow. This applies to a peer that has been heard from, and has
-    /// acknowledged all messages.
+    /// peer that no more messages follow. Call this only if the peer has sent at least one frame,
+    /// and has acknowledged all messages.
     fn goodbye_deadline(&self, link: &Outgoing) -> Duration {
         let lacks_goodbye = !link.is_settled();
         match self.ending {
-            // Keep waiting while the peer lacks our goodbye. Also wait if the peer is stopping,
-            // because it may restart, and its new process must get a goodbye too. `poll_end` still
-            // gives up on a peer that has been away for the linger time.
+            // Wait until the peer has acknowledged the goodbye or closed its inbox. Also wait if
+            // the peer is stopping, because it may restart, and its new process must be told too.
+            // Despite `NEVER`, `poll_end` gives up once the peer has been unavailable for `linger`.
             Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => NEVER,
             Ending::Drop if lacks_goodbye && link.hears_peer() => self.stuck_at(link),
             Ending::Shutdown if lacks_goodbye && link.hears_peer() => self.began_at + self.linger,
@@ -234,8 +234,8 @@ impl Countdown {
         }
     }
 
-    /// Returns the time at which the peer counts as stuck: one linger time after it last
-    /// acknowledged something new, or after this ending began, whichever is later.
+    /// Returns the time at which the peer counts as stuck, because it has acknowledged nothing new
+    /// for `Builder::linger`. Time before the start of the countdown (`began_at`) does not count.
     fn stuck_at(&self, link: &Outgoing) -> Duration {
         self.began_at.max(link.progressed_at()) + self.linger
     }

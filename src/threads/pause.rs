@@ -32,8 +32,8 @@ pub(crate) struct PauseDetector {
     /// The total time for which the thread should have run but did not.
     lost: Duration,
     /// The operating system's measurement of how long the thread has waited for a processor. The
-    /// clock alone can miss such a wait: if a frame wakes the thread long before its planned
-    /// wake-up time, the thread can wait for a processor and still not be late.
+    /// clock only shows whether the thread has overslept its deadline. If a frame wakes the thread
+    /// early, it can wait a long time for a processor and still run before that deadline.
     run_delay: Option<RunDelay>,
 }
 

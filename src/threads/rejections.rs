@@ -109,10 +109,8 @@ impl RejectionReporter {
 }
 
 impl Recent {
-    /// Returns whether a rejection at `now` would belong to the current series of repeated
-    /// rejections. A series ends when twice `interval` has passed since the last report. A
-    /// rejection after that starts a new series, for which the time between reports begins again at
-    /// `INTERVAL`.
+    /// Returns whether the last report was less than `2 * self.interval` ago. If so, the rejection
+    /// counts as recurring, and its reports keep backing off. Otherwise, the backoff starts over.
     fn continues(&self, now: Duration) -> bool {
         now < self.due + self.interval
     }
@@ -151,7 +149,8 @@ mod tests {
         assert_eq!(rejections.poll_timeout(), Some(Duration::ZERO));
         rejections.report(Duration::ZERO);
         assert_eq!(reported(), [(rejection(1), 1)]);
-        // The known reason waits for its interval. The others are new.
+        // Rejection 1 was just reported, so its next report must wait for `INTERVAL`. The others
+        // are new, and are reported at once.
         for number in (1..=18).chain(1..=18) {
             rejections.note(rejection(number), None);
         }

@@ -117,7 +117,7 @@ impl Connector {
             // The peer's last sign of life (`confirmed_at`) came after the last attempt began, so
             // the peer is probably reachable now. Start a new attempt at once, even if the last one
             // is still running, because that one may be stuck waiting for DNS. Use the shortest
-            // timeouts: the peer may have moved, and the attempt tries its old address first.
+            // timeouts, so that little time is lost on the peer's old address if it has moved.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {
@@ -156,9 +156,9 @@ impl Connector {
             }
             (ConnectionEvent::Lost, State::Connected { since }) => {
                 self.was_closed = true;
-                // If the peer's last sign of life (`confirmed_at`) is older than the connection, an
-                // unrelated program may have accepted and closed the connection. Count that as a
-                // failed attempt, and try another address.
+                // If the peer gave no sign of life while the connection was open, an unrelated
+                // program may have accepted it and then closed it. Count that as a failed attempt,
+                // and try another address.
                 if confirmed_at <= since {
                     self.outlet.skip_address();
                     return Some(self.fail(ConnectionFailure::Handshake, since, now));
@@ -181,8 +181,8 @@ impl Connector {
     }
 
     fn connect(&mut self, timeouts: Timeouts, now: Duration) {
-        // In the state `Trying`, the new attempt replaces one that is still running, and so was not
-        // refused. That ends the unbroken series of refusals, which would indicate a crash.
+        // Only an unbroken series of refused attempts indicates that the peer has crashed. In the
+        // state `Trying`, the running attempt is abandoned without a refusal, so the series ends.
         if matches!(self.state, State::Trying { .. }) {
             self.refuses_since = None;
         }

@@ -51,8 +51,8 @@ pub(crate) struct Owner {
 pub(crate) type Departures = Receiver<Sent>;
 
 impl MemoryOutlet {
-    /// Creates a connection to a peer that only sends into a channel. Its attempts to connect
-    /// always succeed.
+    /// Creates a fake connection that puts every outgoing frame into the returned channel.
+    /// Connection attempts always succeed.
     #[cfg(test)]
     pub(crate) fn new() -> (Self, Departures) {
         let (sender, departures) = unbounded();
@@ -67,9 +67,9 @@ impl MemoryOutlet {
         (Self::over(send, events), departures)
     }
 
-    /// Creates a connection to a peer that only sends into a channel. The simulation decides
-    /// whether connection attempts succeed and when connections break, and reports this through
-    /// `events`.
+    /// Creates a fake connection that puts every outgoing frame into the returned channel. The
+    /// simulation decides whether connection attempts succeed and when connections break, and
+    /// reports this through `events`.
     #[cfg(test)]
     pub(crate) fn simulated(events: Receiver<ConnectionEvent>) -> (Self, Departures) {
         let (sender, departures) = unbounded();

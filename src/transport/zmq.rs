@@ -159,16 +159,16 @@ mod tests {
     #[test]
     fn failed_attempts_have_a_cause() {
         let failed = |cause| Some(ConnectionEvent::Failed(cause));
-        // A label may contain at most 63 letters, so this lookup fails without a query.
+        // DNS allows at most 63 letters between dots, so this lookup fails without asking a server.
         let name = format!("tcp://{}.invalid:80", "a".repeat(64));
         assert_eq!(result(&name), failed(ConnectionFailure::Name));
-        // The port of a closed listener would not do: another test may start a program that
-        // inherits a copy.
+        // Use port 1 instead of opening and closing a listener. A child process of another test
+        // could inherit that listener, and keep its port open.
         assert_eq!(result("tcp://127.0.0.1:1"), failed(ConnectionFailure::Refused));
         assert_eq!(result("ipc:///nowhere/1"), failed(ConnectionFailure::Refused));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("tcp://{}", listener.local_addr().unwrap());
-        // The first connection only checks that a process listens.
+        // One attempt connects twice: first to check that a process listens, then through libzmq.
         let closes = std::thread::spawn(move || {
             for _ in 0..2 {
                 drop(listener.accept());

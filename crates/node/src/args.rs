@@ -50,17 +50,18 @@ pub struct Args {
     #[arg(long, value_name = "TEXT", default_value = "hello there")]
     pub message: String,
 
-    /// Send the lines of the standard input even if it is not a terminal, and finish when it ends.
-    /// The server then still receives until its peers have finished too, for `--linger` at most.
+    /// Send the lines of the standard input even if it is not a terminal. At the end of the input,
+    /// keep receiving until the peers have finished too or `--linger` has passed, and then finish.
     #[arg(long)]
     pub stdin: bool,
 
-    /// End when no message has arrived for this time, in seconds, or `never`.
+    /// End when no message has arrived for this many seconds. `never` turns this off.
     #[arg(long, value_name = "SECONDS", default_value = "never", allow_negative_numbers = true)]
     #[arg(value_parser = parse_timeout)]
     pub idle_timeout: Timeout,
 
-    /// How long to wait at the end for a peer that is away, or after a signal for any peer.
+    /// How long to wait for an unreachable peer before exiting. After SIGINT or SIGTERM, this
+    /// limits the wait for all peers.
     #[arg(long, value_name = "SECONDS", default_value = "5", allow_negative_numbers = true)]
     #[arg(value_parser = parse_seconds)]
     pub linger: Duration,

@@ -76,12 +76,12 @@ pub fn start(
     Ok(())
 }
 
-/// Calls `close_outbox`, because no lines from stdin will be sent, and warns if stdin has data
-/// anyway.
+/// Closes the outbox without sending any lines from stdin. If stdin has data, or gets some later,
+/// warns that the data is ignored.
 ///
-/// Stdin may be a pipe that stays open and empty forever, for example under a process supervisor,
-/// so this function closes the outbox before it waits for data. It never reads the data, in case a
-/// calling script still needs it.
+/// The outbox is closed before the wait for data, because that wait may never end: under a process
+/// supervisor, for example, stdin may be a pipe that stays open and empty. The data is never read,
+/// in case a calling script still needs it.
 fn ignore_input(close_outbox: impl FnOnce()) {
     let stdin = io::stdin();
     let has_data = || !stdin.is_terminal() && ioctl_fionread(&stdin).is_ok_and(|bytes| bytes > 0);

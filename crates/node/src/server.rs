@@ -93,8 +93,8 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Ok(result) => printer.reconfigured(&result),
                 Err(_) => break,
             },
-            // `--linger` has passed since SIGINT or SIGTERM. If the control thread is still in
-            // `Server::finish`, which cannot be interrupted, exit without waiting for it.
+            // `--linger` has passed since SIGINT or SIGTERM. `Server::finish` cannot be
+            // interrupted, so if that call is still running, exit without waiting for it.
             recv(lingered) -> _ => if is_finishing.load(Ordering::SeqCst) {
                 printer.traffic(&queued(None, &inbox), &queued(None, &events));
                 return Ok(abandon(printer, &monitor));
@@ -243,8 +243,7 @@ fn abandon(printer: Printer, monitor: &Monitor) -> Exit {
             None => warn(format_args!("peer {} is up, but reads too slowly", peer.pid)),
         }
     }
-    // Only the final report of `finish` could show that no message was lost, so never report
-    // success here.
+    // `finish` has not returned, so messages may have been lost. Never report success here.
     printer.ended(&stats).max(Exit::Incomplete)
 }
 

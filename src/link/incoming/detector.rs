@@ -103,19 +103,18 @@ impl FailureDetector {
         self.absent
     }
 
-    /// Returns whether the peer is up, but this server's frames have been reported as not reaching
-    /// it.
+    /// Returns whether the link has been declared one-way: the peer's frames arrive here, but this
+    /// server's frames do not reach the peer.
     pub(super) fn is_one_way(&self) -> bool {
         self.one_way && self.presence == Presence::Up
     }
 
-    /// Returns whether this server's frames had stopped reaching the peer by the time that the peer
-    /// sent its last frame.
+    /// Returns whether the peer's latest frame suggests that this server's frames do not reach it.
     ///
-    /// That is assumed once the peer has confirmed no frame for half a peer timeout, or for two
-    /// heartbeat intervals if that is longer. A whole peer timeout would be too long: this server
-    /// can give up on a peer with a closed inbox sooner, and the error must then already name the
-    /// cause.
+    /// That is assumed if the peer had by then received nothing for half a peer timeout, or for two
+    /// heartbeat intervals if that is longer. A whole peer timeout would be too long: if the peer
+    /// has closed its inbox, this server may stop waiting for it sooner than that, and the
+    /// diagnosis must already blame the broken link.
     pub(super) fn lacks_confirmation(&self) -> bool {
         let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
         self.is_one_way() || self.heard_at >= self.confirmed_at + patience

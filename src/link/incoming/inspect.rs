@@ -21,8 +21,8 @@ impl Incoming {
         copy.poll_status()
     }
 
-    /// Returns whether a frame comes from the peer's current process and is not stale. A stale
-    /// frame is one that the peer sent before adding this server back to its configuration.
+    /// Returns whether a frame comes from the peer's current process and is not stale. If the peer
+    /// removes this server from its configuration and adds it back, its earlier frames are stale.
     pub(crate) fn is_current(&self, header: &Header) -> bool {
         let Some(process) = &self.process else { return false };
         process.incarnation == header.incarnation && !process.has_resumed_after(header)

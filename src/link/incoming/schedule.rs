@@ -109,8 +109,8 @@ impl StatusSchedule {
         Some(ack_timing)
     }
 
-    /// Cancels the pending report and acknowledgement, because the peer was removed from the
-    /// configuration.
+    /// Handles the peer's removal from the configuration. Cancels any pending acknowledgement, and
+    /// any pending report of the peer's state to the output thread.
     pub(super) fn retire(&mut self) {
         *self = Self::new(self.reported_at);
     }
@@ -119,8 +119,8 @@ impl StatusSchedule {
         self.reported_at = now;
     }
 
-    /// Sets all times to `now`, so that the model checker treats states that differ only in their
-    /// times as equal.
+    /// Restarts the timers at `now` and clears the byte count, so that the model checker treats
+    /// states that differ only in these as equal.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.reported_at = now;

@@ -10,8 +10,8 @@ use crate::link::frame::{Kind, STREAMS, StreamId};
 /// acknowledgement of the peer's frames so that both can share a frame. Servers that exchange
 /// messages steadily then need no extra frames.
 ///
-/// Each server's input thread can delay the acknowledgement by a further `MAX_ACK_DELAY`. The total
-/// stays below the shortest time after which the peer asks for the acknowledgement again.
+/// The input threads of both servers can each add a delay of `MAX_ACK_DELAY`. The three delays
+/// together are shorter than the peer's minimum timeout for an acknowledgement.
 const PIGGYBACK_TIME: Duration = Duration::from_millis(25);
 
 /// Holds the timers for heartbeats and for reminders, which are heartbeats that ask for an overdue

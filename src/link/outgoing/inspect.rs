@@ -46,7 +46,8 @@ impl Outgoing {
         self.peer.status().is_unreached_since_start
     }
 
-    /// Returns one more than the number of times that the mailbox's stream has rewound to resend.
+    /// Returns the epoch of the mailbox's stream. It starts at 1, and increases by one each time
+    /// the stream rewinds to resend.
     pub(crate) fn epochs(&self) -> u32 {
         self.streams[StreamId::MAILBOX].epoch.to_wire()
     }

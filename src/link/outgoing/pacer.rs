@@ -17,9 +17,9 @@ const SHARED_FOR: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pacer {
     congestion: CongestionWindow,
-    /// The time until which the congestion window stays reduced because a quiet stream shares the
-    /// connection with a busy one. The smaller window shortens the wait for the quiet stream's
-    /// payloads, which queue behind all bytes in flight.
+    /// The congestion window is reduced until this time, which is set when an idle stream starts to
+    /// send while another is busy. The streams share one connection, so with fewer bytes in flight,
+    /// the new payloads wait less behind those of the busy stream.
     shared_until: Duration,
     /// Bytes sent since the last frame that requested an acknowledgement.
     bytes_since_ack_request: usize,

@@ -16,8 +16,9 @@ pub(super) struct PeerView {
     peer_timeout: Duration,
     /// The input thread's last report on the peer.
     status: PeerStatus,
-    /// Whether the peer needs no further acknowledgement: it has confirmed that it knows this
-    /// server's inbox is closed, or it has left and expects none. A late frame does not reset this.
+    /// Whether the peer needs no further acknowledgement. Either it has confirmed the final one,
+    /// which says that this server's inbox is closed, or it has left and expects none. An older
+    /// frame that arrives out of order does not reset this flag.
     has_last_ack: bool,
 }
 
@@ -27,8 +28,8 @@ pub(super) struct PeerChange {
     /// Whether the peer has a new process. The first contact with the peer also counts as a
     /// restart.
     pub(super) restarted: bool,
-    /// Whether the peer is back: its frames arrive again after a silence, or it resumed the link
-    /// after its goodbye.
+    /// Whether the peer is back: its frames arrive again after a silence, or it had closed the
+    /// link and has reopened it.
     pub(super) returned: bool,
     /// Whether the peer lowered its limit for the size of a message.
     pub(super) accepts_less: bool,
@@ -119,11 +120,11 @@ impl PeerView {
 
     /// Returns whether the peer accepts envelopes, according to its last acknowledgement.
     ///
-    /// A report that the peer has ended or has removed this server counts only if it is addressed
-    /// to this server's current process. Any other such report might be a late frame that was meant
-    /// for a previous process, so the peer's inbox is treated as open. If both servers obeyed late
-    /// reports of a removal, both would stop sending, and neither would learn that the other is
-    /// running.
+    /// The acknowledgement may say that the peer has ended, or has removed this server from its
+    /// configuration. Unless it is addressed to this server's current process, it might be a stale
+    /// frame from before this server restarted, so the inbox is treated as open. Otherwise, two
+    /// servers that each got a stale notice of removal would both stop sending, and neither would
+    /// learn that the other is running.
     pub(super) fn inbox(&self) -> InboxState {
         let ack = &self.status.received_ack;
         match ack.inbox {
@@ -136,14 +137,14 @@ impl PeerView {
         self.inbox() == InboxState::Open
     }
 
-    /// Whether the peer has ended, or removed this server.
+    /// Whether the peer has ended, or has removed this server from its configuration.
     pub(super) fn is_disconnected(&self) -> bool {
         self.inbox().is_disconnected()
     }
 
-    /// Returns whether the peer is still sending frames, but has not yet confirmed the final
-    /// acknowledgement, which this server sends after closing its inbox. A peer that misses it
-    /// would count delivered messages as undelivered.
+    /// Returns whether the peer is still sending frames, but has not confirmed that it received
+    /// this server's final acknowledgement. This server sends that acknowledgement after closing
+    /// its inbox. Without it, the peer would count delivered messages as undelivered.
     pub(super) fn lacks_confirmation_of_last_ack(&self) -> bool {
         self.is_heard() && !self.has_last_ack && !self.is_disconnected()
     }

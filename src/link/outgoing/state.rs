@@ -4,7 +4,8 @@
 //! normally goes from `Open` through `Closing` to `Closed`. The test in `link/tests.rs` shows this
 //! frame by frame.
 
-/// Whether a link is open, closing or closed. [`after`](Self::after) has all transitions.
+/// Whether a link is open, closing or closed. The method [`after`](Self::after) defines the
+/// transitions between these states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum LinkState {
     /// The link accepts new envelopes for the peer.
@@ -17,8 +18,8 @@ pub(super) enum LinkState {
     Closing,
     /// The peer has acknowledged the goodbye, and therefore all messages.
     Closed,
-    /// This server is leaving, but the peer has closed its inbox, and accepts neither envelopes nor
-    /// a goodbye. The queued envelopes are kept in case the peer restarts.
+    /// The link cannot finish closing, because the peer has closed its inbox and accepts no more
+    /// payloads. The queued envelopes are kept in case the peer restarts.
     Suspended,
 }
 
@@ -59,8 +60,8 @@ impl LinkState {
     }
 
     /// Returns whether this server has left the link, and expects no further acknowledgement. Each
-    /// header then has the flag `settled`. A peer whose inbox is closed cannot receive the goodbye,
-    /// and learns from that flag that this server has left.
+    /// frame header then has the flag `settled`. The flag tells the peer that this server has left,
+    /// even if the peer's inbox is closed and cannot take a goodbye message.
     pub(super) fn is_settled(self) -> bool {
         matches!(self, Self::Closed | Self::Suspended)
     }

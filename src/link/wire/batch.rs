@@ -255,7 +255,7 @@ pub(crate) fn deliveries(payload: &Payload) -> impl Iterator<Item = Delivery> {
 #[derive(Clone, Debug)]
 pub(crate) struct Envelopes {
     ends: Addressing,
-    /// The only envelope of a payload that is not a batch.
+    /// If the payload is not a batch, this is its only envelope.
     single: Option<(Head, Bytes)>,
     batch: Reader,
 }

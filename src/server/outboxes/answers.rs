@@ -13,9 +13,9 @@ const MIN_BYTES: usize = 64 << 20;
 /// Queues the answers to one peer. It wraps an unbounded channel, which allocates memory only for
 /// the queued answers, and enforces its own limits.
 ///
-/// The outbox is full only when both `min_answers` and `MIN_BYTES` are reached. Sending an answer
-/// must not block, so a limit on the count alone would drop answers whenever many threads ask at
-/// once.
+/// Sending an answer must not block, so a full outbox rejects the answer. When many of the peer's
+/// threads ask at once, the burst of answers could exceed a limit on the count alone. The outbox is
+/// therefore full only when it holds both `min_answers` answers and `MIN_BYTES` bytes.
 #[derive(Debug)]
 pub(crate) struct AnswerOutbox {
     channel: Sender<Envelope>,

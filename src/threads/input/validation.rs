@@ -34,9 +34,9 @@ pub(super) fn validate(
 /// unavailable.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
-    /// The peer whose absence the frame may explain. This is normally the sender. But a peer's url
-    /// can lead back to this server by mistake, so that this server receives its own frame. Then
-    /// this is the peer for which the frame was meant.
+    /// The peer that may seem unavailable if the frame is rejected: normally its sender. If this
+    /// server has received its own frame, because a peer's url wrongly leads back here, it is the
+    /// intended recipient instead.
     pub(super) peer: Option<Pid>,
     /// The process that sent the frame, or `None` if the frame cannot be decoded.
     pub(super) process: Option<IncarnationNumber>,

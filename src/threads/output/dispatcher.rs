@@ -40,8 +40,8 @@ pub(crate) struct Dispatcher {
     /// Whether `measure_capacities` found a peer that is not receiving, for example one that is
     /// down.
     any_unavailable: bool,
-    /// Whether an envelope waits in its outbox while a receiver's link is full. This becomes
-    /// `false` when the server begins to end and closes its outboxes.
+    /// Whether envelopes must wait in their outbox when a recipient's send queue is full. This
+    /// becomes `false` when the server begins to end and closes its outboxes.
     applies_backpressure: bool,
     /// Whether a peer may have gone down, stopped, restarted or been removed in this loop
     /// iteration. Such a change can make many envelopes in the outboxes undeliverable. The thread
@@ -69,8 +69,8 @@ pub(super) enum Dispatched {
     /// The envelope was added to the current batch, or was handed back to the application because
     /// its receiver is not a peer.
     Batched,
-    /// The envelope was passed to the links of its receivers alone instead of in a batch, for
-    /// example because it is large.
+    /// The envelope was not batched, for example because it is large. It was passed directly to the
+    /// links of its receivers.
     Single,
     /// The envelope was not dispatched, because the current batch is full. It must go into the next
     /// batch.
@@ -276,8 +276,8 @@ impl Dispatcher {
         }
     }
 
-    /// Prepares for a new batch. For each receiver in `to`, records the maximum size of a batch,
-    /// and whether the link has space for a batch of that size on `stream`.
+    /// Prepares for a new batch of envelopes. For each peer that `to` addresses, records how large
+    /// the batch may be, and whether the peer's send queue for `stream` has that much space.
     pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
         self.any_full = false;
@@ -402,8 +402,8 @@ impl Dispatcher {
         Dispatched::Single
     }
 
-    /// Hands an envelope back to the application, because its recipient is not a peer, or because
-    /// it was put into an outbox that sends only to a different peer.
+    /// Returns an envelope to the sender, because its recipient is not a peer, or because it is
+    /// addressed to one peer but was put into the outbox for another.
     pub(super) fn return_misaddressed(&mut self, mut envelope: Envelope) {
         let Recipient::Peer(peer) = envelope.to else { return };
         self.counters.update(|stats| stats.no_such_peer += 1);
@@ -424,10 +424,9 @@ impl Dispatcher {
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
             // Use the capacity that was measured when the batch began, even if space has become
-            // free since. An envelope sent with `or_return` joins a batch even when the link is
-            // full, and is supposed to be handed back to the application here. With a fresh
-            // measurement, it could take the freed space ahead of ordinary envelopes that are
-            // already waiting.
+            // free since. If the send window was full, ordinary envelopes may be waiting in their
+            // outboxes, but those sent with `or_return` never wait, and join the batch. They must
+            // be returned to the sender, rather than take the freed space ahead of the others.
             self.peers[at].link.push_batch(payload, stream, self.capacities[at], now);
         });
     }

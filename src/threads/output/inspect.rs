@@ -99,9 +99,9 @@ impl Output {
         Snapshot { link, ending: self.ending() }
     }
 
-    /// Restores a newly created thread to the state in `snapshot`. `control` lists the requests to
-    /// end the server that the output thread had sent and the input thread had not yet received.
-    /// They are put back into the control channel.
+    /// Restores a newly created thread to the state in `snapshot`, and refills the channel to the
+    /// input thread from `control`. These are the requests to end the server that were still unread
+    /// in that channel when the snapshot was taken.
     pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Ending], now: Duration) {
         let peer = &mut self.dispatcher.peers_mut()[0];
         peer.link = snapshot.link.clone();

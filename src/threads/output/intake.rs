@@ -18,8 +18,8 @@ use crate::threads::shared::Shared;
 /// assumed to be sending in bulk.
 const BULK: usize = 256;
 
-/// Once a loop iteration has taken this many bytes from the outboxes, it leaves the remaining
-/// outboxes for the next iteration.
+/// Once the output thread has taken this many bytes from the outboxes in one loop iteration, the
+/// remaining outboxes wait for the next iteration.
 const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
@@ -30,7 +30,7 @@ pub(crate) struct OutboxIntake {
     /// The outbox from which the next loop iteration takes envelopes first.
     next_outbox: usize,
     taken: Taken,
-    /// Whether a peer blocks an outbox, or is still reported as stalled.
+    /// Whether any peer blocks an outbox, or has had a `Stalled` event but no `Flowing` event yet.
     any_stall: bool,
     counters: Arc<Counters>,
 }
@@ -95,10 +95,9 @@ impl OutboxIntake {
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Exempts all envelopes that are currently in the outboxes from the limit on unread events. If
-    /// they turn out to be undeliverable, the application then gets a `Returned` event for each of
-    /// them, however many there are. Call this when a peer may have gone down, stopped, restarted
-    /// or been removed.
+    /// Lets each envelope now in the outboxes produce a `Returned` event if it cannot be delivered,
+    /// even beyond the limit on unread events, provided that the application reads its events. Call
+    /// this when a peer may have gone down, stopped, restarted or been removed.
     pub(super) fn protect_contents(&mut self) {
         self.add_new_outboxes();
         for outbox in &mut self.outboxes {
@@ -163,9 +162,9 @@ impl OutboxIntake {
         &self.outboxes
     }
 
-    /// Queues everything that the closed outboxes held, even if the send windows are full.
-    /// Otherwise one slow or absent peer could hold up the messages for the others until the ending
-    /// server runs out of time. Memory stays bounded, because no new envelopes can arrive.
+    /// Queues all remaining envelopes when the server begins to end, even if the send windows are
+    /// full. Otherwise one slow or absent peer could hold up the messages for the others until it
+    /// is too late to send them. Memory stays bounded, because the outboxes are already closed.
     pub(super) fn drain(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {

@@ -31,10 +31,9 @@ pub(crate) struct OutboxReceiver {
     deferred: VecDeque<Envelope>,
     /// If a full link blocks the outbox's next envelope, how much space that envelope needs.
     waits_for: Option<Needed>,
-    /// How many of the next envelopes are exempt from the limit on unread events. If an exempt
-    /// envelope is undeliverable, the application gets a `Returned` event even if that limit is
-    /// reached. The exemption covers the envelopes that were in the outbox when a peer last went
-    /// down, stopped, restarted or was removed.
+    /// How many of the next envelopes were already in the outbox when a peer last went down,
+    /// stopped, restarted or was removed. They may all have become undeliverable at once, so their
+    /// `Returned` events may exceed the limit on unread events, if the application reads events.
     protected: usize,
     has_ended: bool,
 }
@@ -144,8 +143,9 @@ impl OutboxReceiver {
         self.has_ended
     }
 
-    /// Returns whether the server waits for this outbox to end. The outboxes for questions and
-    /// answers belong to the server itself, so they never end.
+    /// Returns whether this outbox keeps the server from ending by itself, which it begins to do
+    /// once all outboxes are dropped and empty. The outboxes for questions and answers do not
+    /// count, because the server itself owns them.
     pub(super) fn keeps_server_open(&self) -> bool {
         !self.has_ended && !self.stream.is_for_askers()
     }
@@ -198,8 +198,8 @@ impl OutboxReceiver {
         self.deferred.is_empty().then_some(&self.envelopes)
     }
 
-    /// Waits briefly for the application to fill half of the channel. Gives up early if the
-    /// application sends slowly.
+    /// Waits briefly for the application to fill half of the channel, so that the next batch is
+    /// larger. Gives up early if the application sends slowly.
     pub(super) fn let_fill(&self) {
         back_off(|| self.envelopes.len(), self.envelopes.capacity().unwrap_or_default() / 2);
     }

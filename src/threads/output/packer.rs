@@ -11,8 +11,8 @@ use crate::message::Envelope;
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
 /// A message of at least this many bytes is sent in a frame of its own, which avoids copying it.
-/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame: every
-/// frame wakes five threads on its way to the receiver.
+/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame.
+/// Without TLS, a frame wakes five threads on its way, counting libzmq's I/O thread on each side.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// While the server is ending, a message of at least this many bytes is not copied into a batch.
@@ -30,8 +30,9 @@ pub(crate) struct Packer {
     shared: BatchBuilder,
     /// One separate batch for each peer, which is sent after the shared batch.
     separate: Vec<BatchBuilder>,
-    /// Whether an envelope for a single peer has been pushed since the last flush. If so, nothing
-    /// more may be added to the shared batch.
+    /// Whether an envelope for a single peer has been pushed since the last flush. If so, later
+    /// broadcasts must not join the batch that all peers share. That batch is sent first, so they
+    /// would overtake the envelope.
     separated: bool,
     /// The total size of the batches, in bytes.
     bytes: usize,
@@ -65,7 +66,7 @@ pub(crate) enum Addressee {
 }
 
 impl Addressee {
-    /// Returns the indices of the receivers among this number of peers.
+    /// Returns the indices of the receivers in the list of peers, whose length is `peers`.
     #[inline]
     pub(crate) fn indices(self, peers: usize) -> Range<usize> {
         match self {
@@ -92,8 +93,9 @@ impl Packer {
         }
     }
 
-    /// From now on, copies only small messages into batches. A shutdown queues whole outboxes at
-    /// once, and copying all their broadcasts for each peer could exhaust the memory.
+    /// From now on, batches only small messages, and sends the others without copying them. A
+    /// shutdown queues whole outboxes at once, and copying each broadcast into every peer's batch
+    /// could exhaust the memory.
     pub(crate) fn limit_copies(&mut self) {
         self.min_single = MIN_SINGLE_AT_SHUTDOWN;
     }

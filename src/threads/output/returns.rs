@@ -10,8 +10,8 @@ use crate::threads::events::{EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::shared::Shared;
 
-/// The byte limit for unread `Returned` events is computed from the size of the send window. If the
-/// window is smaller than this value, this value is used instead.
+/// The total size of unread `Returned` events is limited to a multiple of the send window. For that
+/// purpose, the window counts as at least this many bytes.
 const MIN_RETURNED: usize = 1024 * 1024;
 
 /// Hands undeliverable envelopes back to the application, and counts them.
@@ -24,7 +24,8 @@ pub(crate) struct Returns {
 }
 
 /// How many messages to one peer were returned to the sender for one reason. Messages that only one
-/// process of the peer may receive, such as replies, are not counted.
+/// process of the peer may receive, such as replies, are not counted, because their sender expects
+/// that they may not arrive.
 struct Count {
     peer: Pid,
     reason: ReturnReason,

@@ -59,8 +59,8 @@ impl Stall {
         self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
-    /// Excludes `pause`, the time for which this server's own process was paused, from the time for
-    /// which the peer has been blocking an outbox.
+    /// Records that this server's own process was paused for `pause`. That time does not count
+    /// towards how long the peer has been blocking an outbox.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.since = self.since.map(|since| since + pause);
     }

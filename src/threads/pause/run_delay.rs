@@ -9,8 +9,8 @@ use std::time::Duration;
 /// often it ran.
 pub(super) const OF_THIS_THREAD: &str = "/proc/thread-self/schedstat";
 
-/// The minimum time between two reads of the `schedstat` file. Reads are rate-limited because each
-/// one takes about a microsecond.
+/// The minimum time between two reads of the `schedstat` file. Without this limit, every wake-up of
+/// the thread would spend about a microsecond on a read.
 const PERIOD: Duration = Duration::from_millis(10);
 
 /// Measures how long a thread was ready to run but had to wait, because other threads occupied the

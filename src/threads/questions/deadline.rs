@@ -20,9 +20,9 @@ const FOREVER: u32 = u32::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QuestionId {
     pub(crate) number: u32,
-    /// How long the asker waits, in milliseconds. While the question is in flight, this is the
-    /// remaining time. Once it has entered the inbox, this is a deadline on the receiver's
-    /// `DeadlineClock`.
+    /// When the asker stops waiting for the answer, in milliseconds. A question in flight carries
+    /// the remaining time. When the question enters the inbox, the receiver converts the value to a
+    /// time on its own `DeadlineClock`.
     deadline: u32,
 }
 
@@ -68,8 +68,8 @@ impl DeadlineClock {
         u32::from_be_bytes([a, b, c, d])
     }
 
-    /// Converts the remaining time in the id of a question that has just arrived into a deadline on
-    /// this clock.
+    /// Updates the id of a question that has just arrived. Part of the id says how much longer the
+    /// asker will wait, and this method replaces that duration with a deadline on this clock.
     pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
         match id.deadline {
             FOREVER => id,

@@ -11,8 +11,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use crate::transport::memory::network::Network;
 
 /// A shared handle to a simulated network. Each thread that uses the network also delivers the
-/// frames whose arrival time has come. A timer thread handles the later frames and timeouts, and
-/// exits when the last handle is dropped.
+/// frames whose arrival time has come. Between uses, a timer thread delivers frames and fires
+/// timeouts. It exits when the last handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Driver {
     network: Arc<Mutex<Network>>,

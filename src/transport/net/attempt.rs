@@ -32,8 +32,9 @@ pub(crate) struct Attempt {
     pub(super) keys: Option<Arc<Keyring>>,
     /// The address of the last successful connection, which is tried first.
     pub(super) last: Option<Candidate>,
-    /// How often an address accepted a connection that then failed to reach the peer. The list of
-    /// addresses is rotated by this number, so that such an address is not tried first every time.
+    /// How many connections were established but never reached the peer, for example because
+    /// another program listens at the address. The list of addresses is rotated by this number, so
+    /// that a wrong address is not tried first every time.
     pub(super) skipped: usize,
 }
 

@@ -56,8 +56,8 @@ pub(crate) struct Candidate {
     pub(crate) address: SockAddr,
     /// `address` written as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
     pub(crate) url: String,
-    /// Whether the peer's host name has further addresses. If so, the libzmq transport checks which
-    /// server listens at this one before it uses it.
+    /// Whether the peer's host name resolves to other addresses too. If so, the libzmq transport
+    /// first checks that the server at `address` really is the peer.
     pub(crate) has_alternatives: bool,
 }
 

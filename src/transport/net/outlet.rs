@@ -46,8 +46,8 @@ impl Outlet for NetOutlet {
         if let Some(result) = &self.result {
             let result = match result.try_recv() {
                 Err(TryRecvError::Empty) => return None,
-                // The channel was closed without a result, so the attempt never ran: the launcher
-                // had no thread for it. Report a failure, so that the caller retries.
+                // The channel was closed without a result, because no thread was available to run
+                // the connection attempt. Report a failure, so that the caller retries.
                 Err(TryRecvError::Disconnected) => {
                     Err(ConnectionFailure::Unreachable { errno: None })
                 }

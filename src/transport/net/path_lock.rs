@@ -73,7 +73,8 @@ mod tests {
         let error = PathLock::take(&url).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrInUse);
         assert!(error.to_string().contains("/1.lock`"), "{error}");
-        // A copy of the descriptor, which a child process briefly holds, does not keep the lock.
+        // Dropping the lock must release it even while a duplicate of its file descriptor is open.
+        // A forked child holds such a duplicate until it calls `exec`.
         let kept_open = lock.as_ref().unwrap().0.try_clone().unwrap();
         drop(lock);
         assert!(PathLock::take(&url).unwrap().is_some());

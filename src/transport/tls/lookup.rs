@@ -1,12 +1,12 @@
 //! Looks up the current addresses of peers.
 //!
-//! Handshakes from the known addresses of peers get priority, so the server needs to keep those
-//! addresses up to date. Otherwise a flood of other connections could lock out a peer that has
-//! restarted at a new address. So a connection from an unknown address triggers a DNS lookup.
+//! Handshakes from the known addresses of peers get priority. A peer that has restarted at a new
+//! address lacks this priority, so a flood of other connections could lock it out. To learn the new
+//! address, the server queries DNS when a connection comes from an unknown address.
 //!
-//! The lookups of outgoing connection attempts are not enough. An attempt resolves the peer's url
-//! only after the last address has failed, and no attempts are made to a peer that has removed this
-//! server from its configuration.
+//! The server also queries DNS when it connects to a peer, but that is not enough. It does so only
+//! after the peer's last known address has failed, and it never connects to a peer that has removed
+//! this server from its configuration.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};

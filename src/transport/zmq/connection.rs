@@ -116,8 +116,8 @@ impl ZmqConnection {
     }
 
     /// Returns whether the connection is still open. A socket stops being writable when it loses
-    /// its connection, but also when a slow peer lets its queue fill up. So the connection also
-    /// counts as open while bodies are queued.
+    /// its connection, but also when a slow peer lets its queue fill up. To avoid mistaking a slow
+    /// peer for a lost connection, this also returns `true` while libzmq has large frames queued.
     fn is_open(&self) -> bool {
         !self.held.is_empty() || is_writable(&self.socket).unwrap_or(false)
     }

@@ -123,7 +123,7 @@ impl Drop for Listener {
 }
 
 /// Fails unless the process can open [`DESCRIPTORS`] more file descriptors. The check opens sockets
-/// rather than a file, because a sandbox might deny access to that file.
+/// rather than files, because a sandbox might deny access to the file system.
 fn check_free_descriptors() -> io::Result<()> {
     let mut sockets = Vec::with_capacity(DESCRIPTORS);
     for _ in 0..DESCRIPTORS {

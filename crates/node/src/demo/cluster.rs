@@ -117,8 +117,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Arranges for one connection to each peer of `sender` to be cut: the first that carries
-    /// `BYTES_BEFORE_CUT` more bytes through that peer's relay.
+    /// Asks the TCP proxy in front of each peer of `sender` to cut one connection. Each proxy cuts
+    /// the first connection that carries another `BYTES_BEFORE_CUT` bytes.
     pub fn request_cuts(&self, sender: Pid) {
         for (&pid, relay) in &self.relays {
             if pid != sender {

@@ -1,4 +1,5 @@
-//! Loads the configuration and the secret key: at the start, at SIGHUP, and when they change.
+//! Loads the configuration and the secret key at startup. Reloads them on SIGHUP and, with
+//! `--watch-config`, whenever the files change.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -37,8 +37,8 @@ impl Printer {
     }
 
     /// Prints messages and events, ordered so that a peer's `Up` event comes before its first
-    /// message, and its `Left` event after its last message. For this to work, the caller must take
-    /// `envelopes` from the inbox before it takes `events` from their channel.
+    /// message, and its `Left` event after its last message. The caller must collect `envelopes`
+    /// before `events`. Otherwise it could get a peer's first message without the `Up` event.
     pub fn traffic(&mut self, envelopes: &[Envelope], events: &[Event]) {
         let mut departures = Vec::new();
         for (index, event) in events.iter().enumerate() {

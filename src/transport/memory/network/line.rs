@@ -7,10 +7,11 @@ use fastrand::Rng;
 
 use super::route::Route;
 
-/// The longest delay of a duplicated or reordered frame. It must be shorter than the peer timeout.
-/// After a peer has been silent for that long, a server accepts a process of the peer that seems
-/// older, because the peer may have restarted with its clock set back. A frame with a longer delay
-/// could therefore make the server switch back to the peer's old process.
+/// The longest delay of a duplicated or reordered frame.
+///
+/// It must be shorter than the peer timeout, or a late frame from a peer's old process could look
+/// like a restart. Once a peer has been silent for that timeout, a server accepts even a process
+/// with an earlier start time, because the peer may have restarted with its clock set back.
 const DETOUR: Duration = Duration::from_secs(3);
 
 /// The faults that are injected into the traffic from one server to another. `loss`, `repeats` and

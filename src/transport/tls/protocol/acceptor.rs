@@ -56,7 +56,7 @@ pub(crate) struct Acceptor<Id> {
     /// connection's first bytes are read.
     handshakes: BTreeMap<Id, Box<Handshake>>,
     /// No handshake is processed before this time. A server that starts without peers waits briefly
-    /// for the application to add them: see `START_GRACE`.
+    /// for the application to add them, because it would reject their keys until then.
     opens_at: Instant,
     established: BTreeMap<Id, Established>,
     /// The established connections with bytes to read, in the order in which they are read.

@@ -34,9 +34,9 @@ pub(super) enum Origin {
 }
 
 impl Origin {
-    /// Returns how much wall-clock time must pass for handshakes from this origin to earn `slice`
-    /// of CPU time. Handshakes from the peers' addresses may use a quarter of the input thread's
-    /// time, and handshakes from elsewhere may use a tenth.
+    /// Handshakes from the peers' addresses may use a quarter of the input thread's time, and
+    /// handshakes from elsewhere a tenth. Returns the wall-clock time over which `slice` of CPU
+    /// time must be spread to stay within that share.
     fn cost(self, slice: Duration) -> Duration {
         match self {
             Self::PeerAddress => slice * 4,
@@ -52,7 +52,8 @@ pub(super) struct Source {
     pub(super) address: Option<IpAddr>,
 }
 
-/// The permission to read from an unauthenticated connection once, and to handle the bytes.
+/// An unauthenticated connection's turn to use the CPU: the caller may read from the connection
+/// once, and process the bytes.
 #[must_use = "its time counts only when it is ended"]
 pub(crate) struct TimeSlice<Id> {
     pub(crate) id: Id,
@@ -63,8 +64,8 @@ pub(crate) struct TimeSlice<Id> {
 /// All unauthenticated connections of a server. The caller identifies each connection by a value of
 /// type `Id`.
 pub(super) struct PendingConnections<Id> {
-    /// Where each connection comes from. This tells which of the two pools below holds the
-    /// connection, and in which queue.
+    /// Where each connection comes from. This is the index for finding a connection in the two
+    /// pools below, each of which has one queue per IP address.
     sources: BTreeMap<Id, Source>,
     peer_addresses: Pool<Id>,
     elsewhere: Pool<Id>,
@@ -105,7 +106,7 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         oldest.find(|slot| now >= slot.deadline).map(|slot| slot.id)
     }
 
-    /// Records that a connection is readable, so that `poll_slice` can pick it to be read.
+    /// Records that a connection is readable, so that it gets a turn to be read.
     pub(super) fn handle_readable(&mut self, id: Id) {
         if let Some(source) = self.source(id) {
             self.pool(source.origin).mark_readable(source.address, id);
