@@ -5,8 +5,8 @@
 //!        ◄── answer ────        ◄─ result ─
 //! ```
 //!
-//! The workers are processes of their own. Each crashes in its tenth task, and is started again. The
-//! broker then passes that task to another worker, so the client notices nothing.
+//! The workers are processes of their own. Each crashes in its tenth task, and is started again.
+//! The broker then passes that task to another worker, so the client notices nothing.
 //!
 //! A worker may also die after it has done a task and before its result arrives. Such a task runs
 //! twice, so tasks must be idempotent.
@@ -61,7 +61,8 @@ fn main() -> Result<()> {
 }
 
 fn run_client(config: &Config) -> Result<()> {
-    // Keep the mailbox although it is never used: a server without an inbox gets no answers.
+    // Keep the mailbox although it is never used. Once a message arrives for a dropped inbox, the
+    // server accepts no more messages, not even answers.
     let (_mailbox, server) = Server::start(config, CLIENT)?;
     let asker = server.asker();
     let mut sum = 0;
@@ -76,7 +77,7 @@ fn run_client(config: &Config) -> Result<()> {
 struct Worker {
     incarnation: Incarnation,
     /// The task that the worker is running. A worker gets only one task at a time, so faster
-    /// workers get more tasks, and the broker never blocks on its outbox.
+    /// workers get more tasks, and tasks for a slow worker cannot pile up and block the outbox.
     task: Option<Task>,
 }
 
@@ -121,7 +122,7 @@ fn run_broker(config: &Config) -> Result<()> {
                 if envelope.is_question() {
                     waiting.push_back(envelope);
                 } else if let Some(task) = take_task(&mut workers, &envelope) {
-                    // This fails only if the client reads no answers, or the result is too large.
+                    // This fails if the result is too large, or too many are queued for the client.
                     if let Err(error) = asker.answer(&task.question, envelope.msg) {
                         eprintln!("a result was dropped: {error}");
                     }

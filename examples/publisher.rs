@@ -78,8 +78,8 @@ fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
                     eprintln!("{error}");
                 }
             }
-            // Most other events report undelivered votes. They can be ignored, because a subscriber
-            // catches up with a snapshot.
+            // Only `Left` matters here. Most other events report undelivered votes, but a
+            // subscriber that misses votes catches up by asking for the whole tally.
             recv(server.events()) -> event => {
                 if let Event::Left { peer, .. } = event? {
                     subscribers.retain(|subscriber| *subscriber != peer);
@@ -101,8 +101,8 @@ fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
             recv(mailbox.inbox) -> update => {
                 let update = update?;
                 let next = tally.version + 1;
-                // Skip votes that the snapshot already includes, and votes from a different process
-                // of the publisher than the one that sent the snapshot.
+                // Skip votes that the tally already includes. A restarted publisher counts from the
+                // beginning, so also skip votes from any process but the one that sent the tally.
                 if update.incarnation != source || update.msg_id < next {
                     continue;
                 }
@@ -112,8 +112,8 @@ fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
                     (source, tally) = snapshot(&asker)?;
                 }
             }
-            // If the newest votes are lost, no later vote reveals the gap, but the `Missed` event
-            // does.
+            // A gap in `msg_id` reveals lost votes only when a later vote arrives. The `Missed`
+            // event reports the loss even if none does.
             recv(server.events()) -> event => {
                 if let Event::Missed { .. } | Event::Restarted { peer: PUBLISHER, .. } = event? {
                     (source, tally) = snapshot(&asker)?;
@@ -125,7 +125,8 @@ fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
 }
 
 /// Asks the publisher for its current tally, and also returns which of its processes answered.
-/// Waits until the publisher is up. The answer arrives even if votes fill the inbox.
+/// Waits up to `TIMEOUT`, even if the publisher is not up yet. The answer bypasses the inbox, so
+/// unread votes cannot hold it up.
 fn snapshot(asker: &Asker) -> Result<(Incarnation, Tally)> {
     let answer = asker.ask(PUBLISHER, "", TIMEOUT)?;
     Ok((answer.incarnation, answer.parse_json()?))

@@ -59,11 +59,11 @@ enum Cause {
     /// This server's first attempt to connect to the peer has not ended yet.
     Connecting,
     Failure(ConnectionFailure),
-    /// The peer's address accepts connections, and no reason is known why the peer is unavailable.
+    /// The peer is unavailable for an unknown reason, although its address accepts connections.
     Accepts,
     Mistake(Mistake),
-    /// This configuration mistake was found while a server still listened at the peer's url. That
-    /// server has since stopped listening.
+    /// This server found a configuration mistake, and the peer's url has since begun to refuse
+    /// connections. The peer has probably exited because of that mistake.
     GaveUp(Mistake),
 }
 
@@ -91,8 +91,8 @@ impl Diagnosis {
     /// each attempt to connect, about once a second. It is reset by an attempt with any other
     /// result, and when this server's own process is suspended.
     ///
-    /// A proxy that accepts a connection and closes it counts as
-    /// [refusing](crate::Builder::reconnect_grace).
+    /// Accepting a connection and then closing it also counts as
+    /// [refusing](crate::Builder::reconnect_grace), because a proxy does that for a dead peer.
     pub fn refused_for(&self) -> Option<Duration> {
         self.refused_for
     }
@@ -112,9 +112,10 @@ impl Diagnosis {
         }
     }
 
-    /// Explains why a peer is unavailable although its address accepts connections. If this server
-    /// has rejected a frame from an unidentified sender (`untraced`), the text suggests no cause,
-    /// because `Display` goes on to report that rejection.
+    /// Suggests why a peer is unavailable although its address accepts connections.
+    ///
+    /// Makes no guess if this server has rejected a frame from an unidentified sender (`untraced`).
+    /// That sender may be the peer, and `Display` appends the reason for the rejection.
     fn explain_silence(&self) -> &'static str {
         match self.condition {
             _ if self.untraced.is_some() => "its address accepts connections",
@@ -158,8 +159,8 @@ impl fmt::Debug for Diagnosis {
 }
 
 impl Condition {
-    /// Returns whether the peer has told this server that it has stopped or finished. If so, the
-    /// diagnosis's `cause` does not say why the peer ended, but why it has been unreachable since.
+    /// Returns whether the peer has told this server that it has stopped or finished. For such a
+    /// peer, the `cause` of a `Diagnosis` describes the attempts to reach it since then.
     fn has_ended(self) -> bool {
         matches!(self, Self::Stopped | Self::Finished)
     }
@@ -184,8 +185,8 @@ impl fmt::Display for Mistake {
         match *self {
             Self::Keys(mismatch) => ConnectionFailure::Keys(mismatch).fmt(f),
             Self::LeadsBack => f.write_str("that address leads back to this server"),
-            // The wording is cautious, because without TLS nothing proves that the frames came from
-            // the server at the peer's url.
+            // Say "a server with its pid" instead of "the peer": without TLS, nothing proves that
+            // the rejected frames came from the server at the peer's url.
             Self::Frames(Rejection::OtherCluster) => {
                 f.write_str("a server with its pid has another cluster name")
             }

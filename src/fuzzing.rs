@@ -45,8 +45,8 @@ impl Frame {
     }
 }
 
-/// Splits the decrypted bytes of a TLS connection into frames. The bytes arrive in the chunks
-/// `pieces`. Calls `handle` with the header and the body of each frame.
+/// Splits the decrypted bytes of a TLS connection into frames, and calls `handle` with the header
+/// and the body of each. Each element of `pieces` stands for one read from the connection.
 ///
 /// # Errors
 ///

@@ -72,8 +72,8 @@ pub(crate) fn list(pids: &[Pid]) -> String {
 ///
 /// [`Server::incarnation`](crate::Server::incarnation) returns the incarnation of this process.
 /// [`Envelope::incarnation`](crate::Envelope::incarnation) is that of the sender. Incarnations are
-/// unordered, and the number that `Display` shows is opaque. serde treats an incarnation as a `u64`,
-/// so you can send it in a message.
+/// unordered, and the number that `Display` shows is opaque. serde treats an incarnation as a
+/// `u64`, so you can send it in a message.
 ///
 /// A [`reply`](crate::Envelope::reply) goes only to the process that asked, and
 /// [`for_incarnation`](crate::Envelope::for_incarnation) does the same for any envelope. If the
@@ -120,8 +120,9 @@ impl fmt::Display for Incarnation {
 pub(crate) struct IncarnationNumber(NonZeroU64);
 
 impl IncarnationNumber {
-    /// Returns the number that identifies a new run of a server: the Unix time in nanoseconds,
-    /// raised if necessary to exceed every number that this function has returned before.
+    /// Returns the number that identifies a new run of a server: the Unix time in nanoseconds. If
+    /// the clock has not advanced past the previous result, returns that result plus one, so that a
+    /// later call always gets a greater number.
     #[expect(
         clippy::disallowed_methods,
         reason = "read once per server, and the order is only a hint"

@@ -35,8 +35,8 @@ use crate::server::{Builder, Mailbox, Server};
 /// short, because the job has already waited for the peers to learn the outcome.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// The capacity of the underlying `Server`'s inbox. The relay thread keeps emptying it into a
-/// separate inbox, which the job's closure reads.
+/// The inbox capacity of the `Server` on which a job runs. The closure passed to `Job::run` does
+/// not read that inbox: a background thread moves the messages on to the closure's unbounded inbox.
 const INBOX_CAPACITY: usize = 4_096;
 
 /// One server's part in a finite program that all servers of a cluster run together.
@@ -110,7 +110,7 @@ pub struct Job<'a> {
 }
 
 impl<'a> Job<'a> {
-    /// Prepares the part of server `pid` in a job of all servers that the configuration lists.
+    /// Prepares to run a job as server `pid`. Every server in the configuration takes part.
     ///
     /// The `sources` are the servers that this one reads from, such as `config.pids()` for all,
     /// `[SOURCE]` in a pipeline, or `[]` for a server that only sends. A server that lists itself
@@ -145,13 +145,13 @@ impl<'a> Job<'a> {
     /// Names this run, for example after its input. The job fails unless all servers give the same
     /// id.
     ///
-    /// The id protects against a server that is one run behind. Without it, a server that missed
-    /// Monday's run would join the others on Tuesday, and contribute Monday's input. Messages of
-    /// consecutive runs never mix, even without an id.
+    /// Even without an id, a message of one run never reaches the next. But a whole server can join
+    /// the wrong run: one that missed Monday's run could join the others on Tuesday, still with
+    /// Monday's input. The id detects that mistake.
     ///
-    /// An id does not separate jobs that run on the same ports at the same time. Such jobs can make
-    /// each other fail, and without ids their servers can mix. Give each job a
-    /// [cluster name](crate::ConfigBuilder::cluster) of its own.
+    /// If two jobs use the same ports at the same time, the servers of one can mistake those of the
+    /// other for their peers. Different ids prevent a wrong result, but both jobs can still fail,
+    /// so give each job a [cluster name](crate::ConfigBuilder::cluster) of its own.
     pub fn run_id(mut self, run_id: impl Into<String>) -> Self {
         self.settings.manifest.run_id = Some(run_id.into());
         self
@@ -240,8 +240,8 @@ impl<'a> Job<'a> {
                 let own = own_failure(format!("failed: {}", with_causes(&*error)));
                 let kind = if is_recv_error(&error) { Return::RecvError } else { Return::Failure };
                 let first = relay.fail(kind, &own);
-                // A failure of the job disconnects the closure's channels. A channel error is
-                // therefore only a symptom of that first failure, and is left out of the message.
+                // When a job fails, the closure's inbox and outbox are disconnected. So if the
+                // closure then returns a channel error, report only the job's first failure.
                 let is_echo = is_recv_error(&error) || error.is::<SendError<Envelope>>();
                 let failure = if first == own || is_echo { first } else { first.and(&own) };
                 Err(JobError::with_closure_error(failure, error))

@@ -19,8 +19,11 @@ pub enum Rejection {
     /// The sender is not a peer of this server.
     UnknownSender(Pid),
     /// Two processes run as this peer at the same time. This server rejects the frames of the older
-    /// one. This can also occur briefly after the peer has restarted, if delayed frames arrive from
-    /// an earlier process that this server never heard from.
+    /// one.
+    ///
+    /// This can also occur briefly after the peer has restarted, if delayed frames arrive from an
+    /// old process that this server never heard from before. This server then cannot tell that the
+    /// old process has ended.
     Conflict(Pid),
     /// The peer sent a message that is larger than this server accepts.
     TooLarge(Pid),
@@ -37,8 +40,8 @@ pub enum Rejection {
         /// The server that the key of the connection belongs to.
         actual: Pid,
     },
-    /// This server uses TLS, and the other side of the connection does not. Anyone who reaches the
-    /// port can cause this.
+    /// This server uses TLS, and the other side of the connection does not. The other side need not
+    /// be a peer: anyone who reaches the port can cause this.
     OtherSecurity,
     /// A peer proved its identity, and then rejected the key of this server. Only a listed peer can
     /// cause this.
@@ -46,8 +49,8 @@ pub enum Rejection {
     /// The other side of the connection failed the handshake of TLS or libzmq, or too many other
     /// handshakes were in progress.
     Handshake,
-    /// Stands for all further rejections when there are too many different reasons and addresses to
-    /// report each separately.
+    /// Rejections for any reason, counted together. The server reports only a limited number of
+    /// combinations of reason and remote address separately, and reports the rest as `Others`.
     Others,
 }
 

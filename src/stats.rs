@@ -17,8 +17,8 @@ pub struct Stats {
     /// Messages passed to the network. Resent messages count once.
     pub messages_sent: u64,
     /// Messages received for the inbox. Small messages arrive in batches, and a whole batch is
-    /// counted before its first message enters the inbox. So if the inbox ends, the count can
-    /// include messages that never entered it.
+    /// counted before its first message enters the inbox. If the inbox is closed partway through a
+    /// batch, the count therefore includes messages that never entered it.
     pub messages_received: u64,
     /// Messages that were addressed to a pid that is not a peer, or were put into the
     /// [outbox](crate::Server::outbox_to) of a different peer.
@@ -35,9 +35,9 @@ pub struct Stats {
     /// Events that were dropped because the application did not read them: see
     /// [`Event`](crate::Event#unread-events).
     pub events_missed: u64,
-    /// Messages that wait in the inbox. If the number grows, the application reads too slowly. It
-    /// is updated at least once per [heartbeat](crate::Builder::heartbeat) interval, and is 0 after
-    /// the inbox ends.
+    /// The number of unread messages in the inbox. If it grows, the application reads too slowly.
+    /// The number is updated at least once per [heartbeat](crate::Builder::heartbeat) interval, and
+    /// is 0 after the inbox ends.
     pub inbox_messages: u64,
     /// The total time that received messages spent waiting because the inbox was full. If it grows,
     /// the application reads its inbox too slowly. The senders must wait too, once their
@@ -57,9 +57,9 @@ impl Stats {
         self.peers.iter().find(|peer| peer.pid == pid)
     }
 
-    /// Returns how many messages the server has taken from its outboxes, but no peer has
-    /// acknowledged. Each of them is either still queued for a peer, in flight, returned to the
-    /// sender, or discarded.
+    /// Returns the number of messages that have left the outboxes but have not been acknowledged.
+    /// Each of them is still queued for a peer, is in flight, was returned to the sender, or was
+    /// discarded.
     ///
     /// The result can be above zero although [`finish`](crate::Server::finish) succeeds, because it
     /// includes messages that `finish` ignores, such as questions and replies.
@@ -110,19 +110,23 @@ pub struct PeerStats {
     /// small messages.
     pub window_bytes: u64,
     /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the
-    /// stream block. The limit is at most the [window](crate::Builder::window). While the peer is
-    /// up, the server keeps queueing delays short by lowering the limit to its congestion window,
-    /// which adapts to the connection as in TCP, but not below 1 MiB. Envelopes with
-    /// [`or_return`](crate::Envelope::or_return) may always use the whole window.
+    /// stream block.
     ///
-    /// `window_bytes` can exceed this limit. An empty stream accepts a message of any size, and a
-    /// stream to a peer that is away accepts the one message that crosses the limit.
+    /// To keep queueing delays short, the limit adapts to the connection while the peer is up, like
+    /// TCP's congestion window. It never exceeds the configured [window](crate::Builder::window),
+    /// and adapting never takes it below 1 MiB.
+    ///
+    /// `window_bytes` can exceed the limit, for example in these cases:
+    ///
+    /// - Envelopes with [`or_return`](crate::Envelope::or_return) may use the whole window.
+    /// - An empty stream accepts a message of any size.
+    /// - While the peer is unavailable, a stream accepts the one message that crosses the limit.
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
-    /// Messages that entered the peer's inbox. Small messages travel in batches, and a batch
-    /// normally counts only once all of it has entered. The final statistics also count partly
-    /// delivered batches.
+    /// Messages that entered the peer's inbox. Small messages travel in batches, and are normally
+    /// counted only when their whole batch is in the inbox. The final statistics also include the
+    /// delivered part of a batch.
     pub acknowledged: u64,
     /// The bytes of the messages taken from the outboxes, plus up to 12 bytes of overhead for each
     /// small message that travels in a batch.
@@ -145,8 +149,8 @@ pub struct PeerStats {
     pub received: u64,
     /// Messages to this server that the peer gave up on, for example during a long outage.
     pub missed: u64,
-    /// The total time that the peer blocked an outbox of this server, or kept this server from
-    /// ending.
+    /// The total time that this server waited for the peer, either because the peer blocked an
+    /// outbox, or because this server was ending and still needed the peer's acknowledgements.
     pub blocked: Duration,
     /// Failed attempts to connect to the peer.
     pub connection_failures: ConnectionFailures,
@@ -168,9 +172,11 @@ pub struct ReturnCounts {
     /// The peer had restarted, and the message, such as a reply, was meant only for its old
     /// process.
     pub restarted: u64,
-    /// The peer had stopped or closed its inbox, and the message could not wait for a restart:
-    /// either the send window was full, or the message was meant only for the current process, as a
-    /// reply is. This also counts messages to a peer that had removed this server.
+    /// The peer had stopped, closed its inbox, or removed this server from its configuration.
+    ///
+    /// In the first two cases, messages are normally kept in case the peer restarts. A message is
+    /// returned to the sender only if the send window is full, or if it is meant only for the
+    /// peer's current process, as a reply is.
     pub inbox_closed: u64,
     /// The peer was removed from the configuration.
     pub removed: u64,
@@ -265,8 +271,8 @@ pub struct ConnectionFailures {
     /// connection and sent nothing.
     pub unanswered: u64,
     /// The system reported another error. There may be no route to the peer, a firewall may forbid
-    /// the connection, or this process may be out of file descriptors. A [`Diagnosis`](crate::Diagnosis)
-    /// names the error.
+    /// the connection, or this process may be out of file descriptors. A
+    /// [`Diagnosis`](crate::Diagnosis) names the error.
     pub unreachable: u64,
     /// The other side closed the connection during the handshake. Either a different program or
     /// server listens at the peer's address, or the keys of the two servers do not match.
@@ -302,7 +308,8 @@ impl ConnectionFailures {
 ///   Up ──says goodbye──► Left ──restarts──► Up
 /// ```
 ///
-/// A peer that is `OneWay` can go down or leave, too.
+/// A peer is *heard* when its frames arrive, and *says goodbye* when it announces that it will send
+/// no more messages. A peer that is `OneWay` can also become `Down` or `Left`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum PeerState {
@@ -317,7 +324,7 @@ pub enum PeerState {
     /// The peer was silent for the [peer timeout](crate::Builder::peer_timeout), or refused
     /// connections for the [reconnect grace](crate::Builder::reconnect_grace).
     Down,
-    /// The peer said goodbye and sends nothing more.
+    /// The peer has announced that it will send no more messages.
     Left,
 }
 

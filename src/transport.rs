@@ -136,9 +136,9 @@ pub(crate) trait Inlet: Send {
     /// connections that were authenticated with one of the new keys.
     fn handle_keys(&mut self, _keys: &Arc<Keyring>) {}
 
-    /// Checks for socket events without blocking, or makes the input thread's next loop iteration
-    /// check for them. The thread must call this after each iteration in which it is too busy to
-    /// call [`wait`](Self::wait), because it would otherwise not notice those events.
+    /// Ensures that socket events, such as new connections, are noticed while the input thread is
+    /// too busy to call [`wait`](Self::wait). The thread must call this after each loop iteration
+    /// in which it does not call `wait`. This method never blocks.
     fn rearm(&mut self) -> io::Result<()> {
         Ok(())
     }

@@ -11,7 +11,7 @@ const MAX_PATH_BYTES: usize = 107;
 /// The address of a server. Two spellings of the same address yield the same `url`.
 pub(super) struct Address {
     pub(super) url: String,
-    /// Set if the configured port is above 65535. Such a port is taken modulo 65536, as in libzmq.
+    /// The configured port, if it is above 65535. Such a port is taken modulo 65536, as in libzmq.
     pub(super) wrapped: Option<Port>,
 }
 

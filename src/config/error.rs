@@ -57,7 +57,7 @@ impl Place {
         Self(path.display().to_string())
     }
 
-    /// Returns the place of a configuration that was not read from a file.
+    /// Returns what error messages call a configuration that has no file name.
     pub(super) fn text() -> Self {
         Self("the configuration".to_owned())
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
-/// The first unprivileged port. If the system assigns no port, or one that `free_ports` already
-/// has, `free_ports` counts up from here instead.
+/// The first unprivileged port. If the system fails to assign a new port, `free_ports` picks one
+/// itself, counting up from here.
 const FIRST: u16 = 1_024;
 
 /// Returns `count` different ports of `127.0.0.1` that are free, as far as the system knows.
@@ -15,7 +15,7 @@ const FIRST: u16 = 1_024;
 pub(super) fn free_ports(count: u16) -> BTreeSet<u16> {
     let mut kept = Vec::new();
     let mut ports = BTreeSet::new();
-    // The fallback for when binding to port 0 fails or yields a port that we already have.
+    // The ports to fall back on if the system assigns none, or one that is already in `ports`.
     let mut others = FIRST..=u16::MAX;
     while ports.len() < usize::from(count) {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok();

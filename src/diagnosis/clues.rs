@@ -1,14 +1,13 @@
-//! Decides which cause a diagnosis names. The input and output threads only report their
-//! observations, which are called clues.
+//! Works out why a peer is unavailable, from clues that the input and output threads report, such
+//! as a refused connection or a rejected frame.
 //!
-//! **A cause applies only to the peer's current absence and current url.** An absence begins when
-//! the link last worked. Each clue has a timestamp, and counts only if it falls within the current
-//! absence, so nothing needs to be cleared when the peer comes back.
+//! **Old clues do not count.** Each clue has a timestamp, and is ignored if the link has worked or
+//! the peer's url has changed since then. So nothing needs to be cleared when the peer comes back.
 //!
 //! **Our own attempts to connect are better evidence than the frames that arrive.** An attempt goes
 //! to the peer's url, whereas any stranger can send a frame with the peer's pid. Rejected frames
-//! therefore serve only to explain why a peer is silent although its address accepts connections,
-//! and only if the first of them arrived during the absence.
+//! are therefore blamed only if the peer is silent although its address accepts connections. Even
+//! then, they do not explain the outage if they began while the link still worked.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,8 +35,8 @@ pub(crate) struct Contact {
     pub(crate) condition: Option<Condition>,
     /// When the last frame of the peer arrived.
     pub(crate) heard_at: Duration,
-    /// The latest time at which the peer is known to have received a frame from this server, or at
-    /// which the peer came up.
+    /// The latest time at which the peer is known to have received a frame from this server. It is
+    /// also reset to the current time when the peer comes up.
     pub(crate) confirmed_at: Duration,
 }
 
@@ -45,7 +44,7 @@ pub(crate) struct Contact {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RejectedFrames {
     reason: Rejection,
-    /// The process that sent the frames, or `None` if they cannot be decoded.
+    /// The process that sent the rejected frames, or `None` if they cannot be decoded.
     sender: Option<IncarnationNumber>,
     first_at: Duration,
     last_at: Duration,
@@ -54,7 +53,7 @@ pub(crate) struct RejectedFrames {
 /// What this server has observed since the peer's url or TLS keys last changed.
 #[derive(Debug, Default)]
 struct Findings {
-    /// When this server began to use the current url and keys.
+    /// When this server began to connect to the peer with the current url and TLS keys.
     since: Duration,
     attempt: Option<Attempt>,
     /// The latest series of rejected frames that claimed to come from the peer.
@@ -62,9 +61,9 @@ struct Findings {
     /// When this server last received a frame that it had itself sent to the peer. This happens if
     /// the peer's url leads back to this server.
     looped_at: Option<Duration>,
-    /// The configuration mistake that was diagnosed before the peer's url began to refuse
-    /// connections. A misconfigured peer soon exits, so the mistake still explains its absence.
-    /// This is cleared as soon as an attempt to connect is not refused.
+    /// A configuration mistake that was diagnosed while the peer was still listening. It is kept
+    /// for as long as the peer then refuses connections, because the mistake has probably made the
+    /// peer exit.
     last_mistake: Option<Mistake>,
 }
 
@@ -75,9 +74,9 @@ struct Attempt {
     /// If the attempt was refused, the time since the first of the consecutive refusals.
     refused_for: Option<Duration>,
     at: Duration,
-    /// When the previous attempt to connect ended. A diagnosis ignores frames that arrived before
-    /// then, because they may come from a process that no longer listens at the peer's url. This
-    /// hides no lasting configuration mistake, because each new connection reveals it again.
+    /// When the attempt before this one ended. Frames that arrived earlier do not count as evidence
+    /// of a configuration mistake, because their sender may no longer listen at the peer's url. If
+    /// the mistake persists, each new connection brings new evidence.
     previous_at: Duration,
 }
 
@@ -87,7 +86,8 @@ impl RejectedFrames {
         Self { reason, sender, first_at: now, last_at: now }
     }
 
-    /// Merges these frames with the `earlier` series, if the same process sent both.
+    /// Extends this series of rejected frames back to the start of the `earlier` one, if the same
+    /// process sent both.
     pub(crate) fn after(self, earlier: Option<Self>) -> Self {
         match earlier {
             Some(Self { sender, first_at, .. }) if sender.is_some() && sender == self.sender => {
@@ -132,9 +132,9 @@ impl Clues {
         refused_for: Option<Duration>,
         now: Duration,
     ) {
-        // A misconfigured peer soon gives up and exits, and its address then refuses connections.
-        // So after a refused attempt, a configuration mistake that was found earlier still explains
-        // why the peer never answered, and is kept. After any other result, it is forgotten.
+        // Remember a configuration mistake only while connections to the peer are refused. A
+        // misconfigured peer soon exits, which causes such refusals, but the mistake is still the
+        // real reason why it never answered.
         self.findings.last_mistake = match self.cause(Condition::NeverAnswered) {
             _ if result != Err(ConnectionFailure::Refused) => None,
             Some(Cause::Mistake(mistake) | Cause::GaveUp(mistake)) => Some(mistake),
@@ -153,9 +153,9 @@ impl Clues {
     pub(crate) fn note_rejection(&mut self, frame: RejectedFrames) {
         let findings = &mut self.findings;
         findings.rejected = Some(frame.after(findings.rejected));
-        // `Mistake::Frames` here means that the earlier rejected frames were attributed to a server
-        // at the peer's url, which has since stopped listening. Such frames are still arriving, so
-        // they must come from another process. Forget that diagnosis.
+        // `last_mistake` may blame earlier rejected frames on a misconfigured peer that has since
+        // stopped listening. This new frame shows that their sender still runs, so it was not that
+        // peer. Forget the diagnosis.
         if matches!(findings.last_mistake, Some(Mistake::Frames(_))) {
             findings.last_mistake = None;
         }
@@ -171,10 +171,10 @@ impl Clues {
         now: Duration,
     ) -> Diagnosis {
         let cause = self.cause(condition);
-        // Rejected frames from an unidentified sender may come from this peer, if it is
-        // misconfigured. Mention them if the peer's url accepts connections. Also mention them if
-        // the peer has never answered: it may have been started with the wrong pid, in which case
-        // it listens at a different url.
+        // The diagnosis lists rejected frames of an unknown sender only if that could be this peer.
+        // Either a process listens at the peer's url, so the peer probably runs but is
+        // misconfigured. Or the peer has never answered, so it may run with the wrong pid, and
+        // therefore listen at another url.
         let may_explain = condition == Condition::NeverAnswered || cause == Some(Cause::Accepts);
         let is_current = |frames: &RejectedFrames| {
             frames.first_at >= self.absent_since(condition)
@@ -197,14 +197,15 @@ impl Clues {
         worked_at.max(self.findings.since)
     }
 
-    /// Returns the last attempt to connect, if it ended during the peer's current absence.
+    /// Returns the last attempt to connect to the peer, unless it is outdated because the link has
+    /// worked since then, or the peer's url or keys have changed.
     fn attempt(&self, condition: Condition) -> Option<Attempt> {
         self.findings.attempt.filter(|attempt| attempt.at >= self.absent_since(condition))
     }
 
     fn cause(&self, condition: Condition) -> Option<Cause> {
-        // In these conditions the peer has itself said why it receives nothing, so there is no
-        // further cause to name.
+        // If the peer has reported that it closed its inbox or removed this server, that already
+        // explains why it is unavailable.
         if matches!(condition, Condition::InboxClosed | Condition::Removed) {
             return None;
         }
@@ -225,16 +226,17 @@ impl Clues {
         }
     }
 
-    /// Looks for a configuration mistake that explains why the peer is unavailable although
-    /// `attempt` connected to its address. The evidence is the frames that this server received.
+    /// Looks for a configuration mistake when the peer is unavailable although its address accepts
+    /// connections. There are two signs: this server's own frames come back to it, or it rejects
+    /// frames that carry the peer's pid.
     fn mistake(&self, condition: Condition, attempt: Attempt) -> Option<Mistake> {
         if self.findings.looped_at.is_some_and(|at| at >= attempt.previous_at) {
             return Some(Mistake::LeadsBack);
         }
         let rejected = self.findings.rejected?;
-        // If this server was accepting the peer's frames while it rejected these, the rejections do
-        // not explain why the peer is unavailable. This happens in two cases: the link is one-way,
-        // so the peer's frames still arrive, or the rejections began before the link failed.
+        // Rejected frames do not explain an outage if valid frames from the peer arrived alongside
+        // them. That is so if only the direction to the peer is broken (`OneWay`), or if the
+        // rejections began before the outage.
         let is_beside_peer =
             condition == Condition::OneWay || rejected.first_at < self.absent_since(condition);
         let is_current = rejected.last_at >= attempt.previous_at;

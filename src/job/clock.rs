@@ -1,4 +1,4 @@
-//! The clock of a job, which stands still while the process is suspended.
+//! The clock for a job's timeouts. It stands still while this server's process is suspended.
 
 use std::time::Duration;
 
@@ -16,9 +16,9 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Returns `elapsed`, the real time since the start, minus the time for which this server's
-    /// process was suspended. The clock only caps each step at `LONGEST_STEP`, so a suspension
-    /// still advances it by that much.
+    /// Advances the clock and returns its time, given `elapsed`, the real time since the start.
+    ///
+    /// Each call advances it by at most `LONGEST_STEP`, however long this server was suspended.
     pub(super) fn read(&mut self, elapsed: Duration) -> Duration {
         let step = elapsed.saturating_sub(self.read_at);
         self.read_at = elapsed;

@@ -1,8 +1,9 @@
 //! Credit-based flow control for jobs: limits how many bytes from each source an inbox holds.
 //!
-//! A server sends only as much as the receiver has allowed, which is its *credit*. The receiver can
-//! therefore always empty the inbox of its `Server`, so the job's control messages never get stuck
-//! there behind messages that the application has not read.
+//! A job moves the application's messages from the inbox of its `Server` into a second, unbounded
+//! inbox, which the application reads. The job's control messages thus never get stuck behind
+//! unread messages. To limit the second inbox, a source may send only as much as the receiver has
+//! allowed. That allowance is its *credit*.
 //!
 //! Each source starts with one [`WINDOW`] of credit. Both sides know that, so no message has to
 //! grant it.
@@ -12,15 +13,16 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::id::Pid;
 use crate::message::Recipient;
 
-/// A source is allowed to send another message while the receiver has fewer than this many unread
-/// bytes from it, as counted by [`weight`]. The window grows only to resolve a deadlock.
+/// A server of a job must stop sending to a receiver that has this many unread bytes from it, as
+/// counted by [`weight`]. The receiver raises the limit only to break a deadlock, as when all
+/// servers send before they read.
 pub(super) const WINDOW: u64 = 4 << 20;
 
 /// A receiver grants new credit (permission to send more bytes) in steps of at least this many
 /// bytes, because each grant costs a control message.
 const STEP: u64 = WINDOW / 4;
 
-/// Returns about how many bytes a message of this size takes in an inbox.
+/// Estimates the bytes that a message takes in an inbox: its `size` plus a fixed overhead.
 pub(super) fn weight(size: usize) -> u64 {
     size as u64 + 100
 }
@@ -30,7 +32,8 @@ pub(super) struct Credits {
     pid: Pid,
     /// The flow-control counters for each server of the job, including this one.
     accounts: BTreeMap<Pid, Account>,
-    /// The sender and the weight of each message in the inbox, from the oldest to the newest.
+    /// The sender of each message in the inbox, and about how many bytes the message takes there.
+    /// The oldest message comes first.
     unread: VecDeque<(Pid, u64)>,
 }
 
@@ -46,8 +49,8 @@ pub(super) struct Account {
     read: u64,
     /// The other server's credit: it may send to us until it has sent this many bytes in total.
     pub(super) granted: u64,
-    /// How many unread bytes the other server may have in our inbox before it has to wait. It is 0
-    /// unless we read from that server.
+    /// How many unread bytes the other server may have in our inbox before it must stop sending. It
+    /// is 0 if that server is not one of our sources.
     window: u64,
 }
 
@@ -100,8 +103,8 @@ impl Credits {
         }
     }
 
-    /// Returns the recipients among `to` to which we have sent all the bytes that they allow so
-    /// far.
+    /// Returns the servers that must grant more flow-control credit before a message addressed to
+    /// `to` can be sent.
     pub(super) fn missing_for(&self, to: Recipient) -> Vec<Pid> {
         let missing = self.recipients(to).filter(|(_, account)| !account.has_credit());
         missing.map(|(&server, _)| server).collect()
@@ -129,8 +132,8 @@ impl Credits {
         self.unread.push_back((from, weight(size)));
     }
 
-    /// Records that the closure has read all but the newest `unread` messages. Returns whether it
-    /// has read any since the last call.
+    /// Records that only `unread` messages are left in the inbox, so the application has read all
+    /// older ones. Returns whether it has read any since the last call.
     pub(super) fn handle_reading(&mut self, unread: usize) -> bool {
         let count = self.unread.len().saturating_sub(unread);
         for (from, weight) in self.unread.drain(..count) {
@@ -157,10 +160,11 @@ impl Credits {
         self.accounts.values().any(Account::is_exhausted)
     }
 
-    /// Resolves a deadlock by letting a blocked source have more unread bytes in our inbox. Its new
-    /// limit (`window`) is twice the old one, or twice its unread bytes if that is more. The limit
-    /// never shrinks again, so a program that exchanges much data in each of many rounds hits the
-    /// deadlock only once.
+    /// Raises the limit on unread bytes from `source`, if that limit keeps it from sending. This
+    /// breaks the deadlock of servers that all send before they read.
+    ///
+    /// The new limit is twice the old one, or twice the unread bytes if that is more. It never
+    /// shrinks, so a program that repeats the same exchange does not deadlock in every round.
     pub(super) fn widen(&mut self, source: Pid) {
         self.update(source, |account| {
             if account.is_exhausted() {
@@ -185,8 +189,8 @@ impl Credits {
         credited
     }
 
-    /// Returns whether some source would be allowed to send more if the application read everything
-    /// in the inbox.
+    /// Returns whether this server would raise a sender's flow-control limit if the application
+    /// emptied the inbox. If so, the caller checks more often how much the application has read.
     pub(super) fn awaits_reading(&self) -> bool {
         self.accounts.values().any(|account| account.is_owed_credit(account.received))
     }

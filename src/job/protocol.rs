@@ -1,8 +1,8 @@
 //! The protocol of a job, without I/O, clock or threads.
 //!
-//! The `handle_*` methods only record their input. [`Protocol::advance`] then draws all conclusions,
-//! so the order of the inputs between two of its calls does not matter. All times come from the
-//! job's [`Clock`](super::clock::Clock).
+//! The `handle_*` methods only record their input. [`Protocol::advance`] then draws all
+//! conclusions, so the order of the inputs between two of its calls does not matter. All times come
+//! from the job's [`Clock`](super::clock::Clock).
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -23,9 +23,12 @@ use crate::message::Recipient;
 /// misleading error.
 pub(super) const SENT_DELAY: Duration = Duration::from_millis(50);
 
-/// If the closure fails because its inbox has ended, the server waits up to this long before it
-/// reports that as its own failure. The real cause may be a server upstream whose closure has
-/// failed, but takes longer than [`SENT_DELAY`] to clean up and return its error.
+/// The longest time for which a server holds back its closure's error, if the closure failed
+/// because its inbox ended.
+///
+/// The inbox may have ended early because another server's closure failed and dropped its outbox.
+/// That closure may still be cleaning up. Waiting lets the job fail with that closure's error,
+/// which is the real cause.
 pub(super) const BLAME_TIME: Duration = Duration::from_secs(5);
 
 /// Deadlock detection ignores a server whose closure has read a message within this time, because
@@ -38,9 +41,9 @@ const MAX_REASON: usize = 1_000;
 /// When a peer reports that the job has failed, this server waits up to this long to hear from all
 /// servers that the peer knows, and only then fails too.
 ///
-/// Before a failed server exits, it waits until the servers that it hears have failed as well. It
-/// would not wait for one that it has never heard. After a quick restart, it could then meet that
-/// server still in the failed run, and fail again.
+/// A failed server delays its exit until its peers have failed as well, but it waits only for peers
+/// that it has heard from. If it overlooked one and restarted quickly, it could find that peer
+/// still in the failed run, and fail again.
 ///
 /// The time is limited because a server with a different configuration may never be heard.
 const CATCH_UP_TIME: Duration = Duration::from_secs(5);
@@ -48,8 +51,9 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 /// The longest pause between two calls of `advance`, which checks the timeouts.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The pause between two calls of `advance` while a source may be waiting for flow-control credit.
-/// A channel does not signal that it was read or has become full, so the relay thread has to poll.
+/// The pause between two calls of `advance` while a sender may be waiting for this server's
+/// application to read its inbox. A channel does not signal that it was read or has become full, so
+/// this server has to poll to learn when it can allow the sender to continue.
 const SHORT_TICK: Duration = Duration::from_millis(2);
 
 /// What the application has chosen for one server.
@@ -70,8 +74,8 @@ pub(super) struct Protocol {
     stage: Stage,
     /// The job's success or failure, as this server first learned it, and the time at which it did.
     outcome: Option<(Outcome, Duration)>,
-    /// When this server learned from a peer that the job has ended, if it had not yet heard from
-    /// all servers that the peer knows. It waits for them for up to [`CATCH_UP_TIME`] from then.
+    /// The start of the [`CATCH_UP_TIME`] timeout. It is set when a peer reports that the job has
+    /// ended, but that peer knows servers from which this server has not heard yet.
     lagging_since: Option<Duration>,
     /// The peers to which this server must still send a `Status`, the control message that reports
     /// its progress in the job.
@@ -85,22 +89,24 @@ pub(super) struct Protocol {
     outbox_ended_at: Option<Duration>,
     /// The time at which the application's closure last read a message.
     read_at: Option<Duration>,
-    /// The servers whose flow-control credit this server is waiting for. It is empty unless this
-    /// server suspects a deadlock. The peers receive it in [`Status::waits_for`].
+    /// The servers that must allow more bytes before this server can send again. It is filled only
+    /// if this server suspects a deadlock. The peers receive it in [`Status::waits_for`], and use
+    /// it to find servers that wait for each other in a cycle.
     waits_for: Vec<Pid>,
-    /// Since when the inbox has been empty. It is `None` if a message has just arrived.
+    /// The time since which the inbox has been empty, used to warn about a long wait for messages.
+    /// An arriving message resets it to `None`.
     starved_since: Option<Duration>,
     has_warned: bool,
 }
 
-/// The state of the closure passed to `Job::run`. `OutOfMessages` is the only failure with a
-/// variant, because every other failure ends the job at once.
+/// The state of the closure passed to `Job::run`. Most failures end the job at once, and so need no
+/// variant. After `OutOfMessages`, the job first waits for another server to report the real cause.
 #[derive(Debug, PartialEq)]
 enum Closure {
     Running,
     Succeeded,
-    /// The closure expected another message, but its inbox had ended. Another server may be to
-    /// blame: when its closure fails, it drops its outbox, which can end this inbox early.
+    /// The closure failed because its inbox ended while it expected another message. The real cause
+    /// may be that a sending server failed, and therefore dropped its outbox early.
     OutOfMessages {
         failure: Failure,
         since: Duration,
@@ -178,9 +184,10 @@ impl Protocol {
         self.roster.handle_refusals(peer, refused_for);
     }
 
-    /// Records that a peer has left. Pass the peer's last `Status` message to `handle_control`
-    /// before the next `advance`. That message may report success, and without it the peer's
-    /// departure could fail the job.
+    /// Records that a peer has said goodbye, and will send nothing more (`Event::Left`).
+    ///
+    /// The caller must pass the peer's last `Status` to `handle_control` before it calls `advance`
+    /// again. Otherwise `advance` could fail the job although that peer ended after succeeding.
     pub(super) fn handle_left(&mut self, peer: Pid, cause: String) {
         self.roster.handle_gone(peer, cause);
     }
@@ -231,9 +238,9 @@ impl Protocol {
     pub(super) fn handle_return(&mut self, result: Return, now: Duration) {
         match result {
             Return::Success => self.closure = Closure::Succeeded,
-            // If the inbox has ended, the error may be another server's fault, so do not fail the
-            // job yet. If the inbox is still open, the error comes from a channel that the closure
-            // created itself.
+            // The application expected another message, but its inbox had ended. A source may have
+            // failed and dropped its outbox early, so give that server time to report the real
+            // cause. With an open inbox, a `RecvError` comes from some other channel.
             Return::RecvError(failure) if self.has_inbox_ended() => {
                 self.closure = Closure::OutOfMessages { failure, since: now };
             }
@@ -257,7 +264,8 @@ impl Protocol {
         self.due.extend(self.roster.heard());
     }
 
-    /// Acts on the inputs since the last call, and on the passing of time.
+    /// Moves the job forward, based on what the `handle_*` methods have recorded and on any
+    /// timeouts that have expired.
     pub(super) fn advance(&mut self, channels: Channels, now: Duration) {
         if self.outcome.is_none() {
             self.adopt_outcome(now);
@@ -275,8 +283,8 @@ impl Protocol {
             self.lagging_since = None;
             return;
         };
-        // A peer is allowed to report that the job has succeeded only after all servers are done.
-        // If this server is not done, the report is invalid.
+        // A job succeeds only once every server has reached `Stage::Done`. So ignore a peer's claim
+        // of success while this server has not.
         if outcome.is_ok() && self.stage < Stage::Done {
             return;
         }
@@ -289,8 +297,9 @@ impl Protocol {
     fn meet(&mut self, now: Duration) {
         let is_overdue = now >= self.settings.timeout;
         if let Some(mismatch) = self.roster.mismatch(&self.settings.manifest) {
-            // A peer has a different server list or run id. Before failing, wait for the servers
-            // that start later, so that they learn of this too.
+            // A peer has a different server list or run id. Fail only once every peer has come up,
+            // or the timeout has expired. Otherwise this server could exit before a late peer
+            // starts, and could not tell that peer about the mismatch.
             if self.roster.is_complete() || is_overdue {
                 self.fail(mismatch, now);
             }
@@ -341,8 +350,8 @@ impl Protocol {
         if self.stage == Stage::Sent && self.closure == Closure::Succeeded {
             self.enter(Stage::Returned);
         }
-        // `Stage::Done` also requires that no messages are left unread. That needs no check here,
-        // because `mistake` has already failed the job above if any are.
+        // There is no need to check for unread messages here. If the closure had left any without
+        // `Job::allow_unread`, this method would already have failed the job and returned.
         if self.stage == Stage::Returned && self.has_received_all() {
             self.enter(Stage::Done);
         }
@@ -353,9 +362,9 @@ impl Protocol {
         }
     }
 
-    /// If this server may be part of a deadlock, announces which servers it needs flow-control
-    /// credit from. A deadlock is possible if the closure is stuck in `send` instead of reading its
-    /// inbox, while a source cannot send any more until the closure reads.
+    /// Tells the peers which servers this one is waiting to send to, so that they can detect a
+    /// deadlock. The list is empty unless this server could be part of one: the application is
+    /// stuck in `send` instead of reading its inbox, and that blocks a server that sends to it.
     fn note_waiting(&mut self, channels: Channels, now: Duration) {
         let is_reading = self.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
         let is_stuck = channels.is_outbox_full && !is_reading;
@@ -371,17 +380,17 @@ impl Protocol {
         }
     }
 
-    /// Breaks a deadlock in which servers wait for each other in a cycle. If a source on the cycle
-    /// waits for this server, this server raises that source's window (its limit on unread bytes).
+    /// Breaks a deadlock in which each server in a cycle is blocked sending to the next one. This
+    /// server unblocks its predecessor in the cycle by accepting more unread bytes from it.
     ///
-    /// A server that still reads its inbox never reports that it waits, so a cycle through it is
-    /// not treated as a deadlock. The other servers proceed at its pace, and no window grows.
+    /// A cycle is not a deadlock if one of its servers still reads its inbox, because the others
+    /// then proceed at that server's pace. Such a server never reports that it is blocked.
     fn resolve_deadlock(&mut self) {
         for server in self.roster.follow(&self.waits_for, |status| &status.waits_for) {
             let waits_for = match self.roster.status(server) {
                 Some(status) => &status.waits_for,
-                // The roster has a status for every peer, so `server` is this server itself. A
-                // server can wait for itself if it is one of its own sources.
+                // Every peer has a status, so `server` must be this server. A server that sends
+                // messages to itself can be waiting for space in its own inbox.
                 None => &self.waits_for,
             };
             if waits_for.contains(&self.pid) {
@@ -390,10 +399,13 @@ impl Protocol {
         }
     }
 
-    /// If the closure has failed because its inbox ended, returns that failure once no other server
-    /// is likely to report the real cause: all servers upstream have succeeded, or `BLAME_TIME` is
-    /// over. Upstream includes the sources of sources, because a server that only forwards messages
-    /// succeeds even if its inbox ends early.
+    /// Returns the failure of an application closure that ran out of messages, once it is time to
+    /// report it.
+    ///
+    /// The real cause may be that a server upstream has failed, and its error would be more useful.
+    /// So this returns `None` until all servers upstream have succeeded, or `BLAME_TIME` is over.
+    /// Checking only the direct sources is not enough: one that just forwards messages can succeed
+    /// although its own source has failed.
     fn unexplained_failure(&self, now: Duration) -> Option<Failure> {
         let Closure::OutOfMessages { failure, since } = &self.closure else { return None };
         let upstream = self.roster.follow(&self.settings.sources, |status| &status.sources);
@@ -402,8 +414,8 @@ impl Protocol {
         (have_succeeded || now - *since >= BLAME_TIME).then(|| failure.clone())
     }
 
-    /// Returns a failure if the closure has sent to a server that does not read from this one, or
-    /// has returned with messages unread.
+    /// Checks the closure passed to `Job::run` for two mistakes: sending to a server that does not
+    /// list this one among its sources, and returning with messages unread.
     fn mistake(&self, channels: Channels) -> Option<Failure> {
         let own = self.pid;
         let reason = if let Some(to) =
@@ -437,8 +449,8 @@ impl Protocol {
         match self.closure {
             Closure::Running => Some(ended_at + SENT_DELAY),
             Closure::Succeeded => Some(ended_at),
-            // The closure has failed because its inbox ended. Do not let the peers believe that it
-            // has sent everything.
+            // The closure failed while it expected more input, so its output may be incomplete. Do
+            // not tell the peers that it has sent everything.
             Closure::OutOfMessages { .. } => None,
         }
     }
@@ -466,9 +478,9 @@ impl Protocol {
         self.stage > Stage::Meeting && self.outcome.is_none()
     }
 
-    /// Returns whether the application's closure can be called: every peer must have fixed which
-    /// processes take part (`Stage::Working`). Until then, a peer would drop our messages, and
-    /// would mistake a crash of this server for a late start.
+    /// Returns whether the application's closure can be called, which requires that every peer has
+    /// begun the job (`Stage::Working`). A peer that is still waiting for the servers to start
+    /// would drop this server's messages, and would mistake its crash for a late start.
     pub(super) fn may_call_closure(&self) -> bool {
         self.is_running() && self.roster.have_all_reached(Stage::Working)
     }
@@ -493,9 +505,8 @@ impl Protocol {
     pub(super) fn poll_exit(&self, now: Duration) -> Option<Outcome> {
         let (outcome, since) = self.outcome.as_ref()?;
         let timeout = self.settings.timeout;
-        // Wait for each peer to confirm the outcome. `now` is the time since this server started.
-        // Once it reaches `timeout`, skip any peer that has sent no `Status` message. Such a peer
-        // is not running a job, and will never confirm.
+        // Wait for each peer to confirm the outcome. A peer that has sent no `Status` message
+        // within `timeout` of this server's start is not running a job, so do not wait for it.
         let may_repeat = |peer| now < timeout || self.roster.status(peer).is_some();
         let is_needed = !self.due.is_empty() || self.roster.uninformed(outcome).any(may_repeat);
         (!is_needed || now - *since >= timeout).then(|| outcome.clone())

@@ -1,5 +1,5 @@
-//! The thread that drives the [`Protocol`]. It forwards messages between the channels of the closure
-//! and those of the server.
+//! The thread that drives the [`Protocol`]. It forwards messages between the channels of the
+//! closure and those of the server.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::thread::{self, JoinHandle};
@@ -29,9 +29,8 @@ const BATCH: usize = 4_096;
 /// more than forwarding them.
 const BURST: usize = 16;
 
-/// How long the relay thread blocks if the outbox for a peer's control messages is full, before it
-/// leaves the message for a later iteration of its loop. These outboxes fill up only if their
-/// capacity is tiny.
+/// How long to wait for space in the outbox for a peer's control messages. After this time, the
+/// send fails and is retried later. Such an outbox fills up only if its capacity is tiny.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) struct Relay {
@@ -41,21 +40,21 @@ pub(super) struct Relay {
     server: Server,
     /// The mailbox of the server.
     network: Mailbox,
-    /// For each peer, a separate outbox for the control messages that report this server's progress
-    /// in the job. They therefore never wait behind the application's messages.
+    /// For each peer, an outbox for the control messages that report this server's progress in the
+    /// job. It is separate so that these messages never wait behind the application's.
     status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
 
-    // The ends of the channels to the closure. Each is `None` once its channel has ended.
+    // The channels to and from the closure passed to `Job::run`. Each is `None` once it is closed.
     beginning: Option<Sender<()>>,
     result: Option<Receiver<Return>>,
     outbox: Option<Receiver<Envelope>>,
     inbox: Option<Sender<Envelope>>,
-    /// A second receiver of the closure's inbox. It lets the relay count unread messages even if
-    /// the closure drops its own receiver.
+    /// A clone of the inbox that the closure passed to `Job::run` reads. It lets this thread count
+    /// the unread messages even after the closure has dropped its inbox.
     unread: Receiver<Envelope>,
-    /// The messages that the relay has taken from the closure's outbox, but not sent yet. The first
-    /// one waits for flow-control credit, or for space in the server's outbox. The backlog holds
-    /// more than one only after the closure has returned.
+    /// The application's messages that wait for flow-control credit, or for space in the server's
+    /// outbox. There is at most one until the closure passed to `Job::run` returns `Ok`. Then
+    /// `close_outbox` moves all remaining messages here.
     backlog: VecDeque<Envelope>,
 }
 
@@ -218,8 +217,8 @@ impl Relay {
         }
     }
 
-    /// Refreshes the diagnosis of each unreachable peer. The server sends only one event when a
-    /// peer goes away, but may learn more about the cause later.
+    /// Asks the `Server` again why each unreachable peer is unreachable. It emits only one event
+    /// when a peer goes away, but may learn more about the cause later.
     fn update_causes(&mut self, now: Duration) {
         for peer in self.protocol.away() {
             let Some(diagnosis) = self.server.diagnose(peer) else { continue };
@@ -238,9 +237,9 @@ impl Relay {
         self.protocol.handle_return(result, now);
     }
 
-    /// Closes the closure's outbox, and fails the job if a thread still holds a clone of the
-    /// sender. A channel reports that it is disconnected only once it is empty, so this first moves
-    /// the remaining messages to the backlog.
+    /// Closes the outbox after the job's closure has returned, and fails the job if a thread still
+    /// holds a sender. Only an empty channel reveals whether all its senders are gone, so this
+    /// first moves the remaining messages to `self.backlog`.
     fn close_outbox(&mut self, now: Duration) {
         let Some(outbox) = self.outbox.take() else { return };
         // Take only the messages that are there now. Otherwise a thread that keeps sending could
@@ -268,7 +267,7 @@ impl Relay {
             }
         } else if let Some(inbox) = &self.inbox {
             if self.protocol.handle_message(from, envelope.incarnation, envelope.msg.len()) {
-                // This cannot fail, because `self.unread` keeps the channel connected.
+                // This cannot fail, because `self.unread` is a receiver of the same channel.
                 let _ = inbox.send(wire::decode_message(envelope));
             }
         }
@@ -336,10 +335,10 @@ impl Relay {
             };
             let is_sent = match control {
                 Control::Status(_) => self.send_ahead(peer, envelope),
-                // Send flow-control credit through the outbox for the application's messages, and
-                // use the separate status outbox only if that one is full. While two outboxes to a
-                // peer are busy, the server splits large messages into smaller frames to keep both
-                // responsive, which halves the throughput of those messages.
+                // Flow-control credits share the outbox of the application's messages, unless it is
+                // full. Sending them all through `send_ahead` would keep a second outbox busy. The
+                // server would then split large messages into smaller frames so that both outboxes
+                // get their turn, which halves the throughput of those messages.
                 Control::Credit(_) => match self.network.outbox.try_send(envelope) {
                     Ok(()) => true,
                     Err(refused) => self.send_ahead(peer, refused.into_inner()),
@@ -351,15 +350,15 @@ impl Relay {
         }
     }
 
-    /// Sends a control message through a separate outbox, so that it does not wait behind the
-    /// application's messages. Returns whether it was sent.
+    /// Sends a job status or a flow-control credit through a separate outbox, so that it does not
+    /// wait behind the application's messages. Returns whether it was sent.
     fn send_ahead(&self, peer: Pid, envelope: Envelope) -> bool {
         let outbox = self.status_outboxes.get(&peer);
         outbox.is_some_and(|outbox| outbox.send_timeout(envelope, STATUS_TIMEOUT).is_ok())
     }
 
-    /// Applies the protocol's decisions to the closure: signals when it may start, and disconnects
-    /// its channels when they end.
+    /// Lets the application's closure start, and disconnects its outbox and its inbox, each as soon
+    /// as `self.protocol` says so.
     fn update_closure(&mut self) {
         if let Some(beginning) = self.beginning.take_if(|_| self.protocol.may_call_closure()) {
             // `Handle::await_beginning` waits for this signal, after which the closure is called.
@@ -381,8 +380,8 @@ impl Relay {
     /// Blocks until one of the relay's channels is ready or the protocol's next timeout is due, and
     /// performs the ready send or receive. Fails if the server has ended by itself.
     ///
-    /// `Select::ready` would be simpler, but it yields before it blocks, which takes milliseconds on
-    /// a busy machine.
+    /// `Select::ready` would be simpler, but it yields before it blocks, which takes milliseconds
+    /// on a busy machine.
     fn wait(&mut self, now: Duration) -> Result<(), RecvError> {
         let sendable =
             self.backlog.front().map(|next| next.to).filter(|&to| self.protocol.may_send(to));

@@ -10,7 +10,7 @@ use crate::job::error::Failure;
 use crate::job::status::{Manifest, Outcome, Stage, Status, View};
 
 /// How long a peer's port must refuse connections before the peer counts as crashed. One refusal is
-/// not enough, because it could also come from a firewall.
+/// not enough, because a firewall could be rejecting connections to a running peer for a moment.
 pub(super) const REFUSAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error message explains the absence of at most this many servers, and only counts the rest.
@@ -20,9 +20,9 @@ const MAX_CAUSES: usize = 3;
 pub(super) struct Roster {
     pid: Pid,
     view: View,
-    /// Whether the set of participating processes (`view`) is fixed. Until then, a restarted peer's
-    /// new process replaces its old one in the set. Afterwards, a peer's new process belongs to
-    /// another run of the job.
+    /// Whether the set of participating processes (`view`) is fixed, because the job has begun or
+    /// ended. Until then, a peer that restarts joins with its new process. Afterwards, a peer that
+    /// restarts counts as gone.
     is_final: bool,
     peers: BTreeMap<Pid, Peer>,
 }
@@ -30,9 +30,9 @@ pub(super) struct Roster {
 #[derive(Debug)]
 struct Peer {
     attendance: Attendance,
-    /// The peer's last report of its progress in the job. A report can arrive before the `Up` event
-    /// of its sender, so it may come from a process that is not known to take part in this run.
-    /// [`Roster::status`] filters those out.
+    /// The peer's last report of its progress in the job. It can arrive before the `Up` event that
+    /// tells this server which process the peer runs as. Read it through [`Roster::status`], which
+    /// ignores a report from a process that is not known to take part in the job.
     status: Option<Status>,
 }
 
@@ -41,7 +41,7 @@ struct Peer {
 #[derive(Debug)]
 enum Attendance {
     Up,
-    /// The peer was not heard yet, is down, or does not hear this server.
+    /// The peer has not been heard from yet, is down, or does not receive this server's frames.
     Away {
         cause: String,
         since: Duration,
@@ -90,8 +90,8 @@ impl Roster {
         self.peers.iter().filter_map(move |(&pid, peer)| is_away(peer).then_some(pid))
     }
 
-    /// Records that a process of a peer is up. Returns whether this call added the process to
-    /// those that take part in this run of the job.
+    /// Records that the peer `pid` is up, and runs as the process `incarnation`. Returns `true` if
+    /// that process thereby joins the job, and `false` if it had already joined or cannot join.
     pub(super) fn handle_up(&mut self, pid: Pid, incarnation: Incarnation) -> bool {
         let is_new = !self.contains(pid, incarnation);
         if is_new && self.is_final {
@@ -154,16 +154,16 @@ impl Roster {
         status.view.get(&server).is_some_and(|&incarnation| self.contains(server, incarnation))
     }
 
-    /// Returns whether the sender of `status` is in a different run of the job. That is the case if
-    /// the sender and this server know different processes for the same pid. A pid that only one of
-    /// them has heard from is not a conflict.
+    /// Returns whether the sender of `status` is in a different run of the job. For example, it
+    /// may be working with a restarted server 3, while this server knows the process from before
+    /// the restart. A server that only one of the two has heard from is not a conflict.
     fn conflicts_with(&self, status: &Status) -> bool {
         let differs = |(server, ours)| status.view.get(server).is_some_and(|theirs| theirs != ours);
         self.view.iter().any(differs)
     }
 
-    /// Returns the peer's last report of its progress, unless it came from a process that does not
-    /// take part in this run.
+    /// Returns the peer's last report of its progress. A peer can restart, so the report counts
+    /// only if it came from the process with which this server is running the job.
     pub(super) fn status(&self, pid: Pid) -> Option<&Status> {
         let status = self.peers.get(&pid)?.status.as_ref()?;
         self.agrees_on(pid, status).then_some(status)
@@ -183,9 +183,9 @@ impl Roster {
         self.peers.keys().all(|&peer| self.has_reached(peer, stage))
     }
 
-    /// Returns the servers in `first`, the servers that `next` finds in their last `Status`
-    /// messages, the servers that it finds in theirs, and so on. For example, following `sources`
-    /// finds all servers upstream.
+    /// Walks a graph of servers, and returns all that are reachable from `first`, including `first`
+    /// itself. `next` reads a server's neighbours from its last `Status`. For example, if `next`
+    /// returns the servers that each one reads from, the walk finds all servers upstream.
     pub(super) fn follow(&self, first: &[Pid], next: fn(&Status) -> &[Pid]) -> BTreeSet<Pid> {
         let mut found = BTreeSet::new();
         let mut open = first.to_vec();
@@ -198,8 +198,8 @@ impl Roster {
         found
     }
 
-    /// Returns the success or failure that a peer has reported for this run, if any. Also returns
-    /// the processes that take part in the run, as far as that peer knows.
+    /// If a peer has reported that this run of the job succeeded or failed, returns that outcome,
+    /// and the peer's list of the server processes that took part.
     pub(super) fn announced_outcome(&self) -> Option<(&Outcome, &View)> {
         self.statuses().find_map(|(_, status)| {
             let outcome = status.outcome.as_ref().filter(|_| !self.conflicts_with(status))?;
@@ -251,7 +251,8 @@ impl Roster {
         Some(Failure::new(server, reason))
     }
 
-    /// Returns the failure of a peer that is gone, or has been away for the timeout.
+    /// Returns a failure if a peer has left, crashed or restarted, or has been unreachable for
+    /// `timeout`.
     pub(super) fn loss(&self, now: Duration, timeout: Duration) -> Option<Failure> {
         self.peers.iter().find_map(|(&pid, peer)| match &peer.attendance {
             Attendance::Gone { cause } => Some(Failure::new(pid, format!("is gone: {cause}"))),
@@ -264,9 +265,9 @@ impl Roster {
         })
     }
 
-    /// Returns the peers that must still confirm the job's outcome before this server exits. If the
-    /// job has failed, this leaves out unreachable peers, which will fail anyway when they find
-    /// this server gone.
+    /// Returns the peers that may not know yet that the job is over. This server waits for them
+    /// before it exits. After a failure, it does not wait for unreachable peers, because they will
+    /// fail anyway when they find this server gone.
     pub(super) fn uninformed(&self, outcome: &Outcome) -> impl Iterator<Item = Pid> {
         self.peers.iter().filter_map(move |(&pid, peer)| {
             let is_worth_waiting = match peer.attendance {

@@ -26,12 +26,12 @@ pub(super) struct Status {
     /// The servers that the sender reads from.
     pub(super) sources: Vec<Pid>,
     pub(super) stage: Stage,
-    /// How many bytes of application messages have been sent to the recipient of this status, as
-    /// counted by `credits::weight`. A status can overtake those messages, so the recipient uses
-    /// this total to check that all of them have arrived.
+    /// How many bytes of application messages the sender of this `Status` has sent to its
+    /// recipient, including a fixed overhead per message. A `Status` can overtake those messages,
+    /// so the recipient uses this total to check that all of them have arrived.
     pub(super) sent: u64,
-    /// The servers that must grant flow-control credit before the sender can send again. It is
-    /// empty unless the sender suspects a deadlock.
+    /// The servers that must allow more bytes before the sender of this status can send again. It
+    /// lists them only if it suspects a deadlock, so that its peers can look for a cycle.
     pub(super) waits_for: Vec<Pid>,
     pub(super) outcome: Option<Outcome>,
 }
@@ -59,8 +59,8 @@ impl Manifest {
 }
 
 /// For each pid, the latest process that a server has heard from, including the server's own
-/// process. A process takes part in only one run of a job, so once this map has all pids, it
-/// identifies that run.
+/// process. Each run of a job starts new servers, which have new incarnations, so a map with all
+/// pids tells one run from another.
 pub(super) type View = BTreeMap<Pid, Incarnation>;
 
 /// How far a server has progressed in the job.
@@ -68,8 +68,9 @@ pub(super) type View = BTreeMap<Pid, Incarnation>;
 pub(super) enum Stage {
     /// The server waits until all servers agree on which processes take part (the `View`).
     Meeting,
-    /// The server has fixed which processes take part, so a peer that crashes or restarts now fails
-    /// the job. The application's closure is called once all servers have reached this stage.
+    /// The server has committed to running the job with each peer's current process. From now on,
+    /// the job fails if a peer crashes or restarts. The application's closure is called once all
+    /// servers have reached this stage.
     Working,
     /// The application has dropped its outbox, and all messages in it were sent.
     Sent,

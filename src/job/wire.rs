@@ -1,11 +1,7 @@
-//! Distinguishes a job's control messages from the application's messages. The application may
-//! still use any `msg_id`, because a message with the control id is escaped.
+//! Distinguishes a job's control messages from the application's messages.
 //!
-//! | `msg_id` | `msg` | meaning |
-//! |---|---|---|
-//! | [`CONTROL`] | JSON | a [`Control`] message |
-//! | [`CONTROL`] | [`ESCAPE`] and a message | a message that happens to have this id |
-//! | any other | a message | a message |
+//! A [`Control`] message is sent as JSON, with the `msg_id` [`CONTROL`]. The application may use
+//! that id too. Its message is then prefixed with the byte [`ESCAPE`], with which no JSON begins.
 
 use crate::id::Pid;
 use crate::job::status::Control;

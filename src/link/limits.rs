@@ -6,9 +6,9 @@ use std::time::Duration;
 /// charge, the window would not limit the number of tiny frames.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
-/// Payloads above this size, in bytes, are sent to a peer one at a time (see
-/// [`Limits::large_message`]). The value is part of the protocol, because sender and receiver must
-/// agree on it.
+/// Payloads above this size, in bytes, are sent to a peer one at a time, so that the peer never
+/// needs to hold two of them (see [`Limits::large_message`]). The value is part of the protocol,
+/// because sender and receiver must agree on it.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
 /// The value of [`Limits::min_window`], unless the configured send window is smaller.
@@ -34,23 +34,24 @@ pub enum OnOutage {
 pub(crate) struct Limits {
     /// How many unacknowledged bytes a stream may hold.
     pub(crate) window: usize,
-    /// To keep delays short, a stream to a live peer normally makes the application wait as soon as
-    /// its unacknowledged bytes fill the congestion window. If the congestion window is smaller
-    /// than this many bytes, this value is used instead.
+    /// How many unacknowledged bytes a stream may hold even if the congestion window is smaller.
+    /// While the peer is up, a stream normally queues no more than the larger of the two, which
+    /// keeps delays short.
     pub(crate) min_window: usize,
     pub(crate) on_outage: OnOutage,
     pub(crate) frames: FrameSizes,
     /// The largest message, in bytes.
     pub(crate) max_message: u32,
-    /// Payloads above this size, in bytes, are sent one at a time, even on different streams, so
-    /// that the peer never needs to hold two. Both servers must use the same value.
+    /// Payloads above this size, in bytes, are sent to a peer one at a time, even on different
+    /// streams. This bounds the peer's memory use, because it buffers at most one such payload.
+    /// Both servers must use the same value.
     pub(crate) large_message: usize,
     /// How long a link may be quiet before a heartbeat is sent.
     pub(crate) heartbeat: Duration,
     /// How long a peer may be silent before it counts as down.
     pub(crate) peer_timeout: Duration,
-    /// A peer that has closed its connection, and then refuses new ones for this long, counts as
-    /// down even if `peer_timeout` has not passed yet.
+    /// A peer that has closed its connection, and then refuses new ones for this long, has probably
+    /// crashed. It counts as down even if `peer_timeout` has not passed yet.
     pub(crate) reconnect_grace: Duration,
 }
 

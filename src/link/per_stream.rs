@@ -17,7 +17,8 @@ pub(super) struct PerStream<T> {
 }
 
 impl<T> PerStream<T> {
-    /// Iterates over the values from the first stream up to the last one that was used.
+    /// Iterates over the values, but skips those at the end that were never borrowed mutably, and
+    /// so are still the default. The first stream's value is always included.
     pub(super) fn used(&self) -> impl Iterator<Item = &T> {
         self.values[..self.used].iter()
     }

@@ -17,15 +17,15 @@ pub(crate) struct PeerStatus {
     /// its previous value would not always show this, because a peer can leave and come back
     /// between two reports.
     pub(crate) came_up: bool,
-    /// Whether the peer has restarted or started late, and its new process has not yet shown that
-    /// it receives this server's frames.
+    /// Whether the peer's current process has yet to show that it receives this server's frames.
+    /// This is set only if the peer has restarted, or took longer than the peer timeout to appear.
     pub(crate) is_unreached_since_start: bool,
     /// Whether the peer is up, but has received no frame from this server for the peer timeout.
     pub(crate) is_one_way: bool,
     /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
-    /// The latest time at which the peer is known to have received a frame from this server, or the
-    /// time at which the peer came up, whichever is later.
+    /// When the peer last received a frame from this server, as far as this server knows. A peer
+    /// that comes up is assumed to have just received one.
     pub(crate) confirmed_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
@@ -38,7 +38,8 @@ pub(crate) struct PeerStatus {
     /// The peer's heartbeat interval.
     pub(crate) heartbeat: Duration,
     pub(crate) phase: Phase,
-    /// Whether the peer has left and expects no further acknowledgement.
+    /// Whether the peer has said that it will send no more messages to this server, and that it
+    /// expects no further acknowledgement.
     pub(crate) settled: bool,
 }
 
@@ -73,16 +74,17 @@ pub(crate) enum Presence {
     Up,
     /// The peer has been silent for the peer timeout, or refuses connections.
     Down,
-    /// The peer has said goodbye, but its frames are still arriving.
+    /// The peer has announced that it will send no more messages, but other frames from it, such as
+    /// heartbeats, are still arriving.
     Left,
-    /// The peer has said goodbye and then fallen silent. The application gets no event for the
-    /// change from `Left` to `Gone`.
+    /// The peer has announced that it is leaving, and has then fallen silent. That silence is
+    /// expected, so the application gets no `Down` event.
     Gone,
 }
 
 impl Presence {
-    /// Returns whether frames from the peer are currently arriving. While they are not, this server
-    /// sends the peer only heartbeats.
+    /// Returns whether frames from the peer are currently arriving, even if it has announced that
+    /// it is leaving. While none arrive, this server sends the peer only heartbeats.
     pub(crate) fn is_heard(self) -> bool {
         matches!(self, Self::Up | Self::Left)
     }
@@ -98,9 +100,8 @@ pub(crate) enum AckTiming {
     /// The acknowledgement gets no frame of its own, and travels with the next frame that is sent.
     #[default]
     Delayed,
-    /// If this server has just sent a payload, it waits briefly for another outgoing payload, whose
-    /// frame can carry the acknowledgement. If none follows, or none was sent recently, it sends
-    /// the acknowledgement in a heartbeat.
+    /// The acknowledgement is sent in a heartbeat. But if this server has just sent a message,
+    /// another is likely to follow, so the acknowledgement first waits briefly to share its frame.
     Soon,
     /// The acknowledgement is sent at once, because the peer is waiting for it.
     Immediate,

@@ -2,10 +2,11 @@
 
 /// Whether an envelope is a question, an answer, or neither.
 ///
-/// If the application forwards a received question, it must travel as an ordinary message, because
-/// no [`Asker`](crate::Asker) of this server waits for the answer. So this byte holds the role of
-/// an outgoing envelope in bits 6 and 7, which are sent, and that of a received envelope in bits 4
-/// and 5, which are not. The conversions run for every envelope, so they only shift and mask bits.
+/// An outgoing envelope has its role in bits 6 and 7. The receiver shifts it to bits 4 and 5, which
+/// are never sent. A question that the application forwards thus becomes an ordinary message. That
+/// is intended, because no [`Asker`](crate::Asker) on the forwarding server waits for an answer.
+///
+/// The conversions run for every envelope, so they only shift and mask bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Role(u8);
 
@@ -20,8 +21,8 @@ impl Role {
     const RECEIVED_SHIFT: u32 = 2;
 
     /// Returns a byte whose two highest bits mark the envelope on the wire as a question or an
-    /// answer. If the application forwards an envelope that it has received, both bits are zero, so
-    /// the envelope travels as an ordinary message.
+    /// answer. Both bits are zero for an ordinary message. They are also zero for a question that
+    /// the application forwards, because no `Asker` of this server waits for its answer.
     #[inline]
     pub(crate) const fn to_wire(self) -> u8 {
         self.0 & Self::TO_SEND
@@ -35,8 +36,9 @@ impl Role {
         if role == Self::TO_SEND { None } else { Some(Self(role)) }
     }
 
-    /// Returns whether the envelope is sent as a question, an answer or an ordinary message. If the
-    /// application forwards an envelope that it has received, it is always an ordinary message.
+    /// Returns the role in which the envelope is sent: question, answer or ordinary message. A
+    /// received question that the application forwards is sent as an ordinary message, because
+    /// nothing on this server waits for its answer.
     #[inline]
     pub(crate) const fn sent(self) -> Self {
         Self(self.to_wire())
@@ -73,7 +75,7 @@ impl Delivery {
     pub(crate) const NONE: Self = Self(0);
     const ALL: Self = Self::FOR_INCARNATION.or(Self::OR_RETURN);
 
-    /// Returns the options as bits 3 and 4 of a byte.
+    /// Returns a byte with `for_incarnation` in bit 3 and `or_return` in bit 4.
     #[inline]
     pub(crate) const fn to_wire(self) -> u8 {
         self.0
@@ -103,8 +105,8 @@ impl Delivery {
         self.has_any_of(Self::OR_RETURN)
     }
 
-    /// Returns whether the envelope must not be resent to a new process if the peer restarts. That
-    /// is the case if it was sent with `for_incarnation` or `or_return`.
+    /// Returns whether the envelope was sent with `for_incarnation` or `or_return`. Such an
+    /// envelope is meant for only one process of the peer, so it is not resent after a restart.
     pub(crate) const fn is_for_one_process(self) -> bool {
         self.has_any_of(Self::FOR_INCARNATION.or(Self::OR_RETURN))
     }

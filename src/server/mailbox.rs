@@ -104,12 +104,13 @@ pub struct Mailbox {
     /// Receives envelopes from the peers.
     ///
     /// After every outbox of this server is dropped and empty, the inbox ends as soon as each peer
-    /// has finished, or has been away for so long that it counts as lost (5 s by default).
+    /// has finished sending, or counts as lost because it was unavailable for 5 s (by default).
     /// [`finish`](crate::Server::finish) then fails if a peer was lost.
     ///
     /// If you drop the inbox, the server notices only when it next tries to put an envelope into
-    /// it, and then tells its peers. But the server stops trying once large unread messages have
-    /// filled the inbox to twice the [window](crate::Builder::window) size. If you drop the inbox
-    /// after that, the peers' outboxes stay blocked until you end the server.
+    /// it, and then tells its peers. To bound its memory, it stops trying once large unread
+    /// messages have filled the inbox to twice the [window](crate::Builder::window) size. If you
+    /// drop the inbox after that, the server does not notice, and the peers' outboxes stay blocked
+    /// until you end the server.
     pub inbox: Receiver<Envelope>,
 }

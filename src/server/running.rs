@@ -69,8 +69,8 @@ impl Threads {
             let input = self.input.join();
             return Ok(Joined { output: output?, input: input? });
         }
-        // Another OS process has started the threads, so this one is a forked child. The threads do
-        // not exist here, so their handles must be neither joined nor dropped.
+        // This process was forked after the server started. The server's threads exist only in the
+        // parent, so their handles must be neither joined nor dropped here.
         mem::forget(self);
         let forked = "this process was forked after the start of the server, which runs only in the \
                       parent process: fork first, and then start the server";

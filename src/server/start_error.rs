@@ -19,8 +19,7 @@ pub enum StartError {
          add this server to the configuration",
         list(.listed)
     )]
-    // This variant cannot be `non_exhaustive`, because another crate constructs it: `raft-replica`
-    // does so before it touches the disk.
+    // This variant cannot be `non_exhaustive`, because the crate `raft-replica` constructs it.
     NotListed {
         /// The pid that is missing.
         pid: Pid,
@@ -139,8 +138,8 @@ pub enum StartError {
 }
 
 /// Returns the part of an error message that names the owner of a key, or an empty string if the
-/// owner is unknown. The key may still belong to a server, because the configuration may be
-/// partial. A replica of `raft-replica`, for example, starts with only its own entry.
+/// owner is unknown. The message must not claim that no server owns the key, because the
+/// configuration may not list all servers. In `raft-replica`, it starts with a single entry.
 fn listed_for(owner: &Option<Pid>) -> String {
     match owner {
         Some(owner) => format!(", which is listed for server {owner}"),

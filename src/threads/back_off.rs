@@ -13,7 +13,7 @@ const BACK_OFF: Duration = Duration::from_micros(100);
 ///
 /// When two threads on different cores work on neighbouring slots of a channel, every envelope
 /// moves a cache line from one core to the other, which makes the channel several times slower.
-/// Backing off keeps the two threads apart.
+/// The wait gives the other thread time to move on to slots that are further away.
 pub(crate) fn back_off(done: impl Fn() -> usize, enough: usize) {
     let start = Instant::now();
     let before = done();
@@ -24,9 +24,9 @@ pub(crate) fn back_off(done: impl Fn() -> usize, enough: usize) {
     }
 }
 
-/// Returns whether to keep yielding to the thread at the other end of the channel, which has
-/// handled `done` envelopes in the time `elapsed`. Waiting pays off only while that thread handles
-/// at least one envelope per microsecond.
+/// Returns whether to keep waiting for the thread at the other end of the channel to catch up. It
+/// has handled `done` envelopes in the time `elapsed`. The wait lasts at most `BACK_OFF`, and pays
+/// off only while that thread handles at least one envelope per microsecond.
 fn is_fast(done: usize, elapsed: Duration) -> bool {
     done as u128 >= elapsed.as_micros() && elapsed < BACK_OFF
 }

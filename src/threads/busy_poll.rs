@@ -8,8 +8,9 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BusyPoll {
-    /// The threads sleep while there is no work. But if the output thread's last wait for work was
-    /// shorter than 150 µs, it polls for up to 150 µs before it sleeps, unless the machine is busy.
+    /// The output thread polls for up to 150 µs before it sleeps, if more work is likely to arrive
+    /// that soon. It expects so if its previous wait was shorter than 150 µs. It does not poll
+    /// while the machine is busy.
     #[default]
     Adaptive,
     /// The threads sleep as soon as there is no work.
@@ -24,7 +25,8 @@ const POLL_TIME: Duration = Duration::from_micros(150);
 /// CPU time.
 const SLOW_YIELD: Duration = Duration::from_micros(150);
 
-/// How long polling stays disabled after a slow yield has shown that the machine is busy.
+/// How long busy polling stays off after a slow `thread::yield_now` has shown that other threads
+/// need the processor.
 const COOLDOWN: Duration = Duration::from_millis(500);
 
 /// Decides whether the idle output thread polls for work or goes to sleep. While the thread polls,

@@ -15,8 +15,8 @@ const MAX_REFUSALS: usize = 64;
 
 /// What the output thread tells the input thread.
 pub(crate) enum Control {
-    /// The server begins to end. This is sent at most twice: when the application has dropped its
-    /// outboxes, and when it ends the server, for example with `finish`.
+    /// The server is ending. The input thread can get this twice: first when the application drops
+    /// its last outbox, and again when the application ends the server, for example with `finish`.
     End(Ending),
     /// A configuration change that the output thread has already applied. Only one change is in
     /// progress at a time.
@@ -28,7 +28,7 @@ pub(crate) enum Control {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) peer: Pid,
-    /// The time since the first of the consecutive refusals.
+    /// How long the peer has been refusing connections without interruption.
     pub(crate) refuses_for: Duration,
 }
 
@@ -39,8 +39,8 @@ pub(crate) struct ControlSender {
     waker: Box<dyn Waker>,
 }
 
-/// Creates the channel to the input thread. The channel can be unbounded, because only a limited
-/// number of each kind of `Control` message is ever queued.
+/// Creates the channel to the input thread. It needs no bound of its own, because it never holds
+/// more than two `End` messages, one `Change` and `MAX_REFUSALS` refusals.
 pub(crate) fn channel(waker: Box<dyn Waker>) -> (ControlSender, Receiver<Control>) {
     let (channel, receiver) = unbounded();
     (ControlSender { channel, waker }, receiver)
@@ -61,8 +61,8 @@ impl ControlSender {
 
 impl Drop for ControlSender {
     fn drop(&mut self) {
-        // Disconnect the channel before waking the input thread. Otherwise that thread could find
-        // the channel still connected, and go back to sleep.
+        // The input thread exits when it finds the channel disconnected. So drop the sender, by
+        // replacing it with a dummy, before waking the thread, or it could go back to sleep.
         let (gone, _) = crossbeam_channel::bounded(0);
         self.channel = gone;
         self.waker.wake();

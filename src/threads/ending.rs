@@ -1,11 +1,13 @@
 //! The rules by which a server ends. `docs/ending.md` states them for users, and `ARCHITECTURE.md`
 //! has a sequence diagram.
 //!
-//! Each [`Ending`] closes the outboxes, sends what they held, and then sends each peer a goodbye,
-//! which says that no more messages follow. In the input thread, [`InboxEnd`] decides when the
-//! inbox ends by itself. In the output thread, [`Countdown`] decides how long the server waits for
-//! each peer. Neither waits for a peer that is [lost](Absence), which means that the peer has been
-//! away for the whole linger time (5 s by default).
+//! [`Ending`] lists the ways to end a server. In all of them, the server closes its outboxes, sends
+//! what they held, and then sends each peer a goodbye, which says that no more messages follow.
+//!
+//! In the input thread, [`InboxEnd`] decides when the inbox ends if the application has only
+//! dropped its outboxes. In the output thread, [`Countdown`] decides how long the server waits for
+//! each peer. Both give up on a peer that has been [unavailable](Absence) for `Builder::linger`
+//! (5 s by default).
 
 use std::time::Duration;
 
@@ -19,8 +21,8 @@ use crate::threads::clock::NEVER;
 /// The wait is limited to `Builder::linger` or this time, whichever is longer.
 const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
-/// How the application ends a server. If it drops its outboxes (`Leave`) and later calls
-/// `shutdown`, for example, the later ending replaces `Leave`.
+/// The way in which the application ends a server. This can change while the server is ending:
+/// `Leave` becomes `Shutdown` if the application drops its outboxes and later calls `shutdown`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Ending {
     /// All outboxes were dropped, and are empty.
@@ -40,7 +42,8 @@ impl Ending {
     }
 
     /// Returns what the peers are told: that this server has finished for good, or is only
-    /// stopping. If one ending follows another, the first one decides.
+    /// stopping. The output thread fixes this when the server begins to end, so a later call of
+    /// `shutdown`, for example, does not change it.
     pub(crate) fn phase(self) -> Phase {
         match self {
             Self::Leave | Self::Finish => Phase::Finished,
@@ -49,11 +52,11 @@ impl Ending {
     }
 }
 
-/// Measures how long a peer has been away, for example because it is down. After `Builder::linger`
-/// (5 s by default), the peer is *lost*: this server no longer waits for it before exiting.
+/// Measures how long a peer has been unable to send or receive. After `Builder::linger` (5 s by
+/// default), the peer is *lost*: this server no longer waits for it before exiting.
 ///
-/// The input and output threads measure this separately, because a peer can be away in one
-/// direction only. For example, it may have closed its inbox and still be sending.
+/// The input and output threads measure this separately, because only one direction may be
+/// affected. For example, a peer may have closed its inbox and still be sending.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Absence {
     linger: Duration,
@@ -73,8 +76,8 @@ impl Absence {
         self.since = None;
     }
 
-    /// Excludes `pause` from the peer's absence. While this server was paused, it could not have
-    /// noticed that the peer was back.
+    /// Extends the wait for the peer by `pause`, the time for which this server was suspended. This
+    /// server could not have noticed the peer coming back during that time.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.since = self.since.map(|since| since + pause);
     }
@@ -87,10 +90,12 @@ impl Absence {
 }
 
 /// Decides when the inbox ends, once the application has dropped all outboxes. The inbox ends when
-/// every peer has finished or has been away too long, or when the idle timeout expires.
+/// every peer has finished sending or has been unavailable for the `linger` time. It also ends if
+/// no message arrives for `idle_timeout`.
 pub(super) struct InboxEnd {
     idle_timeout: Option<Duration>,
-    /// When the idle timeout was last started, or `None` while the application still has an outbox.
+    /// The time from which `idle_timeout` counts: when the last outbox was dropped and emptied, or
+    /// when a message last arrived after that. `None` while an outbox remains.
     idle_since: Option<Duration>,
 }
 
@@ -99,8 +104,8 @@ impl InboxEnd {
         Self { idle_timeout, idle_since: None }
     }
 
-    /// Starts or restarts the idle timeout. Call this once all outboxes are dropped and empty, and
-    /// again whenever messages arrive from a peer.
+    /// Starts or restarts the timer that ends the inbox if no message arrives for `idle_timeout`.
+    /// Call this once all outboxes are dropped and empty, and after that whenever messages arrive.
     pub(super) fn start(&mut self, now: Duration) {
         self.idle_since = Some(now);
     }
@@ -109,13 +114,15 @@ impl InboxEnd {
         self.idle_since.is_some()
     }
 
-    /// Extends the idle timeout by `pause`, the time for which the process was paused.
+    /// Extends the idle timeout by `pause`, a period in which this server was suspended and could
+    /// not receive messages.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.idle_since = self.idle_since.map(|since| since + pause);
     }
 
-    /// Returns the time at which the inbox will end if nothing changes, and why. `alone_at` is the
-    /// time by which every peer will have finished or have been away too long.
+    /// Returns when and why the inbox will end if nothing changes, or `None` while the application
+    /// still has an outbox. `alone_at` is the time from which this server expects no more messages,
+    /// because every peer has either finished or been unavailable for `Builder::linger`.
     pub(super) fn due(&self, alone_at: Duration) -> Option<(Duration, EndCause)> {
         let idle_since = self.idle_since?;
         let idle_at = self.idle_timeout.map_or(NEVER, |timeout| idle_since.saturating_add(timeout));
@@ -131,14 +138,15 @@ impl InboxEnd {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Countdown {
     pub(super) ending: Ending,
-    /// What this server's goodbye tells the peers: that it has finished for good, or is only
-    /// stopping. A goodbye cannot be revoked, so this never changes, even if the application first
-    /// drops its outboxes and then calls `shutdown`.
+    /// What this server's last message tells the peers: that it has finished for good, or that it
+    /// is stopping and may restart. That message cannot be revoked, so this field stays the same
+    /// even if `ending` changes.
     pub(super) phase: Phase,
     linger: Duration,
     began_at: Duration,
-    /// When the output thread learned that this server's inbox is closed. From then on, the peers
-    /// have a limited time to confirm that they have received this server's final acknowledgement.
+    /// When the output thread learned that this server's inbox is closed. From then on, the server
+    /// waits a limited time for each peer to confirm that it got the last acknowledgement. A peer
+    /// that misses it would count delivered messages as undelivered.
     inbox_closed_at: Option<Duration>,
 }
 
@@ -147,7 +155,7 @@ pub(super) struct Countdown {
 pub(super) struct AwaitedPeer<'a> {
     pub(super) link: &'a Outgoing,
     pub(super) absence: Absence,
-    /// Whether an attempt to connect has failed since the ending began.
+    /// Whether an attempt to connect to the peer has failed since this server began to end.
     pub(super) has_failed_to_connect: bool,
 }
 
@@ -183,8 +191,8 @@ impl Countdown {
         for peer in peers {
             let gives_up_at = self.delivery_deadline(peer).min(peer.absence.lost_at());
             end = end.max(gives_up_at);
-            // Wait for the peer to confirm our last acknowledgement. If the peer missed it, the
-            // peer would count messages as undelivered although they have entered our inbox.
+            // Keep running until the peer confirms that it has received our last acknowledgement.
+            // Without that acknowledgement, it would count messages in our inbox as undelivered.
             if peer.link.lacks_confirmation_of_last_ack() {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
@@ -200,9 +208,9 @@ impl Countdown {
         } else if peer.has_failed_to_connect {
             Duration::ZERO
         } else {
-            // No frame has ever arrived from this peer (`peer_process` is `None`), so it is
-            // probably not running. Wait only until an attempt to connect has failed, and at most
-            // for the linger time.
+            // The peer only needs to be told that this server ends, and it is probably not running,
+            // because no frame has ever arrived from it. Give up after `linger`, or as soon as an
+            // attempt to connect fails (the branch above).
             self.began_at + self.linger
         }
     }
@@ -219,14 +227,14 @@ impl Countdown {
     }
 
     /// Returns the time at which the server stops waiting to deliver its goodbye, which tells the
-    /// peer that no more messages follow. Call this only if the peer has sent at least one frame,
-    /// and has acknowledged all messages.
+    /// peer that no more messages follow. `delivery_deadline` uses other deadlines for a peer that
+    /// has never been heard from, or has not acknowledged all messages.
     fn goodbye_deadline(&self, link: &Outgoing) -> Duration {
         let lacks_goodbye = !link.is_settled();
         match self.ending {
-            // Wait until the peer has acknowledged the goodbye or closed its inbox. Also wait if
-            // the peer is stopping, because it may restart, and its new process must be told too.
-            // Despite `NEVER`, `poll_end` gives up once the peer has been unavailable for `linger`.
+            // The peer must learn that no more messages follow, so set no deadline until it has
+            // acknowledged that or closed its inbox. A stopping peer may restart, and must then be
+            // told again. The caller still gives up on a peer that stays unavailable for `linger`.
             Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => NEVER,
             Ending::Drop if lacks_goodbye && link.hears_peer() => self.stuck_at(link),
             Ending::Shutdown if lacks_goodbye && link.hears_peer() => self.began_at + self.linger,

@@ -1,13 +1,13 @@
-//! Detects pauses of the process.
+//! Detects pauses: periods in which the input or output thread could not run, for example because
+//! the process was stopped.
 //!
-//! After a pause, each thread extends its own timers, through the methods called `handle_pause`. If
-//! you add a timer that waits for a peer, give it such a method too.
+//! Healthy peers seem silent during a pause, so the thread then extends its timers, through the
+//! methods called `handle_pause`. If you add a timer that waits for a peer, give it such a method.
 //!
-//! A clock that skips pauses would need fewer of these methods, but both threads would have to
-//! share it. That fails when only one thread stalls, for example in a slow log subscriber. If the
-//! clock skipped that stall, the other thread would stop sending heartbeats. If it did not, the
-//! stalled thread would blame its own delay on the peers. The timestamps in frames would jump too,
-//! and mislead the congestion control.
+//! It would be simpler to stop the clock during a pause. But the two threads share the clock, and
+//! one can stall alone, for example in a slow log subscriber. Stopping the clock would then keep
+//! the other thread from sending heartbeats, and letting it run would make the stalled thread time
+//! out its peers. A stopped clock would also distort the timestamps that congestion control uses.
 
 mod run_delay;
 
@@ -27,19 +27,19 @@ pub(crate) struct PauseDetector {
     /// The time at which the thread planned to run again, or `None` if it sleeps without a
     /// deadline.
     due: Option<Duration>,
-    /// The longest delay that `wake` does not report as a pause.
+    /// How late the thread may wake up without being considered paused.
     tolerance: Duration,
     /// The total time for which the thread should have run but did not.
     lost: Duration,
-    /// The operating system's measurement of how long the thread has waited for a processor. The
-    /// clock only shows whether the thread has overslept its deadline. If a frame wakes the thread
-    /// early, it can wait a long time for a processor and still run before that deadline.
+    /// The operating system's measurement of how long the thread has waited for a processor. It
+    /// reveals delays that the planned wake-up time does not: a thread that a frame wakes early can
+    /// wait long for a processor, and still run before that time.
     run_delay: Option<RunDelay>,
 }
 
-/// Only delays of the thread that are longer than this count towards `Stats::paused`. The threshold
-/// separates ordinary scheduling delays, which are shorter, from CPU throttling. A process that has
-/// used up its CPU quota must wait until Linux renews the quota, which happens only every 100 ms.
+/// If the input thread runs late by more than this, the delay counts towards `Stats::paused`. The
+/// value is high enough to exclude ordinary scheduling delays, and low enough to catch CPU
+/// throttling, which stops a process until Linux renews its CPU quota, every 100 ms.
 const MIN_LOST: Duration = Duration::from_millis(50);
 
 impl PauseDetector {
@@ -76,9 +76,8 @@ impl PauseDetector {
         (pause > self.tolerance).then_some(pause)
     }
 
-    /// Returns the total time for which the thread should have run but did not. The total includes
-    /// every delay above `MIN_LOST`, even a delay that was too short for `wake` to report it as a
-    /// pause.
+    /// Returns the total time that the thread has lost by waking up late or waiting for a
+    /// processor. Every delay above `MIN_LOST` counts, whether or not `wake` has reported it.
     pub(crate) fn lost(&self) -> Duration {
         self.lost
     }

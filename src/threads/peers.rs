@@ -15,9 +15,9 @@ pub(crate) trait Peer {
 
     fn pid(&self) -> Pid;
 
-    /// Resumes the old link of a peer that was removed and is now added again. A new link would
-    /// restart its sequence numbers, while the peer's process may still be running and expect the
-    /// old numbers to continue.
+    /// Restores `link`, the protocol state of a peer that was removed from the configuration and is
+    /// now added again. A fresh state would restart the sequence numbers, but the peer may still be
+    /// running and expect them to continue.
     fn revive(&mut self, link: Self::Link, now: Duration);
 }
 
@@ -90,8 +90,8 @@ impl<P: Peer> Peers<P> {
         &mut self.peers[at]
     }
 
-    /// Removes a peer. The closure `retire` extracts the peer's link, the protocol's state with its
-    /// sequence numbers. It is kept, because a peer that is added again still expects those numbers.
+    /// Removes a peer, but keeps its protocol state, which `retire` returns. If the peer is added
+    /// again, it may expect the sequence numbers to continue where they stopped.
     pub(crate) fn remove(&mut self, pid: Pid, retire: impl FnOnce(P) -> P::Link) {
         let Some(at) = self.position(pid) else { return };
         self.due.remove(at);

@@ -44,7 +44,8 @@ struct Recent {
     count: u64,
     /// The earliest time at which these rejections are reported to the application again.
     due: Duration,
-    /// The minimum time between the last report of these rejections and the next one.
+    /// The time from the last report to `due`. It doubles with each report while the rejections
+    /// continue, up to `MAX_INTERVAL`.
     interval: Duration,
 }
 
@@ -109,8 +110,8 @@ impl RejectionReporter {
 }
 
 impl Recent {
-    /// Returns whether the last report was less than `2 * self.interval` ago. If so, the rejection
-    /// counts as recurring, and its reports keep backing off. Otherwise, the backoff starts over.
+    /// Returns whether a rejection at `now` continues the current series, so that the interval
+    /// between reports keeps growing. The series ends one `interval` after the next report was due.
     fn continues(&self, now: Duration) -> bool {
         now < self.due + self.interval
     }
@@ -149,8 +150,9 @@ mod tests {
         assert_eq!(rejections.poll_timeout(), Some(Duration::ZERO));
         rejections.report(Duration::ZERO);
         assert_eq!(reported(), [(rejection(1), 1)]);
-        // Rejection 1 was just reported, so its next report must wait for `INTERVAL`. The others
-        // are new, and are reported at once.
+        // Rejection 1 was just reported, so its next report must wait for `INTERVAL`. Rejections
+        // 2 to 16 are new, and are reported at once. 17 and 18 exceed `MAX_RECENT`, so they are
+        // counted together as `Others`.
         for number in (1..=18).chain(1..=18) {
             rejections.note(rejection(number), None);
         }

@@ -41,15 +41,15 @@ impl Shared {
         Ends { cluster, own, peer, incarnation }
     }
 
-    /// Returns the counters of a peer. A peer that is not in the current list gets detached
-    /// counters, which appear in no statistics.
+    /// Returns the counters of a peer. If `peer` is not currently a peer of this server, returns
+    /// new counters that appear in no statistics.
     pub(super) fn peer_counters(&self, peer: Pid) -> Arc<PeerCounters> {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }
 
     /// Creates a handle that sends events to the application, and lets at most `quota` of them be
-    /// unread. If both threads have already exited, the event channel no longer exists, and the
-    /// handle discards all events.
+    /// unread. If the input and output threads have both exited, the event channel no longer
+    /// exists, and the handle discards all events.
     pub(super) fn sink(&self, quota: Quota) -> EventSink {
         if let Some(channel) = self.events.upgrade() {
             return channel.sink(quota);

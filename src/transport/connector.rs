@@ -17,15 +17,15 @@ const MIN_BACKOFF: Duration = Duration::from_millis(10);
 /// The upper limit of the backoff between two connection attempts.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// A connection is replaced after `Connector::silence_timeout` without any sign that it reaches the
-/// peer. If its replacements stay silent too, that timeout doubles, at most this many times. The
-/// limit ensures that a permanently broken connection is still replaced fairly soon.
+/// How many times `Connector::silence_timeout` may double. If a connection times out without any
+/// acknowledgement, the next one gets twice as long, because the network may just be slow. This
+/// limit ensures that a broken connection is still replaced fairly soon.
 const MAX_DOUBLINGS: u32 = 2;
 
 /// Keeps a connection to one peer.
 ///
 /// ```text
-///              due, or the peer is heard again            made
+///          backoff over, or the peer is heard again      succeeded
 ///   Waiting ────────────────────────────────────► Trying ──────► Connected
 ///      ▲                                             │ failed        │ lost, or silent
 ///      └─────────────────────────────────────────────┴───────────────┘
@@ -36,17 +36,17 @@ pub(crate) struct Connector {
     /// How long a connection may be silent before it is replaced. A connection is silent while
     /// there is no sign that this server's frames reach the peer.
     silence_timeout: Duration,
-    /// How long it took to establish the current connection. A new connection gets this much extra
-    /// time before `silence_timeout` starts to run, because the peer sends its acknowledgements
-    /// over a connection of its own, which may take just as long to establish.
+    /// How long it took to establish the current connection. The peer may need just as long to
+    /// connect back, and cannot acknowledge anything until then. So `silence_timeout` starts to run
+    /// this much later.
     setup_time: Duration,
     reconnect_grace: Duration,
     /// The number of consecutive attempts and connections that failed to reach the peer. It
     /// determines the backoff.
     failures: u32,
     /// The number of consecutive connections that timed out without any acknowledgement from the
-    /// peer. Each of them doubles `silence_timeout` for the next connection. The network may just
-    /// be slow, and then reconnecting only causes the same frames to be sent again.
+    /// peer. Each of them doubles `silence_timeout` for the next connection, because the network
+    /// may just be slow. In that case, waiting longer helps and reconnecting does not.
     silent: u32,
     /// The time limits for the next attempt. They double after each attempt that times out, and are
     /// reset once a connection is confirmed to reach the peer.
@@ -63,8 +63,8 @@ pub(crate) struct Connector {
 #[derive(Clone, Copy, Debug)]
 enum State {
     Waiting {
-        /// When the last attempt to connect began. A later sign of life from the peer ends the wait
-        /// early.
+        /// When the last attempt to connect began. If the peer shows a sign of life after this
+        /// time, the next attempt starts at once, without waiting for `until`.
         tried: Duration,
         until: Duration,
     },
@@ -104,9 +104,9 @@ impl Connector {
     /// Starts a connection attempt if it is time for one, and returns the next change in the state
     /// of the connection.
     ///
-    /// `confirmed_at` is the latest time at which there was evidence that the peer is reachable:
-    /// either the peer received a frame from this server, or this server started to receive frames
-    /// from the peer.
+    /// `confirmed_at` is the peer's last sign of life: the time at which it last received a frame
+    /// from this server, or came up. A new sign of life cuts the backoff short, and a connection
+    /// that goes too long without one fails.
     pub(crate) fn poll(
         &mut self,
         confirmed_at: Duration,
@@ -114,10 +114,10 @@ impl Connector {
     ) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
-            // The peer's last sign of life (`confirmed_at`) came after the last attempt began, so
-            // the peer is probably reachable now. Start a new attempt at once, even if the last one
-            // is still running, because that one may be stuck waiting for DNS. Use the shortest
-            // timeouts, so that little time is lost on the peer's old address if it has moved.
+            // The peer has shown a sign of life since the last attempt to connect began, so try
+            // again at once. Do not wait for a running attempt, which may be stuck on DNS. Use the
+            // shortest timeouts: the last known address is tried first, and the peer may have
+            // moved.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {
@@ -181,8 +181,9 @@ impl Connector {
     }
 
     fn connect(&mut self, timeouts: Timeouts, now: Duration) {
-        // Only an unbroken series of refused attempts indicates that the peer has crashed. In the
-        // state `Trying`, the running attempt is abandoned without a refusal, so the series ends.
+        // The peer counts as crashed only if it refuses every attempt to connect for a while. If
+        // the new attempt replaces one that is still running, that one was not refused, so start
+        // over.
         if matches!(self.state, State::Trying { .. }) {
             self.refuses_since = None;
         }
@@ -201,10 +202,10 @@ impl Connector {
         if cause == ConnectionFailure::Unanswered {
             self.timeouts = self.timeouts.doubled();
         }
-        // Track since when the peer has refused every attempt, because only an unbroken series of
-        // refusals indicates a crash. Any other failure, such as a timeout, does not show whether
-        // the peer is running, and ends the series. The series starts at `now` rather than `since`,
-        // because the attempt may have gone unanswered for seconds before it was refused.
+        // Only an unbroken series of refused connections indicates that the peer has crashed. Any
+        // other failure, such as a timeout, does not show whether it is running, and ends the
+        // series. Time the series from the first refusal, not from the start of that attempt, which
+        // may have gone unanswered for seconds.
         let is_attempt = matches!(self.state, State::Trying { .. });
         if is_attempt && cause.is_refusal() {
             self.refuses_since.get_or_insert(now);
@@ -236,9 +237,8 @@ impl Connector {
         doubled.min(MAX_BACKOFF) * (8 + (self.random >> 61) as u32) / 16
     }
 
-    /// Returns the time at which to replace the connection that was established at `since`, unless
-    /// there is new evidence that it reaches the peer. `confirmed_at` is the time of the latest
-    /// such evidence.
+    /// Returns the time at which the connection times out and must be replaced. `since` is when it
+    /// was established, and `confirmed_at` is when frames were last known to reach the peer.
     fn silent_at(&self, since: Duration, confirmed_at: Duration) -> Duration {
         confirmed_at.max(since + self.setup_time)
             + self.silence_timeout * (1 << self.silent.min(MAX_DOUBLINGS))
@@ -249,8 +249,9 @@ impl Connector {
         Some(now.saturating_sub(self.refuses_since?))
     }
 
-    /// Returns whether the peer has closed the last connection. If it also refuses new ones, the
-    /// failure detector recognizes a crash without waiting for the peer timeout.
+    /// Returns whether the most recent connection was closed from the peer's side. A crash closes
+    /// the connection and makes the port refuse new ones, so these two signs together reveal a
+    /// crash before the peer timeout expires.
     pub(crate) fn was_closed(&self) -> bool {
         self.was_closed
     }
@@ -301,8 +302,8 @@ impl Connector {
         | State::Trying { since }
         | State::Connected { since }) = &mut self.state;
         *since += pause;
-        // This server made no attempts during the pause, so it cannot know that the peer kept
-        // refusing connections. Restart the measurement.
+        // This server did not try to connect while it was suspended, so it cannot know that the
+        // peer kept refusing connections. Count the time of refusal from now.
         if self.refuses_since.is_some() {
             self.refuses_since = Some(now);
         }

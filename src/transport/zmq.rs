@@ -162,8 +162,8 @@ mod tests {
         // DNS allows at most 63 letters between dots, so this lookup fails without asking a server.
         let name = format!("tcp://{}.invalid:80", "a".repeat(64));
         assert_eq!(result(&name), failed(ConnectionFailure::Name));
-        // Use port 1 instead of opening and closing a listener. A child process of another test
-        // could inherit that listener, and keep its port open.
+        // Nothing listens on port 1. The port of a listener that was just closed might still be
+        // open, because a child process of another test could have inherited the listener.
         assert_eq!(result("tcp://127.0.0.1:1"), failed(ConnectionFailure::Refused));
         assert_eq!(result("ipc:///nowhere/1"), failed(ConnectionFailure::Refused));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

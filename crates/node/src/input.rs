@@ -65,9 +65,9 @@ pub fn start(
             return;
         }
         if runs_all || !is_interactive {
-            // The input of the other servers ends at about the same time, and finishing at once
-            // could miss their last lines. So close only the outbox, and keep receiving for up to
-            // `linger`. The server ends sooner if all peers close their outboxes too.
+            // Stdin has ended, but the other servers may still be sending their last lines. To
+            // receive those, close only the outbox, and wait for `linger` before finishing. The
+            // server ends sooner if all peers close their outboxes too.
             execute(Command::CloseOutbox);
             thread::sleep(linger);
         }

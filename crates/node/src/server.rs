@@ -93,8 +93,8 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Ok(result) => printer.reconfigured(&result),
                 Err(_) => break,
             },
-            // `--linger` has passed since SIGINT or SIGTERM. `Server::finish` cannot be
-            // interrupted, so if that call is still running, exit without waiting for it.
+            // SIGINT or SIGTERM arrived, and the grace period (`--linger`) is over. If
+            // `Server::finish` is still running, exit without it, since it cannot be interrupted.
             recv(lingered) -> _ => if is_finishing.load(Ordering::SeqCst) {
                 printer.traffic(&queued(None, &inbox), &queued(None, &events));
                 return Ok(abandon(printer, &monitor));

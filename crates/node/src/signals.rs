@@ -43,11 +43,11 @@ impl Trigger {
     }
 }
 
-/// Starts the thread that handles signals. Returns a channel that receives a message `linger` after
-/// the first SIGINT or SIGTERM.
+/// Starts the thread that handles signals. The first SIGINT or SIGTERM fires `shutdown`. When the
+/// time `linger` has then passed, the returned channel receives a message.
 ///
-/// The main thread may be stuck writing to a full stdout pipe. So a second SIGINT or SIGTERM ends
-/// the process at once, as does a shutdown that takes much longer than `linger`.
+/// The shutdown can hang if the main thread is stuck writing to a full stdout pipe. The process is
+/// therefore forced to exit on a second such signal, or after `linger` plus `STDOUT_TIMEOUT`.
 pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Receiver<()>> {
     let lingered = Trigger::new();
     let has_lingered = lingered.fired().clone();

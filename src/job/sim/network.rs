@@ -1,8 +1,8 @@
 //! The servers below the jobs, reduced to what `Server` promises.
 //!
 //! Each stream keeps its order, and survives outages. Streams and events overtake each other. A new
-//! process may get again what its predecessor has got, and a process that ends loses what it has not
-//! delivered.
+//! process may get again what its predecessor has got, and a process that ends loses what it has
+//! not delivered.
 
 use std::collections::VecDeque;
 use std::time::Duration;

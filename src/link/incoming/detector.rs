@@ -55,7 +55,7 @@ pub(crate) enum ProcessChange {
     Up,
     /// The peer's process was silent for the peer timeout, or refuses connections.
     Down,
-    /// Another process of the peer has taken the place of this one, normally after a restart.
+    /// A different process now acts as the peer, normally because the peer has restarted.
     Replaced,
     Left {
         finished: bool,
@@ -109,12 +109,13 @@ impl FailureDetector {
         self.one_way && self.presence == Presence::Up
     }
 
-    /// Returns whether the peer's latest frame suggests that this server's frames do not reach it.
+    /// Returns whether this server's frames seem not to reach the peer: the peer's latest frame
+    /// says that it has received nothing for half a peer timeout, or for two heartbeat intervals if
+    /// that is longer.
     ///
-    /// That is assumed if the peer had by then received nothing for half a peer timeout, or for two
-    /// heartbeat intervals if that is longer. A whole peer timeout would be too long: if the peer
-    /// has closed its inbox, this server may stop waiting for it sooner than that, and the
-    /// diagnosis must already blame the broken link.
+    /// `is_one_way` waits for a whole peer timeout. But this server may give up sooner on a peer
+    /// that has closed its inbox, and must then already be able to name the broken link as the
+    /// cause.
     pub(super) fn lacks_confirmation(&self) -> bool {
         let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
         self.is_one_way() || self.heard_at >= self.confirmed_at + patience
@@ -159,8 +160,9 @@ impl FailureDetector {
         }
     }
 
-    /// Marks the peer as having left. Call this once every envelope that the peer sent before its
-    /// goodbye has entered the inbox, so that the `Left` event follows the peer's last message.
+    /// Handles the peer's goodbye, its notice that it will send no more messages, and reports the
+    /// peer as `Left`. Call this only once all of the peer's messages have entered the inbox, so
+    /// that the event follows the last of them.
     pub(super) fn handle_goodbye(&mut self, phase: Phase) {
         if !self.presence.has_left() {
             self.presence = Presence::Left;
@@ -205,8 +207,8 @@ impl FailureDetector {
     /// Marks the peer as down if it has refused connections for at least `reconnect_grace`, and has
     /// sent nothing meanwhile. `refused_for` is the time since the first refusal.
     ///
-    /// Frames that arrived in the first half of `reconnect_grace` are not a sign of life, because
-    /// they might have been in flight before the refusals began.
+    /// A frame that arrived within `reconnect_grace / 2` of the first refusal does not count,
+    /// because the peer may have sent it before the refusals began.
     pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
         let grace = self.reconnect_grace;
         let silence = now.saturating_sub(self.heard_at);
@@ -252,14 +254,15 @@ impl FailureDetector {
     /// Returns the time at which to report that this server's frames do not reach the peer.
     fn one_way_at(&self) -> Option<Duration> {
         let two_way = self.presence == Presence::Up && !self.one_way;
-        // The link is one-way only if the peer's frames kept arriving for at least two heartbeat
-        // intervals after this server's frames last reached the peer (`confirmed_at`). If both
-        // directions failed at about the same time, the peer will be reported as down instead.
+        // If both directions fail at about the same time, the peer must be reported as down, not
+        // the link as one-way. So require that this server still heard the peer two heartbeat
+        // intervals after the peer last heard this server (`confirmed_at`).
         let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
         (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
     }
 
-    /// Forgets whether a removed peer was up, and discards its pending events.
+    /// Handles the peer's removal from the configuration: forgets whether it was up, and discards
+    /// the unreported events about it.
     pub(super) fn retire(&mut self) {
         self.presence = Presence::Awaited;
         self.events.clear();

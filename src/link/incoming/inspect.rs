@@ -8,9 +8,9 @@ use crate::link::frame::{Header, Stamp, StreamId};
 use crate::link::{AckTiming, PeerStatus};
 
 impl Incoming {
-    /// Returns the input thread's current report on the peer, so that a test can check that the
-    /// output thread knows the same. Returns `None` while a report to the output thread is pending,
-    /// or payloads are waiting for the inbox.
+    /// Returns the peer's status as the input thread sees it, so that a test can compare it with
+    /// the output thread's copy. Returns `None` while the two may differ: an update has yet to be
+    /// sent to the output thread, or payloads are waiting for the inbox.
     pub(crate) fn reported(&self) -> Option<PeerStatus> {
         let pending = self.schedule.is_pending() || self.schedule.poll_timeout().is_some();
         if pending || self.has_arrivals() {
@@ -22,7 +22,8 @@ impl Incoming {
     }
 
     /// Returns whether a frame comes from the peer's current process and is not stale. If the peer
-    /// removes this server from its configuration and adds it back, its earlier frames are stale.
+    /// removes this server from its configuration and adds it back, its earlier frames are stale,
+    /// because they may still announce the removal.
     pub(crate) fn is_current(&self, header: &Header) -> bool {
         let Some(process) = &self.process else { return false };
         process.incarnation == header.incarnation && !process.has_resumed_after(header)

@@ -14,8 +14,8 @@ pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 /// thread must send it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct StatusSchedule {
-    /// Set while the input thread owes the output thread a report on this peer. The value says how
-    /// soon the output thread must then send an acknowledgement to the peer.
+    /// `Some` if the input thread has yet to pass the peer's latest state to the output thread. The
+    /// value says how soon the output thread must then acknowledge the peer's frames.
     pending: Option<AckTiming>,
     /// The arrival time of the peer's last frame, as last reported to the output thread.
     reported_at: Duration,
@@ -51,9 +51,9 @@ impl StatusSchedule {
         self.reported_at
     }
 
-    /// Requests a report on the peer for the output thread. `ack_timing` says how soon that thread
-    /// must then send an acknowledgement to the peer. If a report is already pending, the more
-    /// urgent timing wins.
+    /// Notes that the input thread must pass the peer's latest state to the output thread.
+    /// `ack_timing` says how soon the output thread must then acknowledge the peer's frames. If an
+    /// earlier request is still pending, the more urgent timing wins.
     pub(super) fn request(&mut self, ack_timing: AckTiming) {
         self.pending = self.pending.max(Some(ack_timing));
     }
@@ -64,8 +64,8 @@ impl StatusSchedule {
         self.request(AckTiming::Immediate);
     }
 
-    /// Starts a timer that passes the acknowledgement to the output thread within
-    /// [`MAX_ACK_DELAY`], unless that timer is already running.
+    /// Starts a timer, unless it is already running. When it fires, within [`MAX_ACK_DELAY`], the
+    /// output thread is asked to acknowledge the peer's frames.
     pub(super) fn acknowledge_soon(&mut self, now: Duration) {
         self.acknowledge_at.get_or_insert_with(|| next_tick(now, MAX_ACK_DELAY));
     }
@@ -95,10 +95,9 @@ impl StatusSchedule {
         self.acknowledge_at
     }
 
-    /// Returns `Some` if the caller must now report the peer's state to the output thread, and
-    /// counts that report as made. The value says how soon the output thread must send an
-    /// acknowledgement to the peer. `heard_at` is the arrival time of the peer's last frame, as
-    /// given in the report.
+    /// Takes the pending request, if any, to report the peer's state to the output thread. The
+    /// caller must then send that report. The result says how soon the output thread must send the
+    /// peer an acknowledgement. `heard_at` is when the peer's last frame arrived.
     pub(super) fn poll(&mut self, heard_at: Duration) -> Option<AckTiming> {
         let ack_timing = self.pending.take()?;
         self.announced = true;

@@ -32,8 +32,8 @@ pub(crate) enum Availability {
     /// No frame has arrived from the peer yet, and this server has waited less than the peer
     /// timeout.
     Awaited,
-    /// The peer is down, gets no frames from this server, or did not come up within the peer
-    /// timeout. The cause may be the network, so the peer can come back without having restarted.
+    /// The peer is down or did not come up within the peer timeout, or this server's frames do not
+    /// reach it. The cause may be the network, so the peer can come back without having restarted.
     Away,
     /// The peer has closed its inbox for good. Frames still get through in both directions.
     Closed,
@@ -44,8 +44,8 @@ pub(crate) enum Availability {
 }
 
 impl Availability {
-    /// Returns whether frames get through in both directions. If they do not, this server sends no
-    /// final frame to the peer when it exits or removes the peer.
+    /// Returns whether frames get through in both directions. When this server exits or removes the
+    /// peer, it sends the peer a final frame only if they do.
     pub(crate) fn is_connected(self) -> bool {
         matches!(self, Self::Receiving | Self::Closed)
     }
@@ -75,9 +75,9 @@ pub(crate) enum Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub(crate) availability: Availability,
-    /// Whether the stream can queue an ordinary envelope now. To keep delays short, this can be
-    /// `false` before the send window is full. Only envelopes with `or_return`, which cannot wait,
-    /// may use the rest of the window.
+    /// Whether the stream can queue an envelope now. This can be `false` before the send window is
+    /// full, because a long queue delays messages. An envelope sent with `or_return` may still use
+    /// the rest of the window, since it would otherwise be returned to the sender.
     pub(super) has_space: bool,
     /// Whether the envelope fits into the stream's send window.
     pub(super) fits: bool,

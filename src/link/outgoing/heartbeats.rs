@@ -10,19 +10,19 @@ use crate::link::frame::{Kind, STREAMS, StreamId};
 /// acknowledgement of the peer's frames so that both can share a frame. Servers that exchange
 /// messages steadily then need no extra frames.
 ///
-/// The input threads of both servers can each add a delay of `MAX_ACK_DELAY`. The three delays
-/// together are shorter than the peer's minimum timeout for an acknowledgement.
+/// Each server's input thread can delay the acknowledgement by a further `MAX_ACK_DELAY`. Even
+/// then, the total stays below the shortest time after which the peer considers it overdue.
 const PIGGYBACK_TIME: Duration = Duration::from_millis(25);
 
-/// Holds the timers for heartbeats and for reminders, which are heartbeats that ask for an overdue
-/// acknowledgement. It also tracks which streams still have to send such a request.
+/// Decides when to send the peer a heartbeat, and when to send it a reminder. A reminder is a
+/// heartbeat that asks for the overdue acknowledgement of one stream's frames.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Heartbeats {
     /// The heartbeat interval: the longest time without sending a frame. It also caps the wait
     /// between two requests for an overdue acknowledgement.
     ///
-    /// If the peer's interval is shorter than this server's, the peer's applies, because the peer's
-    /// timeout is chosen to match it.
+    /// If the peer is configured with a shorter interval, this server adopts it. Otherwise the peer
+    /// might time out between two heartbeats.
     interval: Duration,
     /// When the last frame of any kind was sent.
     last_sent: Option<Duration>,
@@ -54,7 +54,8 @@ impl Heartbeats {
         self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
     }
 
-    /// Returns the time until which an acknowledgement waits for a payload that can carry it.
+    /// Returns the time until which this server holds back an acknowledgement, in the hope of
+    /// sending it in the same frame as its next payload.
     pub(super) fn ack_due(&self) -> Duration {
         self.last_payload.map_or(Duration::ZERO, |sent| sent + PIGGYBACK_TIME)
     }

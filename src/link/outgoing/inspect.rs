@@ -9,7 +9,8 @@ use crate::link::PeerStatus;
 use crate::link::frame::{InboxState, Kind, Payload, StreamId};
 
 impl Outgoing {
-    /// Sets all times to `now`, and forgets counters and measurements.
+    /// Sets all stored times to `now`, and clears counters and measurements, so that the model
+    /// checker treats states that differ only in these as equal.
     pub(crate) fn reset_times(&mut self, now: Duration) {
         self.acknowledged.clear();
         self.peer.reset_times(now);
@@ -40,20 +41,20 @@ impl Outgoing {
         self.peer.inbox() == InboxState::Removed
     }
 
-    /// Whether the peer has restarted or started late, and its new process has not yet shown that
-    /// it receives this server's frames.
+    /// Returns whether this server has heard from a peer that restarted or started late, but has no
+    /// confirmation yet that its own frames reach that peer.
     pub(crate) fn is_peer_unreached_since_start(&self) -> bool {
         self.peer.status().is_unreached_since_start
     }
 
     /// Returns the epoch of the mailbox's stream. It starts at 1, and increases by one each time
-    /// the stream rewinds to resend.
+    /// the stream goes back to resend its unacknowledged data.
     pub(crate) fn epochs(&self) -> u32 {
         self.streams[StreamId::MAILBOX].epoch.to_wire()
     }
 
-    /// Returns whether the output thread's knowledge of the peer matches the input thread's report
-    /// `status`. The comparison ignores `received_ack`, `came_up` and the timing fields.
+    /// Returns whether the output thread's copy of the peer's status matches `status` in the fields
+    /// listed below. Tests use this to detect that an update from the input thread was lost.
     pub(crate) fn knows(&self, status: &PeerStatus) -> bool {
         let state = |status: &PeerStatus| {
             let PeerStatus {
@@ -64,7 +65,8 @@ impl Outgoing {
         state(self.peer.status()) == state(status)
     }
 
-    /// Returns the peer's current process, or `None` if no frames are arriving from the peer.
+    /// Returns the incarnation number of the peer's current process, or `None` while the peer is
+    /// silent.
     pub(crate) fn heard_process(&self) -> Option<IncarnationNumber> {
         if self.peer.is_heard() { self.peer_process() } else { None }
     }

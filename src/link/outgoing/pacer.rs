@@ -8,8 +8,9 @@ use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
 use crate::link::{FRAME_OVERHEAD, Limits};
 
-/// How long the congestion window is reduced after an idle stream queues a payload while another
-/// stream is busy. With fewer bytes in flight, the idle stream's payloads wait less.
+/// How long the congestion window stays reduced after an idle stream starts to send while another
+/// is busy. The streams share one connection, so a smaller window puts less of the busy stream's
+/// data ahead of the new messages.
 const SHARED_FOR: Duration = Duration::from_millis(20);
 
 /// Takes payloads from the streams as long as the congestion window allows, and decides which
@@ -17,9 +18,9 @@ const SHARED_FOR: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Pacer {
     congestion: CongestionWindow,
-    /// The congestion window is reduced until this time, which is set when an idle stream starts to
-    /// send while another is busy. The streams share one connection, so with fewer bytes in flight,
-    /// the new payloads wait less behind those of the busy stream.
+    /// When an idle stream starts to send while another is busy, the congestion window is reduced
+    /// until this time. The streams share one connection, so a smaller window puts less of the busy
+    /// stream's data ahead of the other stream's.
     shared_until: Duration,
     /// Bytes sent since the last frame that requested an acknowledgement.
     bytes_since_ack_request: usize,
@@ -132,7 +133,8 @@ impl Pacer {
         &mut self.congestion
     }
 
-    /// Forgets all measurements, so that the model checker can compare states.
+    /// Forgets all measurements, so that the model checker treats two states as equal if they
+    /// differ only in timing.
     pub(super) fn reset_times(&mut self, limits: &Limits, now: Duration) {
         *self = Self { shared_until: self.shared_until, ..Self::new(limits, now) };
     }

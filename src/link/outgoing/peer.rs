@@ -16,22 +16,26 @@ pub(super) struct PeerView {
     peer_timeout: Duration,
     /// The input thread's last report on the peer.
     status: PeerStatus,
-    /// Whether the peer needs no further acknowledgement. Either it has confirmed the final one,
-    /// which says that this server's inbox is closed, or it has left and expects none. An older
-    /// frame that arrives out of order does not reset this flag.
+    /// Whether the peer needs no further acknowledgement from this server. This is so in two cases:
+    ///
+    /// - This server has closed its inbox, and the peer has confirmed the last acknowledgement.
+    /// - The peer has stopped sending messages to this server, and has said that it expects no
+    ///   further acknowledgement.
+    ///
+    /// An older frame that arrives out of order does not reset this flag.
     has_last_ack: bool,
 }
 
 /// What has changed about the peer since the input thread's previous report.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeerChange {
-    /// Whether the peer has a new process. The first contact with the peer also counts as a
-    /// restart.
+    /// Whether the peer has restarted, or this server has heard from it for the first time.
     pub(super) restarted: bool,
-    /// Whether the peer is back: its frames arrive again after a silence, or it had closed the
-    /// link and has reopened it.
+    /// Whether the peer is back: its frames arrive again after a silence, or it has come up again,
+    /// for example by adding this server back to its configuration.
     pub(super) returned: bool,
-    /// Whether the peer lowered its limit for the size of a message.
+    /// Whether the peer's maximum message size is smaller than previously known, so that queued
+    /// messages may now be too large for it.
     pub(super) accepts_less: bool,
 }
 
@@ -59,8 +63,9 @@ impl PeerView {
         };
         // An urgent acknowledgement stays urgent until a frame carries it.
         let ack_timing = before.ack_timing.max(status.ack_timing);
-        // `handle_pause` moves `confirmed_at` forward after this server was suspended. A report
-        // that the input thread wrote before the suspension must not move it back.
+        // `confirmed_at` is when the connection was last known to work. After this server was
+        // suspended, `handle_pause` advances it so that the pause does not look like a dead
+        // connection. A `status` from before the pause must not undo that.
         let confirmed_at = before.confirmed_at.max(status.confirmed_at);
         self.status = PeerStatus { ack_timing, confirmed_at, ..*status };
         if change.restarted || change.returned {
@@ -120,11 +125,10 @@ impl PeerView {
 
     /// Returns whether the peer accepts envelopes, according to its last acknowledgement.
     ///
-    /// The acknowledgement may say that the peer has ended, or has removed this server from its
-    /// configuration. Unless it is addressed to this server's current process, it might be a stale
-    /// frame from before this server restarted, so the inbox is treated as open. Otherwise, two
-    /// servers that each got a stale notice of removal would both stop sending, and neither would
-    /// learn that the other is running.
+    /// A notice that the peer has ended, or has removed this server from its configuration, counts
+    /// only if it is addressed to this server's current process. Any other may date from before
+    /// this server restarted. If two servers both believed an outdated notice of removal, both
+    /// would stop sending, and neither would learn that the other is running.
     pub(super) fn inbox(&self) -> InboxState {
         let ack = &self.status.received_ack;
         match ack.inbox {
@@ -137,14 +141,15 @@ impl PeerView {
         self.inbox() == InboxState::Open
     }
 
-    /// Whether the peer has ended, or has removed this server from its configuration.
+    /// Returns whether the peer has announced that it has ended, or that it has removed this server
+    /// from its configuration.
     pub(super) fn is_disconnected(&self) -> bool {
         self.inbox().is_disconnected()
     }
 
-    /// Returns whether the peer is still sending frames, but has not confirmed that it received
-    /// this server's final acknowledgement. This server sends that acknowledgement after closing
-    /// its inbox. Without it, the peer would count delivered messages as undelivered.
+    /// Returns whether the peer is still sending frames, but has not confirmed this server's last
+    /// acknowledgement, which says what had entered the inbox when it closed. If this server exited
+    /// now, the peer might count delivered messages as undelivered.
     pub(super) fn lacks_confirmation_of_last_ack(&self) -> bool {
         self.is_heard() && !self.has_last_ack && !self.is_disconnected()
     }
@@ -172,8 +177,9 @@ impl PeerView {
         self.status.ack_timing = ack_timing;
     }
 
-    /// Sets all times to `now`, and forgets the last acknowledgement, so that the model checker can
-    /// compare states.
+    /// Sets all times to `now`, and keeps only the inbox state from the peer's last
+    /// acknowledgement, so that the model checker treats states that differ in nothing else as
+    /// equal.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.status.received_ack =

@@ -15,8 +15,8 @@ pub(super) struct ReminderTimer {
     /// asks for the acknowledgement again, when new data is acknowledged, or when sending begins
     /// with nothing in flight.
     since: Duration,
-    /// How often the sender has asked for an overdue acknowledgement since `handle_progress` last
-    /// reset the timer.
+    /// How many times the sender has asked for the overdue acknowledgement. Each request doubles
+    /// the wait before the next one.
     reminders: u32,
 }
 

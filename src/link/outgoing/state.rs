@@ -10,16 +10,17 @@
 pub(super) enum LinkState {
     /// The link accepts new envelopes for the peer.
     Open,
-    /// The link accepts envelopes again, because this server has removed the peer and added it
-    /// back. Each header tells the peer that the goodbye sent at the removal no longer counts.
+    /// Like `Open`, but this server has removed the peer from its configuration and added it back.
+    /// The removal told the peer that this server was leaving, so a flag in every frame now
+    /// withdraws that goodbye.
     Resumed,
     /// The link accepts no new envelopes. It delivers the queued ones, and then a goodbye, which
     /// tells the peer that this server is leaving.
     Closing,
     /// The peer has acknowledged the goodbye, and therefore all messages.
     Closed,
-    /// The link cannot finish closing, because the peer has closed its inbox and accepts no more
-    /// payloads. The queued envelopes are kept in case the peer restarts.
+    /// This server is closing the link, but cannot deliver what is still queued, because the peer
+    /// has closed its inbox. The queued envelopes are kept in case the peer restarts.
     Suspended,
 }
 
@@ -47,9 +48,10 @@ impl LinkState {
             (Closing | Suspended, GoodbyeAcknowledged) => Closed,
             (Closing, PeerInboxClosed) => Suspended,
             (Suspended, PeerInboxOpen) => Closing,
-            // The restarted peer does not know that this server has left, so say goodbye again.
+            // The peer's new process has not heard that no more messages follow, so tell it too.
             (Closed, PeerRestarted) => Closing,
-            // If the peer is added again, `Outgoing::revive` starts a new link in `Resumed`.
+            // No event undoes a removal. If the peer is added back to the configuration,
+            // `Outgoing::revive` creates a new link instead.
             (_, Remove) => Closing,
             (state, _) => state,
         }
@@ -59,9 +61,9 @@ impl LinkState {
         matches!(self, Self::Open | Self::Resumed)
     }
 
-    /// Returns whether this server has left the link, and expects no further acknowledgement. Each
-    /// frame header then has the flag `settled`. The flag tells the peer that this server has left,
-    /// even if the peer's inbox is closed and cannot take a goodbye message.
+    /// Returns whether this server has stopped sending messages to the peer, and expects no further
+    /// acknowledgement. Every frame header carries the result in its flag `settled`, so even a peer
+    /// that accepts no more messages learns of it.
     pub(super) fn is_settled(self) -> bool {
         matches!(self, Self::Closed | Self::Suspended)
     }

@@ -35,7 +35,7 @@ impl Streams {
         self.queues.used().all(SendQueue::is_empty)
     }
 
-    /// Whether the streams hold nothing but, at most, the goodbye with which this server leaves.
+    /// Whether the streams are empty, or hold only the goodbye that says this server is leaving.
     pub(super) fn hold_only_goodbye(&self) -> bool {
         self.queues.used().all(SendQueue::holds_only_goodbye)
     }
@@ -60,17 +60,19 @@ impl Streams {
         self.queues.used().map(SendQueue::flight).sum()
     }
 
-    /// How many of the bytes in flight count against the congestion window when `stream` sends. The
-    /// answers of `Asker` are counted on their own, and all other streams together. Otherwise a
-    /// full inbox at the peer would hold up the answers, which do not use the inbox.
+    /// How many of the bytes in flight count against the congestion window when `stream` sends.
+    ///
+    /// All streams share the window, except that `Asker` answers are counted separately. If the
+    /// peer's inbox is full, other messages stay unacknowledged and fill the window. That must not
+    /// hold up the answers, which bypass the inbox.
     pub(super) fn competing_flight(&self, stream: StreamId) -> usize {
         let is_answers = stream == StreamId::ANSWERS;
         let competes = |other: &StreamId| (*other == StreamId::ANSWERS) == is_answers;
         self.queues.onwards(stream).filter(competes).map(|other| self[other].flight()).sum()
     }
 
-    /// Returns up to two streams that are ready to send: first the stream of answers, then the next
-    /// of the other streams in round-robin order.
+    /// Returns up to two streams that are ready to send: first the one that carries the answers of
+    /// `Asker`, which has priority, and then the next of the others in round-robin order.
     pub(super) fn next_ready(&self, limits: &Limits) -> impl Iterator<Item = StreamId> + use<> {
         let is_ready = |stream: &StreamId| {
             self[*stream].has_unsent() && !self.waits_for_large(*stream, limits.large_message)
@@ -87,9 +89,9 @@ impl Streams {
         [answers, other].into_iter().flatten()
     }
 
-    /// Whether the stream's next payload is larger than `large` bytes, and must wait because
-    /// another stream is still sending such a payload. The peer thus never has to hold two of them
-    /// in memory.
+    /// Whether `stream` must wait because its next payload exceeds `large` bytes, and another
+    /// stream is still sending one that does too. Large payloads go one at a time, so that the peer
+    /// never has to reassemble two in memory at once.
     fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
         let is_sending = |other: StreamId| self[other].has_begun_larger_than(large);
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
@@ -103,9 +105,9 @@ impl Streams {
         }
     }
 
-    /// Queues an empty batch in each stream where envelopes were dropped after the last queued
-    /// payload. The batch's header reports the number of dropped envelopes, so the peer learns of
-    /// the loss even if nothing else is sent.
+    /// Makes sure that the peer learns of dropped envelopes even if nothing else is sent. Their
+    /// number travels in the header of the stream's next payload, so this queues an empty batch in
+    /// each stream that has such a number to report.
     pub(super) fn queue_markers(&mut self, window: usize) {
         for queue in self.queues.used_mut() {
             if queue.has_missed() && queue.fits(0, window) {
@@ -122,7 +124,7 @@ impl Streams {
         })
     }
 
-    /// Removes the acknowledged payloads. Returns how many window bytes became free.
+    /// Removes the acknowledged payloads. Returns how many bytes this frees in the send windows.
     pub(super) fn acknowledge(&mut self, ack: &Acknowledgement) -> usize {
         let mut bytes = 0;
         for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
@@ -131,8 +133,8 @@ impl Streams {
         bytes
     }
 
-    /// Records, for each stream's first payload, how many envelopes the peer reports to be in its
-    /// inbox. Returns whether any of these numbers has grown.
+    /// Records how many envelopes of each stream's oldest unacknowledged payload have entered the
+    /// peer's inbox, according to `ack`. Returns whether that number has grown for any stream.
     pub(super) fn note_entered(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
         for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
@@ -141,15 +143,16 @@ impl Streams {
         any
     }
 
-    /// Removes the envelopes that are already in the peer's inbox from partly delivered batches, so
-    /// that they are not resent.
+    /// If only part of a queued batch has entered the peer's inbox, removes that part from the
+    /// batch, so that it is not resent.
     pub(super) fn cut_entered(&mut self) {
         for queue in self.queues.used_mut() {
             queue.cut_entered();
         }
     }
 
-    /// Rewinds each stream where the peer reports a gap. Returns whether there was any gap.
+    /// Rewinds each stream in which `ack` reports missing data, so that everything unacknowledged
+    /// in that stream is resent. Returns whether any stream was rewound.
     pub(super) fn go_back_to_gaps(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
         for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
@@ -183,8 +186,8 @@ impl Streams {
         }
     }
 
-    /// Drops every envelope that is restricted to a process other than `process`, which is the
-    /// peer's current one. Returns whether any was dropped.
+    /// Drops the envelopes that must not reach `process`, the peer's current process, because they
+    /// were meant only for another one, such as before a restart. Returns whether any was dropped.
     pub(super) fn drop_bound_to_others(&mut self, process: IncarnationNumber) -> bool {
         let mut any = false;
         for queue in self.queues.used_mut() {
@@ -193,9 +196,8 @@ impl Streams {
         any
     }
 
-    /// Drops every envelope that only one process of the peer may receive (`or_return`,
-    /// `for_incarnation`). This is called when that process has closed its inbox, so those
-    /// envelopes can never be delivered.
+    /// Drops the envelopes that were sent with `or_return` or `for_incarnation`. Call this when the
+    /// peer has closed its inbox: other envelopes can wait for it to restart, but these must not.
     pub(super) fn drop_for_one_process(&mut self) {
         for queue in self.queues.used_mut() {
             queue.drop_for_one_process();
@@ -213,7 +215,8 @@ impl Streams {
     }
 
     /// Empties the streams and resets their statistics when a removed peer is added again. The
-    /// sequence numbers are kept, because the peer may still remember them.
+    /// sequence numbers are kept, or a peer that is still running would take new messages for
+    /// duplicates.
     pub(super) fn revive(&mut self) {
         self.next_stream = StreamId::MAILBOX;
         for queue in self.queues.used_mut() {

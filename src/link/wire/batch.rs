@@ -41,9 +41,9 @@ const ID_NEXT: u32 = 2;
 /// Stands in for an envelope that was taken out of a batch, so that the later envelopes keep their
 /// positions.
 ///
-/// It uses the one `msg_id` encoding that no envelope uses (bits 1 and 2 both set), so
-/// [`Head::read`] rejects it. Readers therefore need to check for this rare case only after
-/// `Head::read` has failed.
+/// No real envelope has both bits 1 and 2 of its first byte set, so [`Head::read`] fails on a
+/// placeholder. The decoder looks for one only after such a failure, which keeps the check out of
+/// the common path.
 const PLACEHOLDER: [u8; 4] = [0b110, 0, 0, 0];
 
 /// The fields that precede each message in a batch.
@@ -212,8 +212,8 @@ pub(crate) struct Slot {
     pub(crate) length: usize,
 }
 
-/// Takes the envelopes that match `is_taken` out of a payload. The remaining envelopes keep their
-/// positions in the batch, because placeholders fill the gaps.
+/// Takes the envelopes that match `is_taken` out of a payload. Placeholders keep the remaining
+/// envelopes at their positions in the batch, because the peer acknowledges them by position.
 pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split {
     if !matches!(payload.kind, Kind::Batch { .. }) {
         let slot = Slot { index: 0, delivery: payload.delivery, length: payload.len() };
@@ -255,7 +255,7 @@ pub(crate) fn deliveries(payload: &Payload) -> impl Iterator<Item = Delivery> {
 #[derive(Clone, Debug)]
 pub(crate) struct Envelopes {
     ends: Addressing,
-    /// If the payload is not a batch, this is its only envelope.
+    /// The envelope of a payload that holds a single message rather than a batch.
     single: Option<(Head, Bytes)>,
     batch: Reader,
 }
@@ -270,8 +270,8 @@ struct Addressing {
     /// Such envelopes keep their delivery options. A broadcast is readdressed to the one peer that
     /// missed it, so the application can resend it without giving the other peers a duplicate.
     returned: bool,
-    /// If the application addressed some of the envelopes to one process of the peer, as with
-    /// `for_incarnation`, this identifies that process.
+    /// The peer's process, for envelopes that must not reach the peer after it restarts, such as
+    /// those sent with `for_incarnation`.
     bound_to: Incarnation,
 }
 
@@ -280,8 +280,8 @@ struct Addressing {
 struct Reader {
     body: Bytes,
     at: usize,
-    /// How many slots (envelopes or placeholders for removed ones) come before the byte offset
-    /// `at`.
+    /// How many envelopes come before the byte offset `at`, including those that the sender has
+    /// removed from the batch and replaced by a placeholder.
     slots: u32,
     /// The id of the last envelope.
     previous_id: i64,
@@ -301,9 +301,9 @@ impl Envelopes {
         Self::new(payload, ends)
     }
 
-    /// Iterates over the envelopes of a payload that this server queued for sending, in order to
-    /// report them to the application. The envelopes keep their delivery options. If any of them
-    /// were addressed to one particular process of the peer, `bound_to` identifies that process.
+    /// Unpacks an outgoing payload, so that its envelopes can be returned to the sender. They keep
+    /// their delivery options. `bound_to` is the peer's process that an option such as
+    /// `for_incarnation` restricted them to, if any.
     pub(crate) fn returned(
         payload: Payload,
         link: link::Ends,
@@ -340,6 +340,7 @@ impl Envelopes {
     }
 
     /// Skips the envelopes before position `slot` of the batch, and returns how many were skipped.
+    /// The placeholder for an envelope that the sender removed has a position, but is not counted.
     pub(crate) fn skip_to(&mut self, slot: u32) -> u64 {
         let mut skipped = 0;
         self.batch.skip_placeholders();
@@ -356,8 +357,8 @@ impl Reader {
         Self { body, at: 0, slots: 0, previous_id: 0 }
     }
 
-    /// Moves past any placeholders for removed envelopes at the current position, and returns
-    /// whether there was one.
+    /// Moves past any placeholders at the current position, and returns whether there was one. A
+    /// placeholder marks where the sender took an envelope out of the batch.
     #[cold]
     fn skip_placeholders(&mut self) -> bool {
         let slots = self.slots;

@@ -13,9 +13,9 @@ const MIN_BYTES: usize = 64 << 20;
 /// Queues the answers to one peer. It wraps an unbounded channel, which allocates memory only for
 /// the queued answers, and enforces its own limits.
 ///
-/// Sending an answer must not block, so a full outbox rejects the answer. When many of the peer's
-/// threads ask at once, the burst of answers could exceed a limit on the count alone. The outbox is
-/// therefore full only when it holds both `min_answers` answers and `MIN_BYTES` bytes.
+/// Sending an answer must not block, so a full outbox rejects the answer. The outbox is full once
+/// it holds at least `min_answers` answers and at least `MIN_BYTES` bytes. The second condition
+/// leaves room for a burst of small answers, as when many of the peer's threads ask at once.
 #[derive(Debug)]
 pub(crate) struct AnswerOutbox {
     channel: Sender<Envelope>,

@@ -30,13 +30,13 @@ pub(super) fn validate(
     Ok(frame)
 }
 
-/// The apparent sender of a frame. If the frame is rejected, this helps to explain why a peer is
-/// unavailable.
+/// The apparent sender of a frame. A peer whose frames are rejected seems unavailable, so the
+/// server tries to attribute a rejection to a peer in order to explain why.
 #[derive(Clone, Copy)]
 pub(super) struct Origin {
-    /// The peer that may seem unavailable if the frame is rejected: normally its sender. If this
-    /// server has received its own frame, because a peer's url wrongly leads back here, it is the
-    /// intended recipient instead.
+    /// The peer to which a rejection is attributed, normally the frame's sender. If this server has
+    /// received its own frame, this field names the intended recipient instead, whose url wrongly
+    /// leads back here.
     pub(super) peer: Option<Pid>,
     /// The process that sent the frame, or `None` if the frame cannot be decoded.
     pub(super) process: Option<IncarnationNumber>,

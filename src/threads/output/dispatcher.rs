@@ -25,14 +25,14 @@ use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
 use crate::transport::Outlet;
 
-/// Owns the sending halves of all links. Queues each envelope in the links of its receivers, or
-/// returns it to the application.
+/// Queues each outgoing envelope for its receivers, or returns it to the application. Owns the
+/// sending state for every peer.
 pub(crate) struct Dispatcher {
     own: Pid,
     peers: Peers<PeerSender>,
     packer: Packer,
-    /// For each peer, whether its link had space for a batch of the maximum size when the current
-    /// batch began.
+    /// For each peer, whether its send queue had space for a batch of the maximum size when this
+    /// thread began to fill the current batch.
     capacities: Vec<Capacity>,
     /// Whether `measure_capacities` found a link that is full, so that an envelope with default
     /// options would have to wait.
@@ -41,12 +41,12 @@ pub(crate) struct Dispatcher {
     /// down.
     any_unavailable: bool,
     /// Whether envelopes must wait in their outbox when a recipient's send queue is full. This
-    /// becomes `false` when the server begins to end and closes its outboxes.
+    /// becomes `false` when an ending server closes its outboxes, so that it can empty them.
     applies_backpressure: bool,
     /// Whether a peer may have gone down, stopped, restarted or been removed in this loop
-    /// iteration. Such a change can make many envelopes in the outboxes undeliverable. The thread
-    /// then exempts those envelopes from the limit on unread events, so that the application gets a
-    /// `Returned` event for each of them.
+    /// iteration. If so, all envelopes in the outboxes may be returned to the sender at once. Their
+    /// `Returned` events are then allowed to exceed the limit on unread events, unless the
+    /// application ignores its events.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
     returns: Returns,
@@ -59,7 +59,7 @@ pub(crate) struct Dispatcher {
 pub(crate) struct OutputReport {
     pub(crate) peers: Vec<PeerReport>,
     pub(crate) losses: Vec<Loss>,
-    /// Why the peers that did not acknowledge all messages are unavailable.
+    /// For each unavailable peer that left messages unacknowledged, why it is unavailable.
     pub(crate) diagnoses: Vec<Diagnosis>,
 }
 
@@ -80,14 +80,14 @@ pub(super) enum Dispatched {
     Blocked(Needed),
 }
 
-/// How much space a blocked envelope needs in the send window of its receiver.
+/// How much space must become free in a peer's send window before a waiting envelope can enter it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Needed {
     /// The envelope will travel in a batch with others, so it waits until the receiver's send
     /// window has space for a batch of the maximum size.
     Batch,
     /// The envelope will be sent alone, for example because it is too large for a batch. It waits
-    /// until the receiver's send window has space for this one envelope.
+    /// until the send window to its recipient has space for this one envelope.
     Single,
 }
 
@@ -157,7 +157,8 @@ impl Dispatcher {
         }
     }
 
-    /// Applies the output thread's part of a change of the cluster.
+    /// Applies a new configuration to the sending side: removes and adds peers, and switches to new
+    /// urls and keys.
     pub(super) fn handle_change(&mut self, change: &mut Change, now: Duration) {
         let peers = &mut self.peers;
         for pid in &change.removed {
@@ -177,8 +178,8 @@ impl Dispatcher {
         for peer in change.senders.drain(..) {
             peers.add(peer, now);
         }
-        // Resizing loses no envelopes, because the packer is always flushed before a loop iteration
-        // ends.
+        // The packer builds a batch for each peer. Resizing it loses no envelopes, because every
+        // iteration of the thread's loop flushes these batches, so they are empty here.
         self.packer.resize(peers.len());
         self.capacities = vec![Capacity::UNMEASURED; peers.len()];
     }
@@ -212,8 +213,8 @@ impl Dispatcher {
 
     /// Returns the time at which [`serve`](Self::serve) must be called again.
     pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
-        // Run `serve` again at once if any peer still has pending work (is `due`). `serve` normally
-        // finishes all such work, but leaves some if the peer's connection has just broken.
+        // `serve` stops sending to a peer whose connection has just broken, which can leave work
+        // that is already due. In that case, run it again at once.
         let at_once = self.peers.due(now).next().map(|_| now);
         let due = [at_once, self.rejections.poll_timeout(), self.peers.poll_timeout(now)];
         due.into_iter().flatten().min()
@@ -238,8 +239,8 @@ impl Dispatcher {
         outcome
     }
 
-    /// Returns whether the envelope must wait for the peer at index `peer`, because that peer is
-    /// one of its receivers, and the send window of `stream` to that peer lacks the `needed` space.
+    /// Returns whether the envelope must wait for space in the send window of the peer at index
+    /// `peer`. Returns `false` if the envelope is not addressed to that peer.
     pub(super) fn blocks(
         &self,
         peer: usize,
@@ -304,10 +305,9 @@ impl Dispatcher {
             self.return_misaddressed(envelope.clone());
             return Dispatched::Batched;
         };
-        // If a peer seemed unavailable, read the input thread's feedback, which may show that the
-        // peer is up or has restarted. Do this before checking which process of the peer the
-        // envelope is for. Otherwise an envelope for the peer's old process could pass that check,
-        // and then end up in a batch for its new process.
+        // A peer that seemed unavailable may have come up or restarted, so read the input thread's
+        // latest reports. This must precede `is_for_current_process`. If this thread learned of a
+        // restart just after that check, it would send the new process an envelope for the old one.
         if self.any_unavailable {
             self.refresh_capacities(stream, now);
         }
@@ -316,9 +316,9 @@ impl Dispatcher {
         {
             self.flush(stream, now);
             // The envelope is for one particular process of the peer, and that process does not
-            // seem to be receiving. But the peer may have restarted, and the application may be
-            // replying to the new process while the news of the restart is still in the feedback
-            // channel. Read the feedback first, so that such a reply is not returned to the sender.
+            // seem to be receiving. But the application may be replying to a restarted peer before
+            // this thread has learned of the restart. Read the input thread's latest reports first,
+            // so that such a reply is not returned to the sender.
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
         }
@@ -357,10 +357,11 @@ impl Dispatcher {
         self.any_full && self.applies_backpressure && addressee.indices(self.peers.len()).any(waits)
     }
 
-    /// Checks an envelope that is addressed to one particular process of a peer. Returns `true` if
-    /// that process is the peer's current process and is receiving. Only then may the envelope join
-    /// a batch, because a batch is always addressed to the process that the peer runs when the
-    /// batch is queued.
+    /// Returns whether the envelope is addressed to the peer's current process, and that process is
+    /// reachable and has an open inbox.
+    ///
+    /// A batch always goes to the current process, so an envelope for a process from before a
+    /// restart must not join one.
     #[inline]
     fn is_for_current_process(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let Addressee::One(peer) = addressee else { return false };
@@ -423,10 +424,9 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // Use the capacity that was measured when the batch began, even if space has become
-            // free since. If the send window was full, ordinary envelopes may be waiting in their
-            // outboxes, but those sent with `or_return` never wait, and join the batch. They must
-            // be returned to the sender, rather than take the freed space ahead of the others.
+            // If the send window was full when the batch began, treat it as still full. Otherwise
+            // the batch's `or_return` envelopes, which should be returned to the sender, could take
+            // newly freed space ahead of ordinary envelopes that wait for it in their outboxes.
             self.peers[at].link.push_batch(payload, stream, self.capacities[at], now);
         });
     }

@@ -99,9 +99,10 @@ impl Output {
         Snapshot { link, ending: self.ending() }
     }
 
-    /// Restores a newly created thread to the state in `snapshot`, and refills the channel to the
-    /// input thread from `control`. These are the requests to end the server that were still unread
-    /// in that channel when the snapshot was taken.
+    /// Restores a newly created output thread to the state in `snapshot`.
+    ///
+    /// `control` lists the requests to end the server that the input thread had not yet read when
+    /// the snapshot was taken. They are sent to it again.
     pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Ending], now: Duration) {
         let peer = &mut self.dispatcher.peers_mut()[0];
         peer.link = snapshot.link.clone();

@@ -30,7 +30,8 @@ pub(crate) struct OutboxIntake {
     /// The outbox from which the next loop iteration takes envelopes first.
     next_outbox: usize,
     taken: Taken,
-    /// Whether any peer blocks an outbox, or has had a `Stalled` event but no `Flowing` event yet.
+    /// Whether any peer blocks an outbox, or was reported as `Stalled` and not yet as `Flowing`.
+    /// This lets `report_stalls` skip the peers when there is nothing to report.
     any_stall: bool,
     counters: Arc<Counters>,
 }
@@ -95,9 +96,11 @@ impl OutboxIntake {
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Lets each envelope now in the outboxes produce a `Returned` event if it cannot be delivered,
-    /// even beyond the limit on unread events, provided that the application reads its events. Call
-    /// this when a peer may have gone down, stopped, restarted or been removed.
+    /// Exempts the envelopes now in the outboxes from the limit on unread `Returned` events, unless
+    /// the application ignores its events.
+    ///
+    /// Call this when a peer may have gone down, stopped, restarted or been removed. All of these
+    /// envelopes may then be returned to the sender at once, faster than it can read the events.
     pub(super) fn protect_contents(&mut self) {
         self.add_new_outboxes();
         for outbox in &mut self.outboxes {
@@ -119,8 +122,8 @@ impl OutboxIntake {
     }
 
     /// Returns the index and the channel of each outbox that the thread should wait on. An outbox
-    /// is left out while envelopes that were already taken from it are still waiting to be
-    /// dispatched.
+    /// is left out while the thread still holds envelopes from it, because those must be sent
+    /// first.
     pub(super) fn sources(&self) -> impl Iterator<Item = (usize, &Receiver<Envelope>)> {
         self.outboxes.iter().enumerate().filter_map(|(at, outbox)| Some((at, outbox.source()?)))
     }
@@ -169,8 +172,8 @@ impl OutboxIntake {
         dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {
             while outbox.has_deferred() {
-                // The application must learn of each undeliverable envelope, however many there
-                // are.
+                // Suspend the limit on unread events, so that the application gets a `Returned`
+                // event for every undeliverable envelope.
                 dispatcher.events().lift_quota();
                 outbox.dispatch(dispatcher, now);
             }

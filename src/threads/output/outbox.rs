@@ -14,9 +14,8 @@ use crate::threads::output::dispatcher::{Dispatched, Dispatcher, Needed};
 use crate::threads::output::packer::MAX_BATCH;
 
 /// The maximum number of envelopes that one loop iteration takes from an outbox. Normally the
-/// thread stops taking envelopes when the batch is full. Envelopes for an unknown peer never enter
-/// a batch, however, so without this limit an application that keeps sending them could keep the
-/// iteration going forever.
+/// thread stops once it has filled a frame. But envelopes for an unknown peer are returned to the
+/// sender and fill no frame, so without this limit a steady flow of them would never let it stop.
 const MAX_PER_TURN: usize = MAX_BATCH / ENVELOPE_OVERHEAD;
 
 /// The receiving end of an outbox.
@@ -31,9 +30,10 @@ pub(crate) struct OutboxReceiver {
     deferred: VecDeque<Envelope>,
     /// If a full link blocks the outbox's next envelope, how much space that envelope needs.
     waits_for: Option<Needed>,
-    /// How many of the next envelopes were already in the outbox when a peer last went down,
-    /// stopped, restarted or was removed. They may all have become undeliverable at once, so their
-    /// `Returned` events may exceed the limit on unread events, if the application reads events.
+    /// How many of the next envelopes may be returned to the sender even if their `Returned` events
+    /// exceed the limit on unread events. When a peer goes down, stops, restarts or is removed, the
+    /// whole outbox can become undeliverable at once, so this is set to its length. The limit stays
+    /// in force for an application that ignores its events.
     protected: usize,
     has_ended: bool,
 }
@@ -98,8 +98,9 @@ impl OutboxReceiver {
         Amount { envelopes, bytes }
     }
 
-    /// Exempts the envelopes that are currently in the outbox from the limit on unread events, so
-    /// that the application is told about each one that turns out to be undeliverable.
+    /// Lets each envelope now in the outbox be returned to the sender as a `Returned` event, even
+    /// if that exceeds the limit on unread events. When a peer goes down, all of them can become
+    /// undeliverable at once.
     pub(super) fn protect_contents(&mut self) {
         self.protected = self.deferred.len() + self.envelopes.len();
     }
@@ -143,21 +144,22 @@ impl OutboxReceiver {
         self.has_ended
     }
 
-    /// Returns whether this outbox keeps the server from ending by itself, which it begins to do
-    /// once all outboxes are dropped and empty. The outboxes for questions and answers do not
-    /// count, because the server itself owns them.
+    /// Returns whether this outbox keeps the server running. A server begins to end once all
+    /// outboxes are dropped and empty. The outboxes for questions and answers do not count, because
+    /// the server itself owns them.
     pub(super) fn keeps_server_open(&self) -> bool {
         !self.has_ended && !self.stream.is_for_askers()
     }
 
-    /// Closes the outbox, and moves its envelopes from the channel to `deferred`. The number of
-    /// moved envelopes is limited to twice the channel's capacity, because an application that
-    /// keeps sending could otherwise keep this method running forever. Any envelopes that remain in
-    /// the channel are discarded, and their number is returned.
+    /// Closes the outbox's channel, after saving its envelopes in `deferred` to be sent later.
+    ///
+    /// An application that keeps sending could refill the channel forever, so this saves at most
+    /// about twice the channel's capacity, or twice its length if it is unbounded. It discards the
+    /// rest, and returns how many it discarded.
     pub(super) fn close(&mut self) -> usize {
         let limit = 2 * self.envelopes.len().max(self.envelopes.capacity().unwrap_or_default());
-        // The range is inclusive, because one extra `receive` is needed to find out whether the
-        // application has dropped the outbox.
+        // The range is inclusive to allow one more `receive` after the last envelope. Only an empty
+        // channel reveals whether the application has dropped the outbox.
         for _ in 0..=limit {
             let Some(envelope) = self.receive() else { break };
             self.deferred.push_back(envelope);

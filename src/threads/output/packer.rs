@@ -11,12 +11,13 @@ use crate::message::Envelope;
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
 /// A message of at least this many bytes is sent in a frame of its own, which avoids copying it.
-/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame.
-/// Without TLS, a frame wakes five threads on its way, counting libzmq's I/O thread on each side.
+/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame,
+/// which wakes five threads on its way through a cluster without TLS.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
 /// While the server is ending, a message of at least this many bytes is not copied into a batch.
-/// This is lower than `MIN_SINGLE` to save memory, because whole outboxes are then queued at once.
+/// This is lower than `MIN_SINGLE` because an ending server queues whole outboxes at once, and
+/// copying each broadcast into every peer's batch could exhaust the memory.
 const MIN_SINGLE_AT_SHUTDOWN: usize = 1024;
 
 /// Packs envelopes into as few batches as their order allows.
@@ -28,7 +29,7 @@ const MIN_SINGLE_AT_SHUTDOWN: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct Packer {
     shared: BatchBuilder,
-    /// One separate batch for each peer, which is sent after the shared batch.
+    /// One batch for each peer. It is sent after `shared`, the batch of broadcasts for all peers.
     separate: Vec<BatchBuilder>,
     /// Whether an envelope for a single peer has been pushed since the last flush. If so, later
     /// broadcasts must not join the batch that all peers share. That batch is sent first, so they
@@ -40,7 +41,8 @@ pub(crate) struct Packer {
     /// and applies to broadcasts.
     limits: Vec<usize>,
     limit: usize,
-    /// The upper bound for `limit` and for every entry of `limits`.
+    /// The maximum size of all batches together, in bytes. A broadcast counts only once, even if it
+    /// is copied into every peer's batch. This value also caps each peer's batch size.
     max_batch: usize,
     max_message: usize,
     /// Messages of at least this many bytes are never copied into a batch.
@@ -77,7 +79,7 @@ impl Addressee {
 }
 
 impl Packer {
-    /// Creates a packer for a number of peers, with windows of `window` bytes.
+    /// Creates a packer whose batches take at most a quarter of a send window of `window` bytes.
     pub(crate) fn new(peers: usize, window: usize, max_message: usize) -> Self {
         let max_batch = MAX_BATCH.min(window / 4);
         Self {
@@ -93,9 +95,9 @@ impl Packer {
         }
     }
 
-    /// From now on, batches only small messages, and sends the others without copying them. A
-    /// shutdown queues whole outboxes at once, and copying each broadcast into every peer's batch
-    /// could exhaust the memory.
+    /// Lowers the size from which a message is sent on its own instead of being copied into a
+    /// batch. This is for a shutdown, which queues whole outboxes at once: copying each broadcast
+    /// into every peer's batch could then exhaust the memory.
     pub(crate) fn limit_copies(&mut self) {
         self.min_single = MIN_SINGLE_AT_SHUTDOWN;
     }
@@ -127,7 +129,7 @@ impl Packer {
         }
     }
 
-    /// Returns how to send an envelope with a message of `bytes`.
+    /// Returns whether a message of `bytes` goes into the current batch, the next one, or none.
     #[inline]
     pub(crate) fn fit(&self, bytes: usize, addressee: Addressee) -> Fit {
         let limit = self.limit(addressee);

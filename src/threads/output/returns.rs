@@ -10,8 +10,8 @@ use crate::threads::events::{EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::shared::Shared;
 
-/// The total size of unread `Returned` events is limited to a multiple of the send window. For that
-/// purpose, the window counts as at least this many bytes.
+/// The limit on the total bytes of unread `Returned` events is a multiple of the send window, or of
+/// this value if the window is smaller.
 const MIN_RETURNED: usize = 1024 * 1024;
 
 /// Hands undeliverable envelopes back to the application, and counts them.
@@ -23,9 +23,9 @@ pub(crate) struct Returns {
     counts: Vec<Count>,
 }
 
-/// How many messages to one peer were returned to the sender for one reason. Messages that only one
-/// process of the peer may receive, such as replies, are not counted, because their sender expects
-/// that they may not arrive.
+/// How many messages to one peer were returned to the sender for one reason. Messages that are not
+/// resent if the peer restarts, such as replies, are not counted, because their sender expects that
+/// they may not arrive.
 struct Count {
     peer: Pid,
     reason: ReturnReason,

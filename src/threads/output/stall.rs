@@ -10,7 +10,7 @@ pub(super) struct Stall {
     stall_after: Duration,
     /// When the peer began to block an outbox, or `None` if it blocks none at present.
     since: Option<Duration>,
-    /// The total duration of the earlier periods in which the peer blocked an outbox.
+    /// How long the peer has blocked outboxes in total, not counting a block that still lasts.
     before: Duration,
     reported: bool,
 }

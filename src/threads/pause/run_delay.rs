@@ -31,8 +31,8 @@ impl RunDelay {
         Some(Self { file, total, read_at: now })
     }
 
-    /// Returns how long the thread has waited for a processor since the file was last read. If the
-    /// last read was less than [`PERIOD`] ago, returns zero without reading the file.
+    /// Reads Linux's `schedstat` file, and returns how long the thread has waited for a processor
+    /// since the previous read. If that was less than [`PERIOD`] ago, returns zero without reading.
     pub(super) fn growth(&mut self, now: Duration) -> Duration {
         if now < self.read_at + PERIOD {
             return Duration::ZERO;

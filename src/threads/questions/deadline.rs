@@ -6,7 +6,7 @@
 //!
 //! The clocks of two servers cannot be compared, so while the question is in flight, the upper bits
 //! hold the remaining time in milliseconds. When the question enters the inbox, the receiving
-//! server converts the remaining time into a deadline on its own clock.
+//! server overwrites those bits with the corresponding deadline on its own clock.
 
 use std::time::{Duration, Instant};
 
@@ -20,9 +20,9 @@ const FOREVER: u32 = u32::MAX;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QuestionId {
     pub(crate) number: u32,
-    /// When the asker stops waiting for the answer, in milliseconds. A question in flight carries
-    /// the remaining time. When the question enters the inbox, the receiver converts the value to a
-    /// time on its own `DeadlineClock`.
+    /// When the asker stops waiting for the answer, in milliseconds. The asker sends this as the
+    /// time remaining, because the servers' clocks differ. When the question enters the inbox, the
+    /// receiver replaces it with a point in time on its own `DeadlineClock`.
     deadline: u32,
 }
 
@@ -68,8 +68,8 @@ impl DeadlineClock {
         u32::from_be_bytes([a, b, c, d])
     }
 
-    /// Updates the id of a question that has just arrived. Part of the id says how much longer the
-    /// asker will wait, and this method replaces that duration with a deadline on this clock.
+    /// Converts `id.deadline` to a time on this clock, for a question that has just arrived. The
+    /// asker sends its remaining waiting time there, because the servers' clocks differ.
     pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
         match id.deadline {
             FOREVER => id,

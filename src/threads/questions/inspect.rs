@@ -3,8 +3,8 @@
 use super::{AskResult, Asked, Passed, Questions};
 
 impl Questions {
-    /// Returns the answers and returned questions that were logged since the last call, in
-    /// order.
+    /// Returns what has happened since the last call, in order: which answers arrived, and which
+    /// questions were returned to their askers as undeliverable.
     pub(crate) fn take_passed(&self) -> Vec<Passed> {
         std::mem::take(&mut self.state().passed)
     }

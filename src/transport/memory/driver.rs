@@ -10,9 +10,10 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::transport::memory::network::Network;
 
-/// A shared handle to a simulated network. Each thread that uses the network also delivers the
-/// frames whose arrival time has come. Between uses, a timer thread delivers frames and fires
-/// timeouts. It exits when the last handle is dropped.
+/// A shared handle to a simulated network.
+///
+/// Every access to the network also delivers the frames and fires the timeouts that are due. A
+/// timer thread does the same while nobody accesses it, and exits when the last handle is dropped.
 #[derive(Clone)]
 pub(crate) struct Driver {
     network: Arc<Mutex<Network>>,

@@ -25,9 +25,8 @@ use crate::transport::ConnectionEvent;
 /// The time after which an attempt to connect fails if it gets no answer.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// [`Network::heal`] drops every frame in flight whose remaining travel time is at least this
-/// long. Frames that were delayed by a fault therefore cannot turn up long after the network has
-/// healed.
+/// When [`Network::heal`] ends the simulated faults, it keeps only the frames in flight that will
+/// arrive within this time. Otherwise, a frame that a fault has delayed could turn up much later.
 const HEALED: Duration = Duration::from_millis(20);
 
 /// The listening servers, their connections, and the frames in flight.

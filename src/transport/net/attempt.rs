@@ -32,9 +32,9 @@ pub(crate) struct Attempt {
     pub(super) keys: Option<Arc<Keyring>>,
     /// The address of the last successful connection, which is tried first.
     pub(super) last: Option<Candidate>,
-    /// How many connections were established but never reached the peer, for example because
-    /// another program listens at the address. The list of addresses is rotated by this number, so
-    /// that a wrong address is not tried first every time.
+    /// How often connecting succeeded but the peer never responded, for example because another
+    /// program listens at that address. If the peer has several addresses, their list is rotated by
+    /// this number, so that a wrong one is not tried first every time.
     pub(super) skipped: usize,
 }
 
@@ -106,7 +106,8 @@ impl Attempt {
 
 /// Returns the more informative of two failures at different addresses of the same peer. A refusal
 /// is preferred, because it shows that the peer's machine is running. `OtherServer` says nothing
-/// about the peer, because that address led to a different server.
+/// about the peer, because that address led to a different server. `Name`, a failed DNS lookup, is
+/// the caller's initial value, so any failure replaces it.
 fn more_telling(first: ConnectionFailure, second: ConnectionFailure) -> ConnectionFailure {
     match (first, second) {
         (ConnectionFailure::Name | ConnectionFailure::OtherServer, _) => second,

@@ -57,7 +57,7 @@ pub(crate) struct Candidate {
     /// `address` written as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
     pub(crate) url: String,
     /// Whether the peer's host name resolves to other addresses too. If so, the libzmq transport
-    /// first checks that the server at `address` really is the peer.
+    /// checks which server listens at `address`, and tries another address if it is not the peer.
     pub(crate) has_alternatives: bool,
 }
 

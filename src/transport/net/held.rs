@@ -33,7 +33,7 @@ pub(crate) struct Counted {
 }
 
 impl Held {
-    /// Creates an empty count with a limit of `limit` bytes.
+    /// Creates the counter for a connection that may queue `limit` bytes of frame bodies.
     pub(crate) fn new(limit: usize) -> Self {
         Self { bytes: Arc::default(), limit, full: false }
     }
@@ -45,7 +45,8 @@ impl Held {
     }
 
     /// Returns whether the connection is allowed to queue another frame body of `len` bytes. An
-    /// empty queue admits a body of any size.
+    /// empty queue admits a body of any size. After one refusal, all bodies are refused until the
+    /// queue is empty, because the peer cannot use them without the refused one.
     pub(crate) fn admits(&mut self, len: usize) -> bool {
         let bytes = self.bytes.load(Ordering::Relaxed);
         self.full = bytes > 0 && (self.full || bytes.saturating_add(len) > self.limit);

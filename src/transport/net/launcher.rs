@@ -58,8 +58,9 @@ impl Launcher {
         // for the standby thread.
         let copy = launch.clone();
         if spawn(&name, move || copy.run()).is_err() {
-            // If the standby thread's queue is full, the attempt is dropped. The caller then finds
-            // `receiver` disconnected, and reports the attempt as failed.
+            // No new thread can be spawned, so let the standby thread connect. If its queue is
+            // full, `launch` is dropped. That disconnects `receiver`, which the caller reports as a
+            // failure to connect.
             let _ = self.standby.try_send(launch);
         }
         receiver

@@ -105,8 +105,8 @@ struct TlsConnection {
     /// The encrypted frames that did not fit into the socket. They must be kept, because TLS does
     /// not tolerate lost bytes.
     backlog: VecDeque<Unsent>,
-    /// Limits the size of `backlog`. Frames that exceed the limit are dropped before encryption, so
-    /// the TLS stream has no gap.
+    /// Limits the size of `backlog`. A frame that does not fit is dropped before it is encrypted,
+    /// because dropping encrypted bytes would break the TLS stream.
     held: Held,
     is_lost: bool,
 }

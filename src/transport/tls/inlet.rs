@@ -45,8 +45,8 @@ const HANDSHAKE_READ_BYTES: usize = 2 << 10;
 /// the call from returning by sending bytes that never complete a frame.
 const READS_AT_ONCE: usize = 256;
 
-/// The maximum number of connections that are accepted between two iterations of the input thread's
-/// loop.
+/// The maximum number of connections that the input thread accepts per iteration of its loop, so
+/// that a flood of connections cannot keep it from its other work.
 const ACCEPTS_AT_ONCE: usize = 16;
 
 /// How many reports of rejected connections may wait for the input thread to collect them. While
@@ -76,9 +76,8 @@ pub(super) struct TlsInlet {
 
 struct AcceptedSocket {
     socket: Socket,
-    /// Whether an event has reported that the connection was closed or has failed. That event is
-    /// not repeated, so the input thread must keep reading the remaining bytes until a read reports
-    /// the end.
+    /// Whether `mio` has reported that the connection was closed or has failed. It reports that
+    /// only once, so the input thread must then read to the end without waiting for another event.
     is_ending: bool,
 }
 
@@ -133,7 +132,7 @@ impl TlsInlet {
     }
 
     /// Closes handshakes that have timed out, accepts a few new connections, and advances one
-    /// handshake by one step.
+    /// handshake by one step. Does nothing while too many rejections are waiting to be reported.
     fn serve_unauthenticated(&mut self) {
         if self.rejections.len() >= MAX_REJECTIONS {
             return;

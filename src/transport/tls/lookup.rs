@@ -4,9 +4,9 @@
 //! address lacks this priority, so a flood of other connections could lock it out. To learn the new
 //! address, the server queries DNS when a connection comes from an unknown address.
 //!
-//! The server also queries DNS when it connects to a peer, but that is not enough. It does so only
-//! after the peer's last known address has failed, and it never connects to a peer that has removed
-//! this server from its configuration.
+//! The DNS queries for outgoing connections can come too late for this purpose, or not at all. The
+//! server makes them only after the peer's old address has failed, and never connects to a peer
+//! that has removed it from the configuration.
 
 use std::net::IpAddr;
 use std::thread::{self, JoinHandle};

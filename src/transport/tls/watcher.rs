@@ -42,7 +42,7 @@ impl Watcher {
     pub(super) fn handle_event(&self, token: Token) {
         if let Some(has_event) = self.flags().get(&token) {
             has_event.store(true, Ordering::SeqCst);
-            // If the channel is full, the last signal is still waiting for the output thread.
+            // If the channel is full, a wake-up is already pending, so no second one is needed.
             let _ = self.notify.try_send(());
         }
     }
@@ -68,8 +68,8 @@ impl Watched {
         let token = token(&socket);
         let descriptor = socket.as_raw_fd();
         let has_event = Arc::default();
-        // Insert the flag before registering the socket. Otherwise the input thread could get an
-        // event, find no flag, and discard the event.
+        // Share `has_event` before registering the socket. Otherwise the input thread could get an
+        // event for the socket, have nowhere to record it, and discard it.
         watcher.flags().insert(token, Arc::clone(&has_event));
         let watched = Self { socket, watcher, has_event, interest: Interest::READABLE };
         watched.watcher.registry.register(&mut SourceFd(&descriptor), token, watched.interest)?;

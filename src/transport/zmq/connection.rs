@@ -21,24 +21,26 @@ use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener};
 /// notify the output thread of the loss.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How many messages libzmq may queue for one peer. Without a limit, messages would pile up for a
-/// peer that reads nothing but keeps asking for frames to be resent. The byte limit in [`Held`]
-/// covers only large frame bodies. This limit bounds the memory for headers and small bodies, which
-/// take up to [`MAX_FIRST_PART`] bytes per message.
+/// How many messages libzmq may queue for one peer. Without a limit, they would pile up if a peer
+/// stopped reading and still kept asking for resends.
+///
+/// This bounds the memory for frame headers and small bodies, at up to [`MAX_FIRST_PART`] bytes per
+/// message. Large bodies have a separate limit in bytes, in [`Held`].
 const SEND_HWM: i32 = 1 << 15;
 
-/// The largest message part that an outgoing socket accepts from the other side, in bytes. A peer
-/// sends only libzmq's handshake commands in this direction, and they are smaller than this.
+/// The largest message part that an outgoing socket accepts, in bytes. It only has to fit libzmq's
+/// handshake, because the peer sends everything else over a connection of its own.
 const MAX_RECEIVED: i64 = 4_096;
 
 /// Opens libzmq connections to one peer.
 ///
-/// The connection attempt first resolves the peer's name and tests the address with a plain socket.
-/// The opener then closes that socket, and lets libzmq connect to the same numeric address. This
-/// avoids two problems. First, libzmq aborts the process if connecting fails with an error that it
-/// does not expect, and a remote firewall can cause such an error. The test normally hits that
-/// error before libzmq can. Second, libzmq would resolve a host name on its I/O thread, which
-/// stalls all other connections until DNS answers.
+/// The caller first resolves the peer's name and connects a plain socket. The opener closes that
+/// socket, and lets libzmq connect to the same numeric address. This detour avoids two problems:
+///
+/// - libzmq aborts the process if connecting fails with an unexpected error, which a remote
+///   firewall can cause. The plain socket normally hits that error first.
+/// - libzmq resolves host names on its I/O thread, which stalls all other connections until DNS
+///   answers.
 pub(super) struct ZmqOpener {
     pub(super) peer: Pid,
     pub(super) context: Arc<zmq::Context>,
@@ -55,9 +57,9 @@ impl Opener for ZmqOpener {
         _keys: Option<&Arc<Keyring>>,
         timeout: Duration,
     ) -> Result<Box<dyn Connection>, OpenError> {
-        // If the peer has several addresses, check that this one really leads to the peer. If it
-        // has just one, connect without the check: should a different server listen there, that
-        // server rejects the frames, and so can report the mistake too.
+        // If the peer has several addresses, skip any at which a different server listens. With a
+        // single address, there is no other to try, so connect without checking. A wrong server
+        // then rejects our frames, which makes the mistake visible on its side too.
         if candidate.has_alternatives && !identity::is_listener(self.peer, &test_socket, timeout)? {
             let source = io::Error::other("another server listens there");
             return Err(OpenError { cause: ConnectionFailure::OtherServer, source });
@@ -77,8 +79,8 @@ struct ZmqConnection {
     held: Held,
     /// The time of the next check whether the connection still exists.
     check_at: Duration,
-    /// Whether the latest send succeeded and happened after `poll` last checked the connection. If
-    /// so, `poll` assumes that the connection is open and skips its next check, which saves a
+    /// Set by a successful send, and cleared by a failed one or by `poll`'s periodic check for a
+    /// lost connection. If it is set, that check assumes that the connection is open, which saves a
     /// system call.
     has_sent: bool,
 }
@@ -116,8 +118,8 @@ impl ZmqConnection {
     }
 
     /// Returns whether the connection is still open. A socket stops being writable when it loses
-    /// its connection, but also when a slow peer lets its queue fill up. To avoid mistaking a slow
-    /// peer for a lost connection, this also returns `true` while libzmq has large frames queued.
+    /// its connection, but also when a slow peer lets its queue fill up. So the connection also
+    /// counts as open while frames are known to be queued. `held` tracks only the large ones.
     fn is_open(&self) -> bool {
         !self.held.is_empty() || is_writable(&self.socket).unwrap_or(false)
     }

@@ -79,7 +79,8 @@ impl Listener {
     ///
     /// This polls the sockets' raw file descriptors, which takes one system call, whereas polling
     /// the libzmq sockets takes five. The descriptors are edge-triggered, so the caller must first
-    /// read all pending messages and rejections. Otherwise the wait may miss new ones.
+    /// read all pending messages, and call `poll_rejection` until it returns `None`. Otherwise, a
+    /// new message or event may not end the wait.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
         let mut items = [
             self.waker.poll_item(),
@@ -132,8 +133,8 @@ fn check_free_descriptors() -> io::Result<()> {
     Ok(())
 }
 
-/// Fails unless the process can spawn `count` more threads. Each thread spawns the next one and
-/// waits for it, so that all of them exist at the same time.
+/// Fails unless the process can spawn `count` more threads, because libzmq aborts if it cannot
+/// spawn its own. Each test thread spawns the next and waits for it, so that all exist at once.
 fn check_free_threads(count: usize) -> io::Result<()> {
     if count == 0 {
         return Ok(());

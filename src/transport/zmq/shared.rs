@@ -34,8 +34,8 @@ pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
 /// Keeps a frame's body alive for as long as libzmq uses its bytes. Until then, the body also
 /// counts against the connection's memory limit (`Held`).
 struct Lent {
-    /// Declared before `_counted`, so that the body is released before its bytes are subtracted
-    /// from the count.
+    /// Fields are dropped in order, and dropping `_counted` stops counting the body against the
+    /// connection's memory limit. This field comes first, so that the body is released by then.
     _body: Bytes,
     _counted: Counted,
 }

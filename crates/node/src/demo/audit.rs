@@ -18,9 +18,8 @@ struct Link {
     /// identifies its message.
     sent: Vec<String>,
     received: usize,
-    /// Whether the next message is allowed to repeat one that was already received. That is so
-    /// after the recipient was killed, because its new process first gets the messages that the old
-    /// one had not acknowledged.
+    /// Whether the next message may be a duplicate. A recipient that is killed and restarted gets
+    /// the messages again that it had received but not yet acknowledged.
     may_rewind: bool,
 }
 

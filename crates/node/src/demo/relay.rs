@@ -52,7 +52,8 @@ impl Relay {
         self.address
     }
 
-    /// Cuts the first connection that carries [`BYTES_BEFORE_CUT`] more bytes to the server.
+    /// Asks the relay to cut one busy connection: the first that carries [`BYTES_BEFORE_CUT`] bytes
+    /// to the server after this call.
     pub fn request_cut(&self) {
         self.cuts.is_requested.store(true, Ordering::SeqCst);
     }

@@ -37,8 +37,10 @@ impl Printer {
     }
 
     /// Prints messages and events, ordered so that a peer's `Up` event comes before its first
-    /// message, and its `Left` event after its last message. The caller must collect `envelopes`
-    /// before `events`. Otherwise it could get a peer's first message without the `Up` event.
+    /// message, and its `Left` event after its last message.
+    ///
+    /// The caller must collect `envelopes` before `events`. In the other order, a peer could come
+    /// up between the two steps, and its first message would be collected without its `Up` event.
     pub fn traffic(&mut self, envelopes: &[Envelope], events: &[Event]) {
         let mut departures = Vec::new();
         for (index, event) in events.iter().enumerate() {

@@ -9,9 +9,9 @@ use super::route::Route;
 
 /// The longest delay of a duplicated or reordered frame.
 ///
-/// It must be shorter than the peer timeout, or a late frame from a peer's old process could look
-/// like a restart. Once a peer has been silent for that timeout, a server accepts even a process
-/// with an earlier start time, because the peer may have restarted with its clock set back.
+/// It must be shorter than the peer timeout. A server recognizes a late frame from a peer's old
+/// process by that process's earlier start time. But once the peer has been silent for the timeout,
+/// the server could mistake such a frame for a restart with the clock set back.
 const DETOUR: Duration = Duration::from_secs(3);
 
 /// The faults that are injected into the traffic from one server to another. `loss`, `repeats` and

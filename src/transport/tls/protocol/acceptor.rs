@@ -23,8 +23,9 @@ use crate::transport::{Received, Rejected};
 /// keys. The delay ends early once a peer is added.
 pub(super) const START_GRACE: Duration = Duration::from_secs(1);
 
-/// The shortest time between two DNS lookups of the peers' urls. Lookups are rate-limited because
-/// any connection from an unknown address triggers one.
+/// The shortest time between two DNS lookups of the peers' urls. A connection from an unknown
+/// address triggers a lookup, in case a peer has moved there, so anyone could cause a flood of
+/// lookups without this limit.
 pub(super) const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many authenticated connections one peer may have open. A peer uses only one at a time, but
@@ -43,8 +44,8 @@ pub(super) const CONNECTIONS_PER_PEER: usize = 4;
 pub(crate) struct Acceptor<Id> {
     keys: Arc<Keyring>,
     max_body: usize,
-    /// How many handshakes may be in progress, in addition to one for each peer. The limit applies
-    /// separately to connections from the peers' addresses and to connections from elsewhere.
+    /// The limit on concurrent handshakes is this number plus the number of peers. That many may
+    /// come from the peers' IP addresses, and as many again from other addresses.
     spare_slots: usize,
     addresses: PeerAddresses,
     /// The earliest time for the next DNS lookup of the peers' urls. Lookups are rate-limited,
@@ -55,8 +56,8 @@ pub(crate) struct Acceptor<Id> {
     /// The TLS state of each unauthenticated connection. An entry is created only when the
     /// connection's first bytes are read.
     handshakes: BTreeMap<Id, Box<Handshake>>,
-    /// No handshake is processed before this time. A server that starts without peers waits briefly
-    /// for the application to add them, because it would reject their keys until then.
+    /// No handshake is processed before this time. A server that starts with an empty peer list
+    /// would reject every key, so it briefly gives the application time to add the peers.
     opens_at: Instant,
     established: BTreeMap<Id, Established>,
     /// The established connections with bytes to read, in the order in which they are read.
@@ -95,7 +96,7 @@ struct Established {
 }
 
 impl<Id: Copy + Ord> Acceptor<Id> {
-    /// Accepts frames whose bodies are up to `max_body` bytes long.
+    /// Creates an acceptor that allows frame bodies of up to `max_body` bytes.
     pub(crate) fn new(
         keys: Arc<Keyring>,
         addresses: PeerAddresses,
@@ -158,10 +159,12 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         Some(id)
     }
 
-    /// Returns a time slice, which permits the caller to read once from one unauthenticated
-    /// connection. The caller must pass the slice to [`end_slice`](Self::end_slice) after handling
-    /// the bytes. Returns `None` if no such connection is readable, or if handshakes are postponed
-    /// or have used up their share of the thread's time.
+    /// Picks the connection whose handshake advances next. The caller reads from it once, and then
+    /// calls [`end_slice`](Self::end_slice), which deducts the time taken from the CPU budget for
+    /// handshakes.
+    ///
+    /// Returns `None` if no handshake has bytes to read, if the budget is used up, or if a server
+    /// that started without peers is still waiting for their keys (`opens_at`).
     pub(crate) fn poll_handshake(&mut self, now: Instant) -> Option<TimeSlice<Id>> {
         if now < self.opens_at {
             return None;

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use crate::transport::ACCEPT_TIMEOUT;
 
-/// Limits how much unused CPU time can be saved up for a burst of handshakes. Each pool of
-/// unauthenticated connections can save its share of this period. For example, a pool that may use
-/// a tenth of the input thread's time can spend 50 ms at once.
+/// Handshakes may use only a fraction of the input thread's time, but can save up their unused
+/// budget over this long, and spend it in one burst. If the fraction is a tenth, for example, a
+/// burst can take 50 ms of CPU time.
 const BURST: Duration = Duration::from_millis(500);
 
 /// The most that one handshake step counts against the CPU time budget for handshakes. A step never
@@ -52,8 +52,8 @@ pub(super) struct Source {
     pub(super) address: Option<IpAddr>,
 }
 
-/// An unauthenticated connection's turn to use the CPU: the caller may read from the connection
-/// once, and process the bytes.
+/// Permission to read once from an unauthenticated connection, and to process the bytes. The time
+/// that this takes counts against a budget, so that a flood of handshakes cannot hog the CPU.
 #[must_use = "its time counts only when it is ended"]
 pub(crate) struct TimeSlice<Id> {
     pub(crate) id: Id,
@@ -64,8 +64,8 @@ pub(crate) struct TimeSlice<Id> {
 /// All unauthenticated connections of a server. The caller identifies each connection by a value of
 /// type `Id`.
 pub(super) struct PendingConnections<Id> {
-    /// Where each connection comes from. This is the index for finding a connection in the two
-    /// pools below, each of which has one queue per IP address.
+    /// Where each connection comes from, which determines the pool below that holds it, and its
+    /// queue in that pool. A pool has one queue per IP address.
     sources: BTreeMap<Id, Source>,
     peer_addresses: Pool<Id>,
     elsewhere: Pool<Id>,
@@ -76,8 +76,8 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         Self { sources: BTreeMap::new(), peer_addresses: Pool::new(now), elsewhere: Pool::new(now) }
     }
 
-    /// Adds a connection, even if its pool is full. The caller must then close the connections that
-    /// [`surplus`](Self::surplus) returns.
+    /// Adds a connection without checking the limit on unauthenticated connections. To enforce the
+    /// limit, the caller must then close the connections that [`surplus`](Self::surplus) returns.
     pub(super) fn insert(&mut self, id: Id, source: Source, now: Instant) {
         self.sources.insert(id, source);
         let slot = Slot { id, deadline: now + ACCEPT_TIMEOUT, is_readable: false };
@@ -150,9 +150,9 @@ struct Pool<Id> {
     queues: BTreeMap<Option<IpAddr>, VecDeque<Slot<Id>>>,
     /// The number of connections in all queues.
     len: usize,
-    /// Implements the pool's CPU time budget as a token bucket. Each handshake step moves this time
-    /// forward by the step's cost. While this time is more than [`BURST`] in the future, the budget
-    /// is used up, and no connection in the pool is read.
+    /// Limits the CPU time that these connections spend on TLS handshakes, like a token bucket.
+    /// Each handshake step adds its cost to `paid_until`. While `paid_until` is more than [`BURST`]
+    /// in the future, none of the connections is read.
     paid_until: Instant,
 }
 
@@ -207,9 +207,9 @@ impl<Id: Copy + Ord> Pool<Id> {
         }
     }
 
-    /// Returns the connection to read next, or `None` if the pool's time budget is used up. Among
-    /// the addresses that have a readable connection, it picks the one with the fewest connections,
-    /// and returns that address's oldest readable connection.
+    /// Returns the readable connection to read next, unless this pool's handshakes have used up
+    /// their CPU time. The IP address with the fewest connections goes first, so that a flood from
+    /// one address cannot starve the others. Within an address, the oldest connection goes first.
     fn take_readable(&mut self, now: Instant) -> Option<Id> {
         if self.paid_until > now + BURST {
             return None;
