@@ -35,7 +35,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit status of a worker that crashes.
 const CRASHED: i32 = 42;
 
-/// Runs the whole cluster. For a worker, the arguments are its pid and the urls of all servers.
+/// Without arguments, runs the whole cluster. To start a worker, the program runs itself again with
+/// arguments: the worker's pid, and the urls of all servers.
 fn main() -> Result<()> {
     let mut arguments = env::args().skip(1);
     if let Some(pid) = arguments.next() {

@@ -55,9 +55,10 @@ fn subscribe_one_after_the_other(config: &Config) {
     }
 }
 
-/// Publishes a vote every millisecond, and answers questions, until all subscribers have left.
+/// Publishes a vote every millisecond, until all subscribers have left. A subscriber that asks gets
+/// the current tally.
 ///
-/// One thread does both, so each snapshot contains exactly the votes up to its version.
+/// One thread both publishes and answers, so a tally with `version` 7 has exactly votes 1 to 7.
 fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
     let asker = server.asker();
     let ticks = tick(Duration::from_millis(1));

@@ -31,7 +31,7 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     }
 
     let (one, server_one) = start(&config, ONE, &key_one)?;
-    // An intruder takes the url of server 2, and lists its own key there.
+    // An intruder poses as server 2. The intruder's own configuration lists its key for server 2.
     let intruder_key = SecretKey::generate()?;
     let intruder_config = self::config(&path, key_one.public_key(), intruder_key.public_key())?;
     let (intruder, intruder_server) = start(&intruder_config, TWO, &intruder_key)?;

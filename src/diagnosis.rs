@@ -114,8 +114,8 @@ impl Diagnosis {
 
     /// Suggests why a peer is unavailable although its address accepts connections.
     ///
-    /// Makes no guess if this server has rejected a frame from an unidentified sender (`untraced`).
-    /// That sender may be the peer, and `Display` appends the reason for the rejection.
+    /// This server may have rejected a frame from an unidentified sender (`untraced`), possibly the
+    /// peer. `Display` then prints that rejection as the likely explanation, so no guess is needed.
     fn explain_silence(&self) -> &'static str {
         match self.condition {
             _ if self.untraced.is_some() => "its address accepts connections",

@@ -100,8 +100,8 @@ impl Incarnation {
         Self(number.to_wire())
     }
 
-    /// Returns the number that identifies the process, or `None` for the default value, which an
-    /// envelope has until it is sent.
+    /// Returns the incarnation in the form that frames carry. An unsent envelope has only the
+    /// default incarnation, for which the result is `None`.
     pub(crate) fn number(self) -> Option<IncarnationNumber> {
         IncarnationNumber::from_wire(self.0)
     }

@@ -240,8 +240,9 @@ impl<'a> Job<'a> {
                 let own = own_failure(format!("failed: {}", with_causes(&*error)));
                 let kind = if is_recv_error(&error) { Return::RecvError } else { Return::Failure };
                 let first = relay.fail(kind, &own);
-                // When a job fails, the closure's inbox and outbox are disconnected. So if the
-                // closure then returns a channel error, report only the job's first failure.
+                // An earlier failure of the job disconnects the inbox and the outbox of `work`. A
+                // channel error from `work` is then only a consequence, so report just the earlier
+                // failure.
                 let is_echo = is_recv_error(&error) || error.is::<SendError<Envelope>>();
                 let failure = if first == own || is_echo { first } else { first.and(&own) };
                 Err(JobError::with_closure_error(failure, error))

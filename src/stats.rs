@@ -109,24 +109,28 @@ pub struct PeerStats {
     /// peer. This includes an overhead of 128 bytes for each large message and for each batch of
     /// small messages.
     pub window_bytes: u64,
-    /// The current limit for `window_bytes`. When a stream reaches it, the outboxes that use the
+    /// The current limit for `window_bytes`. Messages to the peer wait in several independent
+    /// queues, called streams. When a stream holds this many bytes, the outboxes that use the
     /// stream block.
     ///
     /// To keep queueing delays short, the limit adapts to the connection while the peer is up, like
-    /// TCP's congestion window. It never exceeds the configured [window](crate::Builder::window),
-    /// and adapting never takes it below 1 MiB.
+    /// TCP's congestion window. The configured [window](crate::Builder::window) is the upper bound.
+    /// Adapting never takes the limit below 1 MiB.
     ///
-    /// `window_bytes` can exceed the limit, for example in these cases:
+    /// A stream can hold more than the limit, for example in these cases:
     ///
-    /// - Envelopes with [`or_return`](crate::Envelope::or_return) may use the whole window.
+    /// - Envelopes with [`or_return`](crate::Envelope::or_return) may use the whole configured
+    ///   window.
     /// - An empty stream accepts a message of any size.
     /// - While the peer is unavailable, a stream accepts the one message that crosses the limit.
     pub window_limit: u64,
     /// Messages passed to the network. Resent messages count once.
     pub sent: u64,
-    /// Messages that entered the peer's inbox. Small messages travel in batches, and are normally
-    /// counted only when their whole batch is in the inbox. The final statistics also include the
-    /// delivered part of a batch.
+    /// Messages that entered the peer's inbox.
+    ///
+    /// Small messages travel in batches. While this server runs, they are normally counted only
+    /// once their whole batch is in the inbox. The final statistics also count partly delivered
+    /// batches: if 3 of 10 messages have entered the inbox, those 3 count.
     pub acknowledged: u64,
     /// The bytes of the messages taken from the outboxes, plus up to 12 bytes of overhead for each
     /// small message that travels in a batch.
@@ -172,11 +176,12 @@ pub struct ReturnCounts {
     /// The peer had restarted, and the message, such as a reply, was meant only for its old
     /// process.
     pub restarted: u64,
-    /// The peer had stopped, closed its inbox, or removed this server from its configuration.
+    /// Messages returned because the peer had stopped, closed its inbox, or removed this server
+    /// from its configuration.
     ///
-    /// In the first two cases, messages are normally kept in case the peer restarts. A message is
-    /// returned to the sender only if the send window is full, or if it is meant only for the
-    /// peer's current process, as a reply is.
+    /// If the peer has stopped or closed its inbox, this server normally keeps messages until the
+    /// peer restarts. A message is then returned in only two cases. Either the send window is full,
+    /// or the message is meant only for the peer's current process, like a reply.
     pub inbox_closed: u64,
     /// The peer was removed from the configuration.
     pub removed: u64,
@@ -270,9 +275,9 @@ pub struct ConnectionFailures {
     /// There was no answer. The peer's machine is off or unreachable, or a process accepted the
     /// connection and sent nothing.
     pub unanswered: u64,
-    /// The system reported another error. There may be no route to the peer, a firewall may forbid
-    /// the connection, or this process may be out of file descriptors. A
-    /// [`Diagnosis`](crate::Diagnosis) names the error.
+    /// The operating system reported an error that no other field of this struct counts. There may
+    /// be no route to the peer, or a firewall may forbid the connection. This process may also be
+    /// out of file descriptors. A [`Diagnosis`](crate::Diagnosis) names the error.
     pub unreachable: u64,
     /// The other side closed the connection during the handshake. Either a different program or
     /// server listens at the peer's address, or the keys of the two servers do not match.

@@ -1,11 +1,11 @@
-//! The log of a server. Only this module uses the `tracing` crate, and only if the `tracing`
-//! feature is enabled.
+//! The log of a server. Logging needs the Cargo feature `tracing`. No other module uses the
+//! `tracing` crate directly.
 //!
 //! The server logs changes of state, but not individual messages.
 //!
 //! | target | events |
 //! |---|---|
-//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, ends, or is dropped after a loss |
+//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, or ends; a dropped `Server` may have lost messages |
 //! | `raft_cluster::peer` | a peer comes up, goes down, leaves, restarts, makes messages wait |
 //! | `raft_cluster::connection` | connections are made or fail, messages are resent |
 //! | `raft_cluster::refusal` | a frame or a connection was rejected |

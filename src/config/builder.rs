@@ -95,7 +95,8 @@ impl ConfigBuilder {
         self
     }
 
-    /// Adds a server without a key and without info. [`ServerEntry::new`] describes the url.
+    /// Adds a server that has only a pid and a url. [`ServerEntry::new`] describes the url. To set
+    /// further fields, such as a public key, use `entry`.
     pub fn server(self, pid: Pid, url: impl Into<String>) -> Self {
         self.entry(ServerEntry::new(pid, url))
     }

@@ -57,7 +57,7 @@ impl Place {
         Self(path.display().to_string())
     }
 
-    /// Returns what error messages call a configuration that has no file name.
+    /// Returns a placeholder name for a configuration that was not read from a file.
     pub(super) fn text() -> Self {
         Self("the configuration".to_owned())
     }
@@ -74,7 +74,7 @@ impl Place {
         }
     }
 
-    /// Returns the error for a mistake at this place.
+    /// Returns an error whose message says where in the configuration the `mistake` is.
     pub(super) fn error(&self, mistake: impl Display) -> ConfigError {
         ConfigError::new(format!("{self}: {mistake}"))
     }

@@ -13,7 +13,8 @@ const MAX_KEYS: usize = 2;
 const WANTED: &str =
     "a string, the server's public key, or a list of two, the old key and the new one";
 
-/// Returns the keys in the field, in their order. The result is empty if the field is absent.
+/// Parses a server's `public_key` field. Returns the public keys in the listed order, or an empty
+/// list if the field is absent.
 pub(super) fn from_field(field: Field<'_>, place: &Place) -> Result<Vec<PublicKey>, ConfigError> {
     let entries: Vec<&RawValue> = match field.optional::<String>(WANTED) {
         Ok(None) => return Ok(Vec::new()),

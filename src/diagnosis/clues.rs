@@ -5,9 +5,10 @@
 //! the peer's url has changed since then. So nothing needs to be cleared when the peer comes back.
 //!
 //! **Our own attempts to connect are better evidence than the frames that arrive.** An attempt goes
-//! to the peer's url, whereas any stranger can send a frame with the peer's pid. Rejected frames
-//! are therefore blamed only if the peer is silent although its address accepts connections. Even
-//! then, they do not explain the outage if they began while the link still worked.
+//! to the peer's url, whereas any stranger can send a frame with the peer's pid. So when attempts
+//! fail, the diagnosis normally names that failure. When they succeed and the peer stays silent,
+//! the diagnosis can name rejected frames as the cause. Rejections that began before the outage
+//! never count as its cause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,8 @@ pub(crate) struct Clues {
     findings: Findings,
 }
 
-/// The state of the link, according to the frames that this server has accepted.
+/// Whether the peer is available, and when frames last got through in each direction. Only valid
+/// frames count here, not rejected ones.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Contact {
     /// In which way the peer is unavailable, or `None` while it is available.
@@ -61,9 +63,8 @@ struct Findings {
     /// When this server last received a frame that it had itself sent to the peer. This happens if
     /// the peer's url leads back to this server.
     looped_at: Option<Duration>,
-    /// A configuration mistake that was diagnosed while the peer was still listening. It is kept
-    /// for as long as the peer then refuses connections, because the mistake has probably made the
-    /// peer exit.
+    /// A misconfigured peer often exits, and connections to its url are then refused. This field
+    /// keeps the mistake that was diagnosed before the refusals began.
     last_mistake: Option<Mistake>,
 }
 
@@ -71,12 +72,15 @@ struct Findings {
 #[derive(Clone, Copy, Debug)]
 struct Attempt {
     result: Result<(), ConnectionFailure>,
-    /// If the attempt was refused, the time since the first of the consecutive refusals.
+    /// For how long the peer has been refusing every connection. `None` if the peer did not refuse
+    /// this attempt to connect.
     refused_for: Option<Duration>,
     at: Duration,
-    /// When the attempt before this one ended. Frames that arrived earlier do not count as evidence
-    /// of a configuration mistake, because their sender may no longer listen at the peer's url. If
-    /// the mistake persists, each new connection brings new evidence.
+    /// When the attempt before this one ended.
+    ///
+    /// A misconfigured peer repeats its mistake, such as a wrong cluster name, on each new
+    /// connection. If it has not done so since this time, it has probably been corrected, and the
+    /// diagnosis no longer names the mistake.
     previous_at: Duration,
 }
 
@@ -86,8 +90,8 @@ impl RejectedFrames {
         Self { reason, sender, first_at: now, last_at: now }
     }
 
-    /// Extends this series of rejected frames back to the start of the `earlier` one, if the same
-    /// process sent both.
+    /// Merges this record of rejected frames with an `earlier` one, if the same process sent both.
+    /// The result keeps the time of the first rejection, `first_at`, from `earlier`.
     pub(crate) fn after(self, earlier: Option<Self>) -> Self {
         match earlier {
             Some(Self { sender, first_at, .. }) if sender.is_some() && sender == self.sender => {
@@ -132,9 +136,10 @@ impl Clues {
         refused_for: Option<Duration>,
         now: Duration,
     ) {
-        // Remember a configuration mistake only while connections to the peer are refused. A
-        // misconfigured peer soon exits, which causes such refusals, but the mistake is still the
-        // real reason why it never answered.
+        // A misconfigured peer first accepts connections, and this server diagnoses the mistake.
+        // The peer soon exits, so further connections are refused. Keep the mistake in that case,
+        // because it probably caused the exit. If this attempt to connect was not refused, forget
+        // the mistake.
         self.findings.last_mistake = match self.cause(Condition::NeverAnswered) {
             _ if result != Err(ConnectionFailure::Refused) => None,
             Some(Cause::Mistake(mistake) | Cause::GaveUp(mistake)) => Some(mistake),
@@ -153,9 +158,9 @@ impl Clues {
     pub(crate) fn note_rejection(&mut self, frame: RejectedFrames) {
         let findings = &mut self.findings;
         findings.rejected = Some(frame.after(findings.rejected));
-        // `last_mistake` may blame earlier rejected frames on a misconfigured peer that has since
-        // stopped listening. This new frame shows that their sender still runs, so it was not that
-        // peer. Forget the diagnosis.
+        // `last_mistake` may assume that the peer sent the earlier rejected frames and then exited.
+        // But rejected frames are still arriving, so they must come from a stranger. Drop that
+        // assumption.
         if matches!(findings.last_mistake, Some(Mistake::Frames(_))) {
             findings.last_mistake = None;
         }
@@ -171,10 +176,10 @@ impl Clues {
         now: Duration,
     ) -> Diagnosis {
         let cause = self.cause(condition);
-        // The diagnosis lists rejected frames of an unknown sender only if that could be this peer.
-        // Either a process listens at the peer's url, so the peer probably runs but is
-        // misconfigured. Or the peer has never answered, so it may run with the wrong pid, and
-        // therefore listen at another url.
+        // Rejected frames from an unknown sender could come from this peer in two cases:
+        // - The peer has never answered. It may run with the wrong pid, and listen at that pid's
+        //   url.
+        // - The peer's url accepts connections. The peer probably runs, but is misconfigured.
         let may_explain = condition == Condition::NeverAnswered || cause == Some(Cause::Accepts);
         let is_current = |frames: &RejectedFrames| {
             frames.first_at >= self.absent_since(condition)
@@ -227,16 +232,21 @@ impl Clues {
     }
 
     /// Looks for a configuration mistake when the peer is unavailable although its address accepts
-    /// connections. There are two signs: this server's own frames come back to it, or it rejects
-    /// frames that carry the peer's pid.
+    /// connections. There are two signs:
+    ///
+    /// - Frames for the peer arrive back at this server.
+    /// - This server rejects frames that carry the peer's pid.
     fn mistake(&self, condition: Condition, attempt: Attempt) -> Option<Mistake> {
         if self.findings.looped_at.is_some_and(|at| at >= attempt.previous_at) {
             return Some(Mistake::LeadsBack);
         }
         let rejected = self.findings.rejected?;
-        // Rejected frames do not explain an outage if valid frames from the peer arrived alongside
-        // them. That is so if only the direction to the peer is broken (`OneWay`), or if the
-        // rejections began before the outage.
+        // A stranger can send invalid frames with the peer's pid. If the real peer was sending
+        // valid frames at the same time, assume that the rejected frames came from a stranger.
+        // There are two such cases:
+        // - The link is `OneWay`: the peer's valid frames still arrive, but ours do not reach the
+        //   peer.
+        // - The rejections began before the outage, while the link still worked.
         let is_beside_peer =
             condition == Condition::OneWay || rejected.first_at < self.absent_since(condition);
         let is_current = rejected.last_at >= attempt.previous_at;

@@ -31,21 +31,21 @@ pub(super) const SENT_DELAY: Duration = Duration::from_millis(50);
 /// which is the real cause.
 pub(super) const BLAME_TIME: Duration = Duration::from_secs(5);
 
-/// Deadlock detection ignores a server whose closure has read a message within this time, because
-/// that closure is only slow.
+/// If the application has read a message within this time, deadlock detection treats its server as
+/// slow rather than stuck.
 pub(super) const STUCK_TIME: Duration = Duration::from_secs(1);
 
 /// The maximum length of the error text that a server sends to its peers, in bytes.
 const MAX_REASON: usize = 1_000;
 
-/// When a peer reports that the job has failed, this server waits up to this long to hear from all
-/// servers that the peer knows, and only then fails too.
+/// How long this server may delay its own failure in order to hear from the job's other servers.
 ///
-/// A failed server delays its exit until its peers have failed as well, but it waits only for peers
-/// that it has heard from. If it overlooked one and restarted quickly, it could find that peer
-/// still in the failed run, and fail again.
+/// For example, server 1 learns from server 2 that the job has failed. Server 2 has heard from
+/// server 3, but server 1 has not. Before exiting, a server waits only for the peers that it has
+/// heard from. So server 1 could exit and restart while server 3 is still in the failed run. Server
+/// 1 could then fail a second time. To avoid that, server 1 first waits to hear from server 3.
 ///
-/// The time is limited because a server with a different configuration may never be heard.
+/// The wait is limited because a server with a different configuration may never be heard.
 const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 
 /// The longest pause between two calls of `advance`, which checks the timeouts.
@@ -74,8 +74,8 @@ pub(super) struct Protocol {
     stage: Stage,
     /// The job's success or failure, as this server first learned it, and the time at which it did.
     outcome: Option<(Outcome, Duration)>,
-    /// The start of the [`CATCH_UP_TIME`] timeout. It is set when a peer reports that the job has
-    /// ended, but that peer knows servers from which this server has not heard yet.
+    /// When this server began to delay its own end, in order to hear from the remaining servers of
+    /// a job that is already over. After [`CATCH_UP_TIME`], this server ends without them.
     lagging_since: Option<Duration>,
     /// The peers to which this server must still send a `Status`, the control message that reports
     /// its progress in the job.
@@ -89,9 +89,9 @@ pub(super) struct Protocol {
     outbox_ended_at: Option<Duration>,
     /// The time at which the application's closure last read a message.
     read_at: Option<Duration>,
-    /// The servers that must allow more bytes before this server can send again. It is filled only
-    /// if this server suspects a deadlock. The peers receive it in [`Status::waits_for`], and use
-    /// it to find servers that wait for each other in a cycle.
+    /// The servers whose flow control keeps this server from sending. The list is empty unless this
+    /// server suspects a deadlock. The peers receive the list in [`Status::waits_for`], and look
+    /// for servers that wait for each other in a cycle.
     waits_for: Vec<Pid>,
     /// The time since which the inbox has been empty, used to warn about a long wait for messages.
     /// An arriving message resets it to `None`.
@@ -169,7 +169,8 @@ impl Protocol {
         }
     }
 
-    /// Records that a peer cannot be reached. If it stays away, the error includes the `cause`.
+    /// Records that a peer cannot be reached. If the job later fails for that reason, its error
+    /// message includes `cause`.
     pub(super) fn handle_away(&mut self, peer: Pid, cause: String, now: Duration) {
         self.roster.handle_away(peer, cause, now);
     }
@@ -179,15 +180,16 @@ impl Protocol {
         self.roster.away().collect()
     }
 
-    /// Records for how long a peer that is away has been refusing connections.
+    /// Records for how long an unreachable peer has been refusing connections.
     pub(super) fn handle_refusals(&mut self, peer: Pid, refused_for: Duration) {
         self.roster.handle_refusals(peer, refused_for);
     }
 
     /// Records that a peer has said goodbye, and will send nothing more (`Event::Left`).
     ///
-    /// The caller must pass the peer's last `Status` to `handle_control` before it calls `advance`
-    /// again. Otherwise `advance` could fail the job although that peer ended after succeeding.
+    /// The peer's last control message may report that the job has succeeded. Pass that message to
+    /// `handle_control` before the next call of `advance`. Otherwise `advance` could treat the peer
+    /// as lost, and fail the job.
     pub(super) fn handle_left(&mut self, peer: Pid, cause: String) {
         self.roster.handle_gone(peer, cause);
     }
@@ -238,9 +240,8 @@ impl Protocol {
     pub(super) fn handle_return(&mut self, result: Return, now: Duration) {
         match result {
             Return::Success => self.closure = Closure::Succeeded,
-            // The application expected another message, but its inbox had ended. A source may have
-            // failed and dropped its outbox early, so give that server time to report the real
-            // cause. With an open inbox, a `RecvError` comes from some other channel.
+            // The application got a `RecvError`, and its inbox has ended. A source may have failed
+            // and dropped its outbox early, so give that source time to report the real cause.
             Return::RecvError(failure) if self.has_inbox_ended() => {
                 self.closure = Closure::OutOfMessages { failure, since: now };
             }
@@ -362,9 +363,15 @@ impl Protocol {
         }
     }
 
-    /// Tells the peers which servers this one is waiting to send to, so that they can detect a
-    /// deadlock. The list is empty unless this server could be part of one: the application is
-    /// stuck in `send` instead of reading its inbox, and that blocks a server that sends to it.
+    /// Updates `waits_for`, the list of servers that keep this server from sending its next
+    /// message. The peers are told of any change, so that they can detect a deadlock.
+    ///
+    /// The list stays empty unless this server could be part of a deadlock. That requires all of
+    /// the following:
+    /// - The application's outbox is full.
+    /// - The application is not reading its inbox.
+    /// - This server in turn blocks a sender, because too many of that sender's messages are
+    ///   unread.
     fn note_waiting(&mut self, channels: Channels, now: Duration) {
         let is_reading = self.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
         let is_stuck = channels.is_outbox_full && !is_reading;
@@ -389,8 +396,8 @@ impl Protocol {
         for server in self.roster.follow(&self.waits_for, |status| &status.waits_for) {
             let waits_for = match self.roster.status(server) {
                 Some(status) => &status.waits_for,
-                // Every peer has a status, so `server` must be this server. A server that sends
-                // messages to itself can be waiting for space in its own inbox.
+                // The lookup fails only for this server's own pid. A server can send to itself, and
+                // so can wait for space in its own inbox.
                 None => &self.waits_for,
             };
             if waits_for.contains(&self.pid) {
@@ -399,13 +406,13 @@ impl Protocol {
         }
     }
 
-    /// Returns the failure of an application closure that ran out of messages, once it is time to
-    /// report it.
+    /// The application may have failed because its inbox ended while it expected another message.
+    /// Returns that failure once no better explanation is likely to come.
     ///
-    /// The real cause may be that a server upstream has failed, and its error would be more useful.
-    /// So this returns `None` until all servers upstream have succeeded, or `BLAME_TIME` is over.
-    /// Checking only the direct sources is not enough: one that just forwards messages can succeed
-    /// although its own source has failed.
+    /// A server upstream may have failed first, and its error would be more useful. So the result
+    /// is `None` until all servers upstream have succeeded, or `BLAME_TIME` is over. Checking only
+    /// the direct sources is not enough: a forwarding server can succeed although its own source
+    /// has failed.
     fn unexplained_failure(&self, now: Duration) -> Option<Failure> {
         let Closure::OutOfMessages { failure, since } = &self.closure else { return None };
         let upstream = self.roster.follow(&self.settings.sources, |status| &status.sources);
@@ -478,9 +485,11 @@ impl Protocol {
         self.stage > Stage::Meeting && self.outcome.is_none()
     }
 
-    /// Returns whether the application's closure can be called, which requires that every peer has
-    /// begun the job (`Stage::Working`). A peer that is still waiting for the servers to start
-    /// would drop this server's messages, and would mistake its crash for a late start.
+    /// Returns whether this server may call the closure passed to `Job::run`. Every peer must first
+    /// have begun the job (`Stage::Working`).
+    ///
+    /// A peer that has not begun would drop this server's messages. Such a peer would also not fail
+    /// the job if this server crashed and restarted.
     pub(super) fn may_call_closure(&self) -> bool {
         self.is_running() && self.roster.have_all_reached(Stage::Working)
     }

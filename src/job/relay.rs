@@ -1,5 +1,5 @@
-//! The thread that drives the [`Protocol`]. It forwards messages between the channels of the
-//! closure and those of the server.
+//! The thread that drives the [`Protocol`]. In a job, the application and the server each have a
+//! mailbox, and this thread forwards messages between the two.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::thread::{self, JoinHandle};
@@ -29,8 +29,8 @@ const BATCH: usize = 4_096;
 /// more than forwarding them.
 const BURST: usize = 16;
 
-/// How long to wait for space in the outbox for a peer's control messages. After this time, the
-/// send fails and is retried later. Such an outbox fills up only if its capacity is tiny.
+/// Each peer has a dedicated outbox for control messages, which fills up only if its capacity is
+/// tiny. A send to a full one waits this long, then fails and is retried later.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
 
 pub(super) struct Relay {
@@ -49,12 +49,12 @@ pub(super) struct Relay {
     result: Option<Receiver<Return>>,
     outbox: Option<Receiver<Envelope>>,
     inbox: Option<Sender<Envelope>>,
-    /// A clone of the inbox that the closure passed to `Job::run` reads. It lets this thread count
-    /// the unread messages even after the closure has dropped its inbox.
+    /// A second receiver for the application's inbox. It lets this thread count the unread messages
+    /// even after the application has dropped its own receiver.
     unread: Receiver<Envelope>,
     /// The application's messages that wait for flow-control credit, or for space in the server's
-    /// outbox. There is at most one until the closure passed to `Job::run` returns `Ok`. Then
-    /// `close_outbox` moves all remaining messages here.
+    /// outbox. While a message waits here, the relay takes no further one from `outbox`. The
+    /// exception is `close_outbox`, which moves all remaining messages here.
     backlog: VecDeque<Envelope>,
 }
 
@@ -80,16 +80,18 @@ impl Handle {
         self.thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
     }
 
-    /// Fails the job with this server's `own` failure, and blocks until the job has ended. Returns
-    /// the job's first failure, which may be a different one. `kind` is `Return::Failure` or
-    /// `Return::RecvError`.
+    /// Reports that this server has failed with the error `own`, and blocks until the job has
+    /// ended. Returns the job's first failure, which may be a different one.
+    ///
+    /// `kind` is `Return::RecvError` if the application failed by reading a disconnected channel,
+    /// and `Return::Failure` otherwise.
     pub(super) fn fail(self, kind: fn(Failure) -> Return, own: &Failure) -> Failure {
         self.finish(kind(own.clone())).err().unwrap_or_else(|| own.clone())
     }
 }
 
 impl Relay {
-    /// Starts the thread. Returns the mailbox for the closure.
+    /// Starts the relay thread. Returns the application's mailbox, and a handle to the thread.
     pub(super) fn spawn(
         protocol: Protocol,
         server: Server,
@@ -273,7 +275,7 @@ impl Relay {
         }
     }
 
-    /// Sends up to `BATCH` of the closure's messages. Returns how many were sent.
+    /// Sends up to `BATCH` of the application's messages. Returns how many were sent.
     fn send_messages(&mut self, now: Duration) -> usize {
         let mut sent = 0;
         while sent < BATCH {
@@ -335,10 +337,11 @@ impl Relay {
             };
             let is_sent = match control {
                 Control::Status(_) => self.send_ahead(peer, envelope),
-                // Flow-control credits share the outbox of the application's messages, unless it is
-                // full. Sending them all through `send_ahead` would keep a second outbox busy. The
-                // server would then split large messages into smaller frames so that both outboxes
-                // get their turn, which halves the throughput of those messages.
+                // A credit allows the peer to send more bytes. Credits are frequent, so send them
+                // through the same outbox as the application's messages if possible.
+                //
+                // A second busy outbox to the same peer would make this server use smaller frames.
+                // That would halve the throughput of large messages.
                 Control::Credit(_) => match self.network.outbox.try_send(envelope) {
                     Ok(()) => true,
                     Err(refused) => self.send_ahead(peer, refused.into_inner()),
@@ -357,8 +360,9 @@ impl Relay {
         outbox.is_some_and(|outbox| outbox.send_timeout(envelope, STATUS_TIMEOUT).is_ok())
     }
 
-    /// Lets the application's closure start, and disconnects its outbox and its inbox, each as soon
-    /// as `self.protocol` says so.
+    /// Applies the protocol's decisions to the closure passed to `Job::run`. When all servers are
+    /// ready, lets the closure start. Later, disconnects the inbox when no more messages will come,
+    /// and the outbox when the job is over.
     fn update_closure(&mut self) {
         if let Some(beginning) = self.beginning.take_if(|_| self.protocol.may_call_closure()) {
             // `Handle::await_beginning` waits for this signal, after which the closure is called.

@@ -30,9 +30,9 @@ pub(super) struct Roster {
 #[derive(Debug)]
 struct Peer {
     attendance: Attendance,
-    /// The peer's last report of its progress in the job. It can arrive before the `Up` event that
-    /// tells this server which process the peer runs as. Read it through [`Roster::status`], which
-    /// ignores a report from a process that is not known to take part in the job.
+    /// The peer's last report of its progress in the job. After the peer starts or restarts, a
+    /// report can arrive before the `Up` event for the new process. Read this field through
+    /// [`Roster::status`], which hides such a report until the new process has joined the job.
     status: Option<Status>,
 }
 

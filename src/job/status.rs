@@ -30,8 +30,8 @@ pub(super) struct Status {
     /// recipient, including a fixed overhead per message. A `Status` can overtake those messages,
     /// so the recipient uses this total to check that all of them have arrived.
     pub(super) sent: u64,
-    /// The servers that must allow more bytes before the sender of this status can send again. It
-    /// lists them only if it suspects a deadlock, so that its peers can look for a cycle.
+    /// The servers whose flow control blocks the sender of this status. The list is empty unless
+    /// the sender suspects a deadlock. The peers use these lists to look for a cycle.
     pub(super) waits_for: Vec<Pid>,
     pub(super) outcome: Option<Outcome>,
 }
@@ -39,8 +39,8 @@ pub(super) struct Status {
 /// What all servers of a job must agree on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Manifest {
-    /// The servers in the order of the configuration. The order must match too, because programs
-    /// often divide their work by position.
+    /// The servers in the order of the configuration. Every server must list them in the same
+    /// order, because programs often divide their work by position.
     pub(super) servers: Vec<Pid>,
     pub(super) run_id: Option<String>,
 }
@@ -58,9 +58,11 @@ impl Manifest {
     }
 }
 
-/// For each pid, the latest process that a server has heard from, including the server's own
-/// process. Each run of a job starts new servers, which have new incarnations, so a map with all
-/// pids tells one run from another.
+/// For each pid, the id (`Incarnation`) of the latest process that a server has heard from. The
+/// server's own process is included.
+///
+/// A server gets a new id each time it starts. Two runs of a job therefore never have the same
+/// complete map.
 pub(super) type View = BTreeMap<Pid, Incarnation>;
 
 /// How far a server has progressed in the job.

@@ -1,7 +1,7 @@
 //! Distinguishes a job's control messages from the application's messages.
 //!
-//! A [`Control`] message is sent as JSON, with the `msg_id` [`CONTROL`]. The application may use
-//! that id too. Its message is then prefixed with the byte [`ESCAPE`], with which no JSON begins.
+//! A [`Control`] message is sent as JSON, with the `msg_id` [`CONTROL`]. An application message may
+//! have the same id, and then gets the byte [`ESCAPE`] as a prefix. No JSON begins with that byte.
 
 use crate::id::Pid;
 use crate::job::status::Control;

@@ -11,7 +11,8 @@ pub(crate) const FRAME_OVERHEAD: usize = 128;
 /// because sender and receiver must agree on it.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
-/// The value of [`Limits::min_window`], unless the configured send window is smaller.
+/// A stream may queue this many bytes even on a slow link, unless the configured send window is
+/// smaller. See [`Limits::min_window`].
 pub(crate) const MIN_WINDOW: usize = 1 << 20;
 
 /// What an outbox does when the [window](crate::Builder::window) of a peer is full because that
@@ -32,11 +33,11 @@ pub enum OnOutage {
 /// The sizes and times that apply to one peer, both for sending and for receiving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Limits {
-    /// How many unacknowledged bytes a stream may hold.
+    /// The send window: the upper limit for a stream's unacknowledged bytes.
     pub(crate) window: usize,
-    /// How many unacknowledged bytes a stream may hold even if the congestion window is smaller.
-    /// While the peer is up, a stream normally queues no more than the larger of the two, which
-    /// keeps delays short.
+    /// A long queue delays messages. So while the peer is up, a stream normally queues only as many
+    /// bytes as the congestion window allows. This field is a floor for that limit: even a tiny
+    /// congestion window leaves room for `min_window` bytes.
     pub(crate) min_window: usize,
     pub(crate) on_outage: OnOutage,
     pub(crate) frames: FrameSizes,

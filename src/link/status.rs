@@ -17,15 +17,16 @@ pub(crate) struct PeerStatus {
     /// its previous value would not always show this, because a peer can leave and come back
     /// between two reports.
     pub(crate) came_up: bool,
-    /// Whether the peer's current process has yet to show that it receives this server's frames.
-    /// This is set only if the peer has restarted, or took longer than the peer timeout to appear.
+    /// Whether the peer has restarted or started late, and has not yet confirmed a frame from this
+    /// server. Such a peer still counts as unavailable. "Late" means that this server waited a
+    /// whole peer timeout for the peer's first frame.
     pub(crate) is_unreached_since_start: bool,
     /// Whether the peer is up, but has received no frame from this server for the peer timeout.
     pub(crate) is_one_way: bool,
     /// The time at which the last frame from the peer arrived.
     pub(crate) heard_at: Duration,
-    /// When the peer last received a frame from this server, as far as this server knows. A peer
-    /// that comes up is assumed to have just received one.
+    /// When the peer last received a frame from this server, as far as this server knows. The time
+    /// is reset when the peer comes up, so that the link does not look one-way at once.
     pub(crate) confirmed_at: Duration,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
@@ -100,8 +101,9 @@ pub(crate) enum AckTiming {
     /// The acknowledgement gets no frame of its own, and travels with the next frame that is sent.
     #[default]
     Delayed,
-    /// The acknowledgement is sent in a heartbeat. But if this server has just sent a message,
-    /// another is likely to follow, so the acknowledgement first waits briefly to share its frame.
+    /// A heartbeat frame is sent to carry the acknowledgement. But if this server has just sent a
+    /// message, another message is likely to follow. The acknowledgement then waits briefly, to
+    /// share that message's frame.
     Soon,
     /// The acknowledgement is sent at once, because the peer is waiting for it.
     Immediate,

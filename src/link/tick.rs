@@ -5,7 +5,7 @@ use std::time::Duration;
 /// Returns the first multiple of `interval` after `now`. The timers of all peers then expire at the
 /// same time, and their thread wakes only once for all of them.
 pub(crate) fn next_tick(now: Duration, interval: Duration) -> Duration {
-    // The remainder is less than `interval`, so it fits in a `u64` for any realistic interval.
+    // `late` is less than `interval`, so its nanoseconds fit in a `u64` for any realistic interval.
     let late = u64::try_from(now.as_nanos() % interval.as_nanos()).unwrap_or_default();
     now + interval - Duration::from_nanos(late)
 }

@@ -2,9 +2,12 @@
 
 /// Whether an envelope is a question, an answer, or neither.
 ///
-/// An outgoing envelope has its role in bits 6 and 7. The receiver shifts it to bits 4 and 5, which
-/// are never sent. A question that the application forwards thus becomes an ordinary message. That
-/// is intended, because no [`Asker`](crate::Asker) on the forwarding server waits for an answer.
+/// The role is one byte. An outgoing envelope uses bit 6 for a question, and bit 7 for an answer.
+/// The receiver moves the mark to bit 4 or 5, which leaves bits 6 and 7 zero.
+///
+/// Only bits 6 and 7 are sent. So if the application forwards a received question, the next server
+/// gets an ordinary message. That is intended, because no [`Asker`](crate::Asker) on the forwarding
+/// server waits for an answer.
 ///
 /// The conversions run for every envelope, so they only shift and mask bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -20,25 +23,23 @@ impl Role {
     const TO_SEND: u8 = Self::QUESTION.0 | Self::ANSWER.0;
     const RECEIVED_SHIFT: u32 = 2;
 
-    /// Returns a byte whose two highest bits mark the envelope on the wire as a question or an
-    /// answer. Both bits are zero for an ordinary message. They are also zero for a question that
-    /// the application forwards, because no `Asker` of this server waits for its answer.
+    /// Returns the bits to send: bit 6 for an outgoing question, bit 7 for an outgoing answer, and
+    /// zero for any other envelope.
     #[inline]
     pub(crate) const fn to_wire(self) -> u8 {
         self.0 & Self::TO_SEND
     }
 
-    /// Reads the role from the two highest bits of a byte. Returns `None` if both are set, because
-    /// no envelope is both a question and an answer.
+    /// Reads from a byte whether an envelope is a question (bit 6), an answer (bit 7), or neither.
+    /// Returns `None` if both bits are set, which is invalid.
     #[inline]
     pub(crate) const fn from_wire(bits: u8) -> Option<Self> {
         let role = bits & Self::TO_SEND;
         if role == Self::TO_SEND { None } else { Some(Self(role)) }
     }
 
-    /// Returns the role in which the envelope is sent: question, answer or ordinary message. A
-    /// received question that the application forwards is sent as an ordinary message, because
-    /// nothing on this server waits for its answer.
+    /// Returns the role with which the envelope is sent. A received question becomes an ordinary
+    /// message if the application forwards it, because nothing on this server waits for its answer.
     #[inline]
     pub(crate) const fn sent(self) -> Self {
         Self(self.to_wire())
@@ -75,7 +76,8 @@ impl Delivery {
     pub(crate) const NONE: Self = Self(0);
     const ALL: Self = Self::FOR_INCARNATION.or(Self::OR_RETURN);
 
-    /// Returns a byte with `for_incarnation` in bit 3 and `or_return` in bit 4.
+    /// Encodes the envelope's delivery options. Bit 3 means "only for one process of the peer"
+    /// (`for_incarnation`). Bit 4 means "return to the sender instead of waiting" (`or_return`).
     #[inline]
     pub(crate) const fn to_wire(self) -> u8 {
         self.0

@@ -103,14 +103,16 @@ pub struct Mailbox {
     pub outbox: Sender<Envelope>,
     /// Receives envelopes from the peers.
     ///
-    /// After every outbox of this server is dropped and empty, the inbox ends as soon as each peer
-    /// has finished sending, or counts as lost because it was unavailable for 5 s (by default).
-    /// [`finish`](crate::Server::finish) then fails if a peer was lost.
+    /// Once every outbox of this server is dropped and empty, the server waits for its peers. The
+    /// inbox ends as soon as each peer has finished sending or is lost. A peer counts as lost after
+    /// being unavailable for 5 s (by default), which makes [`finish`](crate::Server::finish) fail.
     ///
-    /// If you drop the inbox, the server notices only when it next tries to put an envelope into
-    /// it, and then tells its peers. To bound its memory, it stops trying once large unread
-    /// messages have filled the inbox to twice the [window](crate::Builder::window) size. If you
-    /// drop the inbox after that, the server does not notice, and the peers' outboxes stay blocked
-    /// until you end the server.
+    /// If you drop the inbox, the server notices only at its next attempt to deliver an envelope.
+    /// The server then tells its peers.
+    ///
+    /// A drop can also go unnoticed. Suppose that large unread messages fill the inbox to twice the
+    /// [window](crate::Builder::window) size. The server pauses delivery to bound its memory. If
+    /// you drop the inbox during this pause, the peers' outboxes stay blocked until you end the
+    /// server.
     pub inbox: Receiver<Envelope>,
 }

@@ -89,8 +89,8 @@ impl Membership {
         Self { own, current: Mutex::new(current), dialer, shared, changes, clock, scope }
     }
 
-    /// Applies a configuration, and a secret key if there is one. Blocks until both threads use
-    /// them.
+    /// Switches the server to `config`, and to the key `secret` if one is given. Blocks until the
+    /// input thread and the output thread have both switched.
     pub(super) fn change(
         &self,
         config: &Config,

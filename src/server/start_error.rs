@@ -137,9 +137,11 @@ pub enum StartError {
     },
 }
 
-/// Returns the part of an error message that names the owner of a key, or an empty string if the
-/// owner is unknown. The message must not claim that no server owns the key, because the
-/// configuration may not list all servers. In `raft-replica`, it starts with a single entry.
+/// Names the owner of a key, for an error message. Returns an empty string if the owner is unknown.
+///
+/// The message must not claim that no server owns the key, because the configuration may be
+/// incomplete. For example, our Raft layer starts each server with a configuration that lists no
+/// peers.
 fn listed_for(owner: &Option<Pid>) -> String {
     match owner {
         Some(owner) => format!(", which is listed for server {owner}"),

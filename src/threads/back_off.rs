@@ -24,9 +24,9 @@ pub(crate) fn back_off(done: impl Fn() -> usize, enough: usize) {
     }
 }
 
-/// Returns whether to keep waiting for the thread at the other end of the channel to catch up. It
-/// has handled `done` envelopes in the time `elapsed`. The wait lasts at most `BACK_OFF`, and pays
-/// off only while that thread handles at least one envelope per microsecond.
+/// Returns whether `back_off` should keep waiting. The thread at the other end of the channel has
+/// handled `done` envelopes in the time `elapsed`. Waiting pays off only while that thread handles
+/// at least one envelope per microsecond.
 fn is_fast(done: usize, elapsed: Duration) -> bool {
     done as u128 >= elapsed.as_micros() && elapsed < BACK_OFF
 }

@@ -39,8 +39,9 @@ pub(crate) struct ControlSender {
     waker: Box<dyn Waker>,
 }
 
-/// Creates the channel to the input thread. It needs no bound of its own, because it never holds
-/// more than two `End` messages, one `Change` and `MAX_REFUSALS` refusals.
+/// Creates the channel to the input thread. The channel needs no bound, because only a few messages
+/// can be pending. The server announces its end at most twice, and changes its configuration one
+/// change at a time. `MAX_REFUSALS` limits the reports of refused connections.
 pub(crate) fn channel(waker: Box<dyn Waker>) -> (ControlSender, Receiver<Control>) {
     let (channel, receiver) = unbounded();
     (ControlSender { channel, waker }, receiver)

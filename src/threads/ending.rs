@@ -16,9 +16,11 @@ use crate::link::frame::Phase;
 use crate::report::EndCause;
 use crate::threads::clock::NEVER;
 
-/// Before a server ends, it waits for each peer to confirm that the server's last acknowledgement
-/// has arrived. A peer that missed it would resend delivered messages after the server restarts.
-/// The wait is limited to `Builder::linger` or this time, whichever is longer.
+/// The minimum timeout for a peer to confirm this server's last acknowledgement. A longer
+/// `Builder::linger` extends the timeout.
+///
+/// An ending server tells each peer which messages it has received, and waits for a confirmation.
+/// An uninformed peer would send those messages again after this server restarts.
 const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
 /// The way in which the application ends a server. This can change while the server is ending:
@@ -41,9 +43,7 @@ impl Ending {
         self != Self::Leave
     }
 
-    /// Returns what the peers are told: that this server has finished for good, or is only
-    /// stopping. The output thread fixes this when the server begins to end, so a later call of
-    /// `shutdown`, for example, does not change it.
+    /// Returns what to tell the peers: that this server has finished for good, or is only stopping.
     pub(crate) fn phase(self) -> Phase {
         match self {
             Self::Leave | Self::Finish => Phase::Finished,
@@ -120,9 +120,10 @@ impl InboxEnd {
         self.idle_since = self.idle_since.map(|since| since + pause);
     }
 
-    /// Returns when and why the inbox will end if nothing changes, or `None` while the application
-    /// still has an outbox. `alone_at` is the time from which this server expects no more messages,
-    /// because every peer has either finished or been unavailable for `Builder::linger`.
+    /// Returns when and why the inbox will end if nothing changes. Returns `None` until the
+    /// application has dropped all outboxes, because only then can the inbox end automatically.
+    ///
+    /// `alone_at` is the time at which this server stops expecting messages from any peer.
     pub(super) fn due(&self, alone_at: Duration) -> Option<(Duration, EndCause)> {
         let idle_since = self.idle_since?;
         let idle_at = self.idle_timeout.map_or(NEVER, |timeout| idle_since.saturating_add(timeout));
@@ -144,9 +145,8 @@ pub(super) struct Countdown {
     pub(super) phase: Phase,
     linger: Duration,
     began_at: Duration,
-    /// When the output thread learned that this server's inbox is closed. From then on, the server
-    /// waits a limited time for each peer to confirm that it got the last acknowledgement. A peer
-    /// that misses it would count delivered messages as undelivered.
+    /// When the output thread learned that this server's inbox is closed. The timeout described at
+    /// `MIN_CONFIRMATION_TIME` counts from this moment.
     inbox_closed_at: Option<Duration>,
 }
 
@@ -208,9 +208,9 @@ impl Countdown {
         } else if peer.has_failed_to_connect {
             Duration::ZERO
         } else {
-            // The peer only needs to be told that this server ends, and it is probably not running,
-            // because no frame has ever arrived from it. Give up after `linger`, or as soon as an
-            // attempt to connect fails (the branch above).
+            // No messages are pending for this peer, only the goodbye. The peer has never been
+            // heard from, so it is probably not running. Try to reach the peer until a connection
+            // attempt fails or `linger` has passed.
             self.began_at + self.linger
         }
     }
@@ -232,9 +232,10 @@ impl Countdown {
     fn goodbye_deadline(&self, link: &Outgoing) -> Duration {
         let lacks_goodbye = !link.is_settled();
         match self.ending {
-            // The peer must learn that no more messages follow, so set no deadline until it has
-            // acknowledged that or closed its inbox. A stopping peer may restart, and must then be
-            // told again. The caller still gives up on a peer that stays unavailable for `linger`.
+            // The peer must learn that no more messages follow, so wait for it without a deadline.
+            // A peer that shuts down before finishing may restart. Keep waiting in that case too,
+            // because its new process also needs the goodbye. `poll_end` still gives up on a peer
+            // that stays unavailable for `linger`.
             Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => NEVER,
             Ending::Drop if lacks_goodbye && link.hears_peer() => self.stuck_at(link),
             Ending::Shutdown if lacks_goodbye && link.hears_peer() => self.began_at + self.linger,

@@ -31,9 +31,11 @@ pub(crate) struct PauseDetector {
     tolerance: Duration,
     /// The total time for which the thread should have run but did not.
     lost: Duration,
-    /// The operating system's measurement of how long the thread has waited for a processor. It
-    /// reveals delays that the planned wake-up time does not: a thread that a frame wakes early can
-    /// wait long for a processor, and still run before that time.
+    /// The operating system's measurement of how long the thread has waited for a processor.
+    ///
+    /// The clock alone misses some delays. For example, the thread plans to sleep for 500 ms, but a
+    /// frame wakes it after 10 ms. The thread then waits 200 ms for a processor, and still seems to
+    /// be early.
     run_delay: Option<RunDelay>,
 }
 
@@ -60,8 +62,8 @@ impl PauseDetector {
         self.due = until;
     }
 
-    /// Records that the thread is running again. If the thread is late by more than the tolerance,
-    /// returns the delay.
+    /// Records that the thread is running again, and compares `now` with the wake-up time that was
+    /// passed to `sleep`. Returns the delay if it is long enough to count as a pause.
     pub(crate) fn wake(&mut self, now: Duration) -> Option<Duration> {
         let pause = now.saturating_sub(self.due.unwrap_or(now));
         self.due = Some(now);

@@ -44,8 +44,8 @@ struct Recent {
     count: u64,
     /// The earliest time at which these rejections are reported to the application again.
     due: Duration,
-    /// The time from the last report to `due`. It doubles with each report while the rejections
-    /// continue, up to `MAX_INTERVAL`.
+    /// The minimum time between the last `Rejected` event and the next one. It doubles with each
+    /// event while the rejections continue, up to `MAX_INTERVAL`.
     interval: Duration,
 }
 
@@ -110,8 +110,9 @@ impl RejectionReporter {
 }
 
 impl Recent {
-    /// Returns whether a rejection at `now` continues the current series, so that the interval
-    /// between reports keeps growing. The series ends one `interval` after the next report was due.
+    /// While rejections continue, the time between `Rejected` events doubles. Returns whether the
+    /// last event is recent enough to keep doubling. That holds for twice the current `interval`.
+    /// For example, with an interval of 4 s, the doubling starts over after 8 s without an event.
     fn continues(&self, now: Duration) -> bool {
         now < self.due + self.interval
     }

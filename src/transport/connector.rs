@@ -114,10 +114,11 @@ impl Connector {
     ) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
-            // The peer has shown a sign of life since the last attempt to connect began, so try
-            // again at once. Do not wait for a running attempt, which may be stuck on DNS. Use the
-            // shortest timeouts: the last known address is tried first, and the peer may have
-            // moved.
+            // The peer has shown a sign of life since the last attempt began, so try again at once.
+            // A running attempt may be stuck on DNS, and is abandoned.
+            //
+            // The peer may have moved, but the new attempt tries the old address first. The
+            // shortest timeouts limit the time wasted there.
             State::Waiting { tried: since, .. } | State::Trying { since }
                 if confirmed_at > since =>
             {
@@ -302,8 +303,8 @@ impl Connector {
         | State::Trying { since }
         | State::Connected { since }) = &mut self.state;
         *since += pause;
-        // This server did not try to connect while it was suspended, so it cannot know that the
-        // peer kept refusing connections. Count the time of refusal from now.
+        // This server made no connection attempts while its process was suspended, so the peer may
+        // not have been refusing all that time. Start measuring the series of refusals again.
         if self.refuses_since.is_some() {
             self.refuses_since = Some(now);
         }

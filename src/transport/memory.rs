@@ -86,8 +86,8 @@ impl MemoryOutlet {
 }
 
 impl Owner {
-    /// Creates the handle, together with the channel on which the server receives the reported
-    /// connection events. `notify` wakes the output thread after each event.
+    /// Creates an `Owner` for the simulated network, and a receiver for the server. Each call of
+    /// `report` sends an event to that receiver, and wakes the output thread through `notify`.
     pub(crate) fn new(notify: Sender<()>) -> (Self, Receiver<ConnectionEvent>) {
         let (events, receiver) = unbounded();
         (Self { events, notify }, receiver)

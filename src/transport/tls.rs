@@ -36,10 +36,11 @@ use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::tls::protocol::{Acceptor, PeerAddresses};
 use crate::transport::{Binding, Dialer, Outlet, Waker};
 
-/// How many incoming handshakes may be in progress, in addition to one for each peer. The limit
-/// applies separately to two pools: connections from known addresses of peers, and connections from
-/// anywhere else. `listen` lowers this number if it exceeds an eighth of the process's limit on
-/// open files.
+/// Sets how many incoming handshakes may be in progress, in addition to one per peer. With 4 peers,
+/// for example, 256 + 4 may come from the peers' known addresses. Another 256 + 4 may come from all
+/// other addresses.
+///
+/// `listen` caps this constant at an eighth of the process's limit on open files.
 const SPARE_SLOTS: usize = 256;
 
 /// Listens on `endpoint`. An incoming connection is accepted only if the client authenticates with

@@ -102,7 +102,7 @@ mod tests {
     /// The longest wait for an event.
     const BOUND: Duration = Duration::from_secs(60);
 
-    /// Connects to this url. The receiver gets a signal when the attempt ends.
+    /// Starts to connect to `url`. The returned channel gets a signal when the attempt ends.
     fn connect(url: &str) -> (Box<dyn Outlet>, Receiver<()>) {
         let (notify, notified) = bounded(1);
         let launcher = Launcher::new(notify).unwrap();
@@ -162,8 +162,8 @@ mod tests {
         // DNS allows at most 63 letters between dots, so this lookup fails without asking a server.
         let name = format!("tcp://{}.invalid:80", "a".repeat(64));
         assert_eq!(result(&name), failed(ConnectionFailure::Name));
-        // Nothing listens on port 1. The port of a listener that was just closed might still be
-        // open, because a child process of another test could have inherited the listener.
+        // Use port 1, where nothing listens. Binding and closing a listener would not reliably give
+        // a closed port: another test's child process could inherit that listener.
         assert_eq!(result("tcp://127.0.0.1:1"), failed(ConnectionFailure::Refused));
         assert_eq!(result("ipc:///nowhere/1"), failed(ConnectionFailure::Refused));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();

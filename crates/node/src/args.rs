@@ -13,9 +13,12 @@ use raft_keygen::Keygen;
 
 /// Runs the servers of a cluster, and shows the messages that arrive.
 ///
-/// At a terminal, each line that you type is broadcast, and `@3 text` goes to server 3 only. The
-/// end of the input (Ctrl-D) ends the program. `--stdin` does the same with a pipe or a file.
-/// Otherwise, a server broadcasts its `--message` and ends when its peers have finished.
+/// At a terminal, each line that you type is broadcast, and `@3 text` goes to server 3 only. To
+/// send the lines of a pipe or a file, pass `--stdin`. The end of the input (Ctrl-D) ends the
+/// program.
+///
+/// With neither a terminal nor `--stdin`, a server broadcasts its `--message` and ends when its
+/// peers have finished.
 ///
 /// SIGHUP makes a server read its configuration and its secret key again. The server reports the
 /// changes. If either file is invalid, it reports the error and changes nothing.

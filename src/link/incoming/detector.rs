@@ -98,7 +98,7 @@ impl FailureDetector {
         now >= self.heard_at + self.peer_timeout
     }
 
-    /// Returns whether the peer was silent for the first peer timeout after it was added.
+    /// Returns whether this server waited a whole peer timeout for the peer's first frame.
     pub(super) fn was_absent(&self) -> bool {
         self.absent
     }
@@ -109,13 +109,12 @@ impl FailureDetector {
         self.one_way && self.presence == Presence::Up
     }
 
-    /// Returns whether this server's frames seem not to reach the peer: the peer's latest frame
-    /// says that it has received nothing for half a peer timeout, or for two heartbeat intervals if
-    /// that is longer.
+    /// Returns whether this server's frames seem not to reach the peer. That is so once the peer
+    /// reports hearing nothing for half a peer timeout, and at least two heartbeat intervals.
     ///
-    /// `is_one_way` waits for a whole peer timeout. But this server may give up sooner on a peer
-    /// that has closed its inbox, and must then already be able to name the broken link as the
-    /// cause.
+    /// This check helps to explain to the application why this server gave up on a peer. This
+    /// server can give up before a whole peer timeout has passed, while `is_one_way` is still
+    /// false.
     pub(super) fn lacks_confirmation(&self) -> bool {
         let patience = (self.peer_timeout / 2).max(self.heartbeat * 2);
         self.is_one_way() || self.heard_at >= self.confirmed_at + patience
@@ -254,9 +253,9 @@ impl FailureDetector {
     /// Returns the time at which to report that this server's frames do not reach the peer.
     fn one_way_at(&self) -> Option<Duration> {
         let two_way = self.presence == Presence::Up && !self.one_way;
-        // If both directions fail at about the same time, the peer must be reported as down, not
-        // the link as one-way. So require that this server still heard the peer two heartbeat
-        // intervals after the peer last heard this server (`confirmed_at`).
+        // A link can fail in both directions at about the same time. The right event is then
+        // `Down`, not `OneWay`. So require that the peer's frames kept arriving for two heartbeat
+        // intervals after `confirmed_at`.
         let is_one_way = self.heard_at >= self.confirmed_at + self.heartbeat * 2;
         (two_way && is_one_way).then(|| self.confirmed_at + self.peer_timeout)
     }

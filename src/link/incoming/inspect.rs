@@ -21,9 +21,9 @@ impl Incoming {
         copy.poll_status()
     }
 
-    /// Returns whether a frame comes from the peer's current process and is not stale. If the peer
-    /// removes this server from its configuration and adds it back, its earlier frames are stale,
-    /// because they may still announce the removal.
+    /// Returns whether a frame comes from the peer's current process and is not stale. The peer can
+    /// remove this server from its configuration, and later add it back. A frame from before the
+    /// addition is stale, because its header may still say "removed".
     pub(crate) fn is_current(&self, header: &Header) -> bool {
         let Some(process) = &self.process else { return false };
         process.incarnation == header.incarnation && !process.has_resumed_after(header)
@@ -36,8 +36,8 @@ impl Incoming {
         self.schedule.reset_times(now);
         if let Some(process) = &mut self.process {
             process.delay = Stamp::ZERO;
-            // The model checker uses only the mailbox's stream, so the round-robin position is
-            // irrelevant.
+            // The model in `src/tests/model` sends on only one stream, so it does not matter which
+            // stream is next.
             process.cursor = StreamId::MAILBOX;
         }
         for replaced in &mut self.replaced {

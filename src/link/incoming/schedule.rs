@@ -14,8 +14,8 @@ pub(super) const MAX_ACK_DELAY: Duration = Duration::from_millis(10);
 /// thread must send it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct StatusSchedule {
-    /// `Some` if the input thread has yet to pass the peer's latest state to the output thread. The
-    /// value says how soon the output thread must then acknowledge the peer's frames.
+    /// `Some` if a report to the output thread is due. Every report includes an acknowledgement for
+    /// the peer, and the value says how soon to send that acknowledgement.
     pending: Option<AckTiming>,
     /// The arrival time of the peer's last frame, as last reported to the output thread.
     reported_at: Duration,
@@ -95,9 +95,10 @@ impl StatusSchedule {
         self.acknowledge_at
     }
 
-    /// Takes the pending request, if any, to report the peer's state to the output thread. The
-    /// caller must then send that report. The result says how soon the output thread must send the
-    /// peer an acknowledgement. `heard_at` is when the peer's last frame arrived.
+    /// Returns `Some` if a report to the output thread is due, and marks the report as sent. The
+    /// caller must then send the report, with the returned timing as `PeerStatus::ack_timing`.
+    ///
+    /// `heard_at` is when the peer's last frame arrived.
     pub(super) fn poll(&mut self, heard_at: Duration) -> Option<AckTiming> {
         let ack_timing = self.pending.take()?;
         self.announced = true;

@@ -75,9 +75,10 @@ pub(crate) enum Verdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Capacity {
     pub(crate) availability: Availability,
-    /// Whether the stream can queue an envelope now. This can be `false` before the send window is
-    /// full, because a long queue delays messages. An envelope sent with `or_return` may still use
-    /// the rest of the window, since it would otherwise be returned to the sender.
+    /// Whether the stream can queue an ordinary envelope now. Long queues delay messages, so this
+    /// can be `false` before the send window is full.
+    ///
+    /// An envelope sent with `or_return` cannot wait for space, so it may use the whole window.
     pub(super) has_space: bool,
     /// Whether the envelope fits into the stream's send window.
     pub(super) fits: bool,

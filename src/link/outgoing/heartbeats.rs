@@ -10,8 +10,9 @@ use crate::link::frame::{Kind, STREAMS, StreamId};
 /// acknowledgement of the peer's frames so that both can share a frame. Servers that exchange
 /// messages steadily then need no extra frames.
 ///
-/// Each server's input thread can delay the acknowledgement by a further `MAX_ACK_DELAY`. Even
-/// then, the total stays below the shortest time after which the peer considers it overdue.
+/// An acknowledgement also passes through this server's input thread, and later through the peer's.
+/// Each thread can add `MAX_ACK_DELAY`, so the delays sum to 10 + 25 + 10 = 45 ms. The peer
+/// normally waits at least 50 ms before it asks again.
 const PIGGYBACK_TIME: Duration = Duration::from_millis(25);
 
 /// Decides when to send the peer a heartbeat, and when to send it a reminder. A reminder is a

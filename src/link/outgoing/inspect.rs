@@ -21,8 +21,7 @@ impl Outgoing {
         self.heartbeats.handle_progress(now);
     }
 
-    /// Records the payloads that were just acknowledged, together with the process of the peer that
-    /// acknowledged them.
+    /// Records the newly acknowledged payloads, each with the peer's current incarnation number.
     pub(super) fn record_acknowledged(&mut self) {
         let Some(by) = self.peer_process() else { return };
         for payload in self.streams.take_acknowledged() {

@@ -96,9 +96,9 @@ impl Pacer {
         flight == 0 || flight + streams[stream].next_bytes(max_frame) <= self.congestion.bytes()
     }
 
-    /// Records that an idle stream has queued a payload while another stream is busy. This reduces
-    /// the congestion window for `SHARED_FOR`, so that the idle stream's payloads wait behind less
-    /// data.
+    /// Reduces the congestion window until `now + SHARED_FOR`. Each stream to the peer has its own
+    /// queue. Call this when a message enters an empty queue while another queue has a backlog. The
+    /// new message then waits behind less data.
     pub(super) fn handle_sharing(&mut self, now: Duration) {
         self.shared_until = now + SHARED_FOR;
     }

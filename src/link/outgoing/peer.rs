@@ -18,7 +18,8 @@ pub(super) struct PeerView {
     status: PeerStatus,
     /// Whether the peer needs no further acknowledgement from this server. This is so in two cases:
     ///
-    /// - This server has closed its inbox, and the peer has confirmed the last acknowledgement.
+    /// - This server has closed its inbox and sent its final acknowledgement. The peer has replied
+    ///   that the acknowledgement arrived.
     /// - The peer has stopped sending messages to this server, and has said that it expects no
     ///   further acknowledgement.
     ///
@@ -125,10 +126,9 @@ impl PeerView {
 
     /// Returns whether the peer accepts envelopes, according to its last acknowledgement.
     ///
-    /// A notice that the peer has ended, or has removed this server from its configuration, counts
-    /// only if it is addressed to this server's current process. Any other may date from before
-    /// this server restarted. If two servers both believed an outdated notice of removal, both
-    /// would stop sending, and neither would learn that the other is running.
+    /// The peer may report that it has ended or has removed this server. Such a report can date
+    /// from before this server restarted. It counts only if addressed to this server's current
+    /// process. Otherwise outdated reports could silence two running servers forever.
     pub(super) fn inbox(&self) -> InboxState {
         let ack = &self.status.received_ack;
         match ack.inbox {
@@ -147,9 +147,10 @@ impl PeerView {
         self.inbox().is_disconnected()
     }
 
-    /// Returns whether the peer is still sending frames, but has not confirmed this server's last
-    /// acknowledgement, which says what had entered the inbox when it closed. If this server exited
-    /// now, the peer might count delivered messages as undelivered.
+    /// Returns whether this server should stay until the peer confirms its final acknowledgement.
+    ///
+    /// After this server closes its inbox, it tells the peer which messages arrived. Without that
+    /// news, the peer might count delivered messages as undelivered.
     pub(super) fn lacks_confirmation_of_last_ack(&self) -> bool {
         self.is_heard() && !self.has_last_ack && !self.is_disconnected()
     }
@@ -177,9 +178,8 @@ impl PeerView {
         self.status.ack_timing = ack_timing;
     }
 
-    /// Sets all times to `now`, and keeps only the inbox state from the peer's last
-    /// acknowledgement, so that the model checker treats states that differ in nothing else as
-    /// equal.
+    /// Erases details that the model checker must ignore when it compares two links. Sets all times
+    /// to `now`, and reduces the peer's last acknowledgement to its `inbox` field.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.status.received_ack =

@@ -17,7 +17,7 @@ pub(super) enum LinkState {
     /// The link accepts no new envelopes. It delivers the queued ones, and then a goodbye, which
     /// tells the peer that this server is leaving.
     Closing,
-    /// The peer has acknowledged the goodbye, and therefore all messages.
+    /// The peer has acknowledged all messages, and this server's notice that no more follow.
     Closed,
     /// This server is closing the link, but cannot deliver what is still queued, because the peer
     /// has closed its inbox. The queued envelopes are kept in case the peer restarts.

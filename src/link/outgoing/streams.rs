@@ -105,9 +105,9 @@ impl Streams {
         }
     }
 
-    /// Makes sure that the peer learns of dropped envelopes even if nothing else is sent. Their
-    /// number travels in the header of the stream's next payload, so this queues an empty batch in
-    /// each stream that has such a number to report.
+    /// Makes sure that the peer learns how many envelopes this server has dropped. The count
+    /// travels with a stream's next payload, but there may be none. This method therefore queues an
+    /// empty batch to carry the count.
     pub(super) fn queue_markers(&mut self, window: usize) {
         for queue in self.queues.used_mut() {
             if queue.has_missed() && queue.fits(0, window) {
@@ -133,8 +133,8 @@ impl Streams {
         bytes
     }
 
-    /// Records how many envelopes of each stream's oldest unacknowledged payload have entered the
-    /// peer's inbox, according to `ack`. Returns whether that number has grown for any stream.
+    /// A batch of envelopes can enter the peer's inbox bit by bit. Records how far each stream's
+    /// oldest batch has got, according to `ack`. Returns whether any batch has advanced.
     pub(super) fn note_entered(&mut self, ack: &Acknowledgement) -> bool {
         let mut any = false;
         for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
@@ -143,8 +143,8 @@ impl Streams {
         any
     }
 
-    /// If only part of a queued batch has entered the peer's inbox, removes that part from the
-    /// batch, so that it is not resent.
+    /// The peer's acknowledgements may show that only part of a batch has entered its inbox.
+    /// Removes that part from the batch, so that it is not resent.
     pub(super) fn cut_entered(&mut self) {
         for queue in self.queues.used_mut() {
             queue.cut_entered();
@@ -186,8 +186,9 @@ impl Streams {
         }
     }
 
-    /// Drops the envelopes that must not reach `process`, the peer's current process, because they
-    /// were meant only for another one, such as before a restart. Returns whether any was dropped.
+    /// The peer can restart while envelopes for it are queued. Drops the envelopes that were meant
+    /// only for an old process, and returns whether there were any. `process` is the peer's new
+    /// process.
     pub(super) fn drop_bound_to_others(&mut self, process: IncarnationNumber) -> bool {
         let mut any = false;
         for queue in self.queues.used_mut() {
@@ -255,8 +256,8 @@ impl Streams {
         self.queues.used_mut().flat_map(SendQueue::take_acknowledged).collect()
     }
 
-    /// Forgets times and counts, so that the model checker can compare states. Only the mailbox's
-    /// stream is reset, because the model checker uses no other.
+    /// Resets timestamps and statistics, so that the model checker can compare states. The checker
+    /// sends only on `StreamId::MAILBOX`, so the other queues need no reset.
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Duration) {
         self.next_stream = StreamId::MAILBOX;

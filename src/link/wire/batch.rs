@@ -266,12 +266,14 @@ struct Addressing {
     from: Pid,
     incarnation: Incarnation,
     to: Pid,
-    /// Whether this server sent the envelopes itself, and is now returning them to its application.
-    /// Such envelopes keep their delivery options. A broadcast is readdressed to the one peer that
-    /// missed it, so the application can resend it without giving the other peers a duplicate.
+    /// Whether this server failed to deliver the envelopes, and is returning them to its own
+    /// application. Such envelopes keep their delivery options. A broadcast is readdressed to the
+    /// one peer that missed it. The application can then resend it without duplicates for the other
+    /// peers.
     returned: bool,
-    /// The peer's process, for envelopes that must not reach the peer after it restarts, such as
-    /// those sent with `for_incarnation`.
+    /// A returned envelope may be meant for only one process of the peer, as with
+    /// `for_incarnation`. This field names that process. The value has no effect on envelopes
+    /// without that restriction. Received envelopes never have the restriction.
     bound_to: Incarnation,
 }
 
@@ -280,8 +282,8 @@ struct Addressing {
 struct Reader {
     body: Bytes,
     at: usize,
-    /// How many envelopes come before the byte offset `at`, including those that the sender has
-    /// removed from the batch and replaced by a placeholder.
+    /// How many slots come before the byte offset `at`. A slot holds an envelope or a
+    /// `PLACEHOLDER`.
     slots: u32,
     /// The id of the last envelope.
     previous_id: i64,
@@ -301,9 +303,11 @@ impl Envelopes {
         Self::new(payload, ends)
     }
 
-    /// Unpacks an outgoing payload, so that its envelopes can be returned to the sender. They keep
-    /// their delivery options. `bound_to` is the peer's process that an option such as
-    /// `for_incarnation` restricted them to, if any.
+    /// Unpacks an undelivered payload, to return its envelopes to this server's application. The
+    /// envelopes keep their delivery options.
+    ///
+    /// Some envelopes may be meant for only one process of the peer, as with `for_incarnation`.
+    /// `bound_to` then names that process.
     pub(crate) fn returned(
         payload: Payload,
         link: link::Ends,

@@ -55,8 +55,8 @@ impl AnswerOutbox {
 }
 
 impl Waiting {
-    /// Forgets all but the newest `count` answers. The output thread has taken the older ones from
-    /// the channel.
+    /// Forgets the sizes of answers that have left the channel. `count` is the number of answers
+    /// still in the channel, which are always the newest ones.
     fn keep_newest(&mut self, count: usize) {
         let taken = self.sizes.len().saturating_sub(count);
         self.bytes -= self.sizes.drain(..taken).sum::<usize>();

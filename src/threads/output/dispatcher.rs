@@ -34,8 +34,8 @@ pub(crate) struct Dispatcher {
     /// For each peer, whether its send queue had space for a batch of the maximum size when this
     /// thread began to fill the current batch.
     capacities: Vec<Capacity>,
-    /// Whether `measure_capacities` found a link that is full, so that an envelope with default
-    /// options would have to wait.
+    /// Whether `measure_capacities` found a peer whose full send queue would make an envelope wait
+    /// in its outbox.
     any_full: bool,
     /// Whether `measure_capacities` found a peer that is not receiving, for example one that is
     /// down.
@@ -44,9 +44,9 @@ pub(crate) struct Dispatcher {
     /// becomes `false` when an ending server closes its outboxes, so that it can empty them.
     applies_backpressure: bool,
     /// Whether a peer may have gone down, stopped, restarted or been removed in this loop
-    /// iteration. If so, all envelopes in the outboxes may be returned to the sender at once. Their
-    /// `Returned` events are then allowed to exceed the limit on unread events, unless the
-    /// application ignores its events.
+    /// iteration. The outboxes could be full of envelopes for that peer, each about to become a
+    /// `Returned` event. This flag makes the output thread exempt those events from the limit on
+    /// unread events, unless the application ignores its events.
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
     returns: Returns,
@@ -213,8 +213,8 @@ impl Dispatcher {
 
     /// Returns the time at which [`serve`](Self::serve) must be called again.
     pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
-        // `serve` stops sending to a peer whose connection has just broken, which can leave work
-        // that is already due. In that case, run it again at once.
+        // A connection can break while `serve` is sending, which leaves frames unsent. The peer
+        // then still needs attention, so ask for another call of `serve` at once.
         let at_once = self.peers.due(now).next().map(|_| now);
         let due = [at_once, self.rejections.poll_timeout(), self.peers.poll_timeout(now)];
         due.into_iter().flatten().min()
@@ -306,8 +306,11 @@ impl Dispatcher {
             return Dispatched::Batched;
         };
         // A peer that seemed unavailable may have come up or restarted, so read the input thread's
-        // latest reports. This must precede `is_for_current_process`. If this thread learned of a
-        // restart just after that check, it would send the new process an envelope for the old one.
+        // latest reports.
+        //
+        // Do so before the check below. An envelope can be meant for just one process of the peer.
+        // If a restart became known after the check, such an envelope could go to the wrong
+        // process.
         if self.any_unavailable {
             self.refresh_capacities(stream, now);
         }
@@ -315,10 +318,10 @@ impl Dispatcher {
             && !self.is_for_current_process(envelope, addressee)
         {
             self.flush(stream, now);
-            // The envelope is for one particular process of the peer, and that process does not
-            // seem to be receiving. But the application may be replying to a restarted peer before
-            // this thread has learned of the restart. Read the input thread's latest reports first,
-            // so that such a reply is not returned to the sender.
+            // The envelope is meant for one process of the peer, and this thread believes that
+            // process to be unavailable. That belief may be outdated. For example, the peer has
+            // just restarted, and the application is already replying to the new process. Read the
+            // input thread's latest reports, so that the reply is not returned as undeliverable.
             self.take_feedback();
             return self.dispatch_single(envelope, addressee, stream, now);
         }
@@ -336,11 +339,12 @@ impl Dispatcher {
         }
     }
 
-    /// Reads pending feedback from the input thread, and measures the peers' capacities again.
+    /// Reads pending feedback from the input thread, and checks again how much each peer's send
+    /// window can take.
     ///
-    /// This is needed because the application may already have seen `Event::Up` for a peer that the
-    /// output thread still believes to be down. If the application reacts by sending to that peer,
-    /// the envelope must not be returned to the sender.
+    /// The application may see `Event::Up` and send to that peer before the output thread has
+    /// learned that the peer is up. Without this refresh, a full window would return that envelope
+    /// to the sender, as during an outage.
     fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
         if self.feedback.is_empty() {
             return;
@@ -350,7 +354,8 @@ impl Dispatcher {
         self.measure_capacities(Recipient::Broadcast, stream, now);
     }
 
-    /// Returns whether the envelope must wait because a receiver's link has no space for a batch.
+    /// Returns whether a small envelope must wait in its outbox. Small envelopes travel in batches,
+    /// so `capacities` records whether each receiver's send queue has space for a whole batch.
     #[inline]
     fn must_wait(&self, envelope: &Envelope, addressee: Addressee) -> bool {
         let waits = |peer: usize| self.capacities[peer].verdict(envelope.delivery) == Verdict::Wait;
@@ -424,9 +429,9 @@ impl Dispatcher {
 
     pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
         self.packer.flush(|at, payload| {
-            // If the send window was full when the batch began, treat it as still full. Otherwise
-            // the batch's `or_return` envelopes, which should be returned to the sender, could take
-            // newly freed space ahead of ordinary envelopes that wait for it in their outboxes.
+            // Reuse the capacity that was measured when the batch began. A send window that was
+            // full then must still count as full. Otherwise this batch could take newly freed space
+            // ahead of the envelopes that wait in their outboxes.
             self.peers[at].link.push_batch(payload, stream, self.capacities[at], now);
         });
     }

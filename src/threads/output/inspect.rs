@@ -101,8 +101,8 @@ impl Output {
 
     /// Restores a newly created output thread to the state in `snapshot`.
     ///
-    /// `control` lists the requests to end the server that the input thread had not yet read when
-    /// the snapshot was taken. They are sent to it again.
+    /// `control` lists the `End` messages that were still on their way to the input thread. This
+    /// method puts them back into the control channel.
     pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Ending], now: Duration) {
         let peer = &mut self.dispatcher.peers_mut()[0];
         peer.link = snapshot.link.clone();

@@ -41,8 +41,9 @@ pub(crate) struct OutboxIntake {
 struct Taken {
     envelopes: usize,
     bytes: usize,
-    /// How many outboxes supplied envelopes. `last` is the index of the last outbox that did.
+    /// How many outboxes supplied at least one envelope during the last call of `take`.
     outboxes: usize,
+    /// The index of the last of those outboxes.
     last: usize,
 }
 
@@ -96,11 +97,13 @@ impl OutboxIntake {
         self.taken.envelopes > 0 || self.outboxes.iter().any(is_unblocked)
     }
 
-    /// Exempts the envelopes now in the outboxes from the limit on unread `Returned` events, unless
-    /// the application ignores its events.
+    /// Call this when a peer may have gone down, stopped, restarted or been removed. Every envelope
+    /// in the outboxes may then come back as a `Returned` event, faster than the application can
+    /// read.
     ///
-    /// Call this when a peer may have gone down, stopped, restarted or been removed. All of these
-    /// envelopes may then be returned to the sender at once, faster than it can read the events.
+    /// Events beyond the limit on unread events are normally dropped. This method lets the events
+    /// for these envelopes exceed the limit, unless the application has stopped reading events
+    /// altogether.
     pub(super) fn protect_contents(&mut self) {
         self.add_new_outboxes();
         for outbox in &mut self.outboxes {

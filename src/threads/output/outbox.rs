@@ -25,15 +25,14 @@ pub(crate) struct OutboxReceiver {
     /// If set, this outbox sends to this peer only.
     peer: Option<Pid>,
     stream: StreamId,
-    /// Envelopes that were taken from the channel but not yet dispatched, for example because a
-    /// link is full.
+    /// Envelopes that were taken from the channel but still wait, for example because a peer's send
+    /// window is full.
     deferred: VecDeque<Envelope>,
     /// If a full link blocks the outbox's next envelope, how much space that envelope needs.
     waits_for: Option<Needed>,
-    /// How many of the next envelopes may be returned to the sender even if their `Returned` events
-    /// exceed the limit on unread events. When a peer goes down, stops, restarts or is removed, the
-    /// whole outbox can become undeliverable at once, so this is set to its length. The limit stays
-    /// in force for an application that ignores its events.
+    /// When a peer goes down, for example, every envelope in the outbox may come back as a
+    /// `Returned` event. Those events may exceed the limit on unread events, so that they are not
+    /// dropped. This field counts how many of the next envelopes still have that permission.
     protected: usize,
     has_ended: bool,
 }
@@ -98,9 +97,12 @@ impl OutboxReceiver {
         Amount { envelopes, bytes }
     }
 
-    /// Lets each envelope now in the outbox be returned to the sender as a `Returned` event, even
-    /// if that exceeds the limit on unread events. When a peer goes down, all of them can become
-    /// undeliverable at once.
+    /// Protects the envelopes that are now in the outbox from being dropped silently.
+    ///
+    /// When a peer goes down, the whole outbox can become undeliverable at once. Each envelope then
+    /// becomes a `Returned` event, and the number of unread events is limited. The events for
+    /// protected envelopes may exceed that limit, unless the application has stopped reading events
+    /// altogether.
     pub(super) fn protect_contents(&mut self) {
         self.protected = self.deferred.len() + self.envelopes.len();
     }
@@ -207,7 +209,7 @@ impl OutboxReceiver {
     }
 }
 
-/// Addresses a broadcast to the peer of the outbox, if the outbox sends to one peer only.
+/// If this outbox sends to only one peer, turns a broadcast into a message to that peer.
 #[inline]
 fn addressed(mut envelope: Envelope, peer: Option<Pid>) -> Envelope {
     if let (Recipient::Broadcast, Some(pid)) = (envelope.to, peer) {

@@ -11,13 +11,12 @@ use crate::message::Envelope;
 pub(crate) const MAX_BATCH: usize = 256 * 1024;
 
 /// A message of at least this many bytes is sent in a frame of its own, which avoids copying it.
-/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame,
-/// which wakes five threads on its way through a cluster without TLS.
+/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame.
 const MIN_SINGLE: usize = MAX_BATCH / 2;
 
-/// While the server is ending, a message of at least this many bytes is not copied into a batch.
-/// This is lower than `MIN_SINGLE` because an ending server queues whole outboxes at once, and
-/// copying each broadcast into every peer's batch could exhaust the memory.
+/// While the server is ending, only messages below this size are copied into batches. An ending
+/// server queues whole outboxes at once. Copying larger broadcasts into every peer's batch could
+/// then exhaust the memory.
 const MIN_SINGLE_AT_SHUTDOWN: usize = 1024;
 
 /// Packs envelopes into as few batches as their order allows.
@@ -37,12 +36,12 @@ pub(crate) struct Packer {
     separated: bool,
     /// The total size of the batches, in bytes.
     bytes: usize,
-    /// The maximum size of a batch for each peer, in bytes. `limit` is the smallest of these sizes,
-    /// and applies to broadcasts.
+    /// Each peer's own limit on the size of a batch, in bytes.
     limits: Vec<usize>,
+    /// The size limit for a batch of broadcasts, which is the smallest value in `limits`.
     limit: usize,
-    /// The maximum size of all batches together, in bytes. A broadcast counts only once, even if it
-    /// is copied into every peer's batch. This value also caps each peer's batch size.
+    /// The maximum number of bytes to pack between two flushes, for all peers together. A broadcast
+    /// counts once, however many peers get a copy.
     max_batch: usize,
     max_message: usize,
     /// Messages of at least this many bytes are never copied into a batch.

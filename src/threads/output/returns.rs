@@ -10,8 +10,8 @@ use crate::threads::events::{EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::shared::Shared;
 
-/// The limit on the total bytes of unread `Returned` events is a multiple of the send window, or of
-/// this value if the window is smaller.
+/// The byte limit on unread `Returned` events grows with the send window. A window below this size
+/// counts as this size, so that a tiny window still leaves room for events.
 const MIN_RETURNED: usize = 1024 * 1024;
 
 /// Hands undeliverable envelopes back to the application, and counts them.
@@ -23,9 +23,11 @@ pub(crate) struct Returns {
     counts: Vec<Count>,
 }
 
-/// How many messages to one peer were returned to the sender for one reason. Messages that are not
-/// resent if the peer restarts, such as replies, are not counted, because their sender expects that
-/// they may not arrive.
+/// How many messages to one peer were returned to the sender for one reason.
+///
+/// Some messages, such as replies, are meant only for the peer's current process, and not for its
+/// successor after a restart. Their sender expects that they may be lost, so the count leaves them
+/// out.
 struct Count {
     peer: Pid,
     reason: ReturnReason,

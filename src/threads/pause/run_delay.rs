@@ -5,8 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-/// In this file, Linux reports how long the calling thread ran, how long it waited to run, and how
-/// often it ran.
+/// The path at which Linux reports the scheduling statistics of the calling thread.
 pub(super) const OF_THIS_THREAD: &str = "/proc/thread-self/schedstat";
 
 /// The minimum time between two reads of the `schedstat` file. Without this limit, every wake-up of

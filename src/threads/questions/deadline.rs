@@ -68,8 +68,9 @@ impl DeadlineClock {
         u32::from_be_bytes([a, b, c, d])
     }
 
-    /// Converts `id.deadline` to a time on this clock, for a question that has just arrived. The
-    /// asker sends its remaining waiting time there, because the servers' clocks differ.
+    /// Converts the deadline of a newly arrived question to a time on this clock. On arrival,
+    /// `id.deadline` holds a duration, because the servers' clocks differ. For example, 500 ms
+    /// remaining become the deadline 7,500 if this clock shows 7,000.
     pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
         match id.deadline {
             FOREVER => id,

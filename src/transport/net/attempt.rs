@@ -104,10 +104,13 @@ impl Attempt {
     }
 }
 
-/// Returns the more informative of two failures at different addresses of the same peer. A refusal
-/// is preferred, because it shows that the peer's machine is running. `OtherServer` says nothing
-/// about the peer, because that address led to a different server. `Name`, a failed DNS lookup, is
-/// the caller's initial value, so any failure replaces it.
+/// Returns the more informative of two failures at different addresses of the same peer. The
+/// ranking, best first:
+///
+/// 1. A refusal, which shows that the peer's machine is running.
+/// 2. Any failure not listed here, such as a timeout.
+/// 3. `OtherServer`: the address led to a different server, which says nothing about the peer.
+/// 4. `Name`: a failed DNS lookup, and the caller's initial value.
 fn more_telling(first: ConnectionFailure, second: ConnectionFailure) -> ConnectionFailure {
     match (first, second) {
         (ConnectionFailure::Name | ConnectionFailure::OtherServer, _) => second,

@@ -110,7 +110,8 @@ impl TlsInlet {
         Arc::clone(&self.waker)
     }
 
-    /// Reads up to `limit` bytes from a connection, and passes them to the acceptor.
+    /// Reads up to `limit` bytes from a connection. `self.acceptor` then uses them to continue the
+    /// TLS handshake, or decrypts them into frames.
     fn read(&mut self, id: Token, limit: usize) {
         let Some(connection) = self.connections.get(&id) else { return };
         match stream::read(&connection.socket, &mut self.buffer[..limit]) {

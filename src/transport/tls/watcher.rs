@@ -108,8 +108,8 @@ impl Watched {
 }
 
 impl Drop for Watched {
-    /// Removes the socket's flag. There is no need to deregister the socket, because closing it
-    /// does that.
+    /// Stops the watcher from recording events for the socket. There is no need to deregister the
+    /// socket from mio, because closing the socket does that.
     fn drop(&mut self) {
         self.watcher.flags().remove(&token(&self.socket));
     }

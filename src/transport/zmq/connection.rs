@@ -24,8 +24,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How many messages libzmq may queue for one peer. Without a limit, they would pile up if a peer
 /// stopped reading and still kept asking for resends.
 ///
-/// This bounds the memory for frame headers and small bodies, at up to [`MAX_FIRST_PART`] bytes per
-/// message. Large bodies have a separate limit in bytes, in [`Held`].
+/// A small frame takes at most [`MAX_FIRST_PART`] bytes, so this count also bounds the memory for
+/// small frames. For the bodies of larger frames, [`Held`] enforces a separate limit in bytes.
 const SEND_HWM: i32 = 1 << 15;
 
 /// The largest message part that an outgoing socket accepts, in bytes. It only has to fit libzmq's
@@ -119,7 +119,8 @@ impl ZmqConnection {
 
     /// Returns whether the connection is still open. A socket stops being writable when it loses
     /// its connection, but also when a slow peer lets its queue fill up. So the connection also
-    /// counts as open while frames are known to be queued. `held` tracks only the large ones.
+    /// counts as open while large frames are queued. Small frames are not tracked, so a queue
+    /// filled only with small frames looks like a lost connection.
     fn is_open(&self) -> bool {
         !self.held.is_empty() || is_writable(&self.socket).unwrap_or(false)
     }

@@ -7,8 +7,9 @@ use zmq::SocketEvent;
 
 use super::socket::{next_part, poll};
 
-/// The in-process address at which libzmq publishes the events. A fixed name is enough, because the
-/// name is local to a libzmq context, and a context has at most one listening socket.
+/// The in-process address at which libzmq reports on the listening socket, for example on a failed
+/// handshake. A fixed name is enough: the name is local to a libzmq context, and a context has at
+/// most one listening socket.
 const ENDPOINT: &str = "inproc://monitor";
 
 /// The events to subscribe to: a failed handshake, and the closing of the listening socket.

@@ -34,8 +34,8 @@ pub(super) fn into_bytes(message: zmq::Message) -> Bytes {
 /// Keeps a frame's body alive for as long as libzmq uses its bytes. Until then, the body also
 /// counts against the connection's memory limit (`Held`).
 struct Lent {
-    /// Fields are dropped in order, and dropping `_counted` stops counting the body against the
-    /// connection's memory limit. This field comes first, so that the body is released by then.
+    /// Must be declared before `_counted`, because fields are dropped in order. The body is then
+    /// released before it stops counting against the connection's memory limit.
     _body: Bytes,
     _counted: Counted,
 }

@@ -9,9 +9,10 @@ use super::route::Route;
 
 /// The longest delay of a duplicated or reordered frame.
 ///
-/// It must be shorter than the peer timeout. A server recognizes a late frame from a peer's old
-/// process by that process's earlier start time. But once the peer has been silent for the timeout,
-/// the server could mistake such a frame for a restart with the clock set back.
+/// It must be shorter than the peer timeout. After a peer restarts, a delayed frame from its old
+/// process can still arrive. The server rejects such a frame because of the earlier start time. But
+/// after a peer timeout of silence, the server accepts any start time, in case the peer's clock was
+/// set back. The delayed frame could then look like another restart.
 const DETOUR: Duration = Duration::from_secs(3);
 
 /// The faults that are injected into the traffic from one server to another. `loss`, `repeats` and

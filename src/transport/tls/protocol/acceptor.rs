@@ -44,8 +44,8 @@ pub(super) const CONNECTIONS_PER_PEER: usize = 4;
 pub(crate) struct Acceptor<Id> {
     keys: Arc<Keyring>,
     max_body: usize,
-    /// The limit on concurrent handshakes is this number plus the number of peers. That many may
-    /// come from the peers' IP addresses, and as many again from other addresses.
+    /// Handshakes in progress form two pools: one for the peers' IP addresses, and one for all
+    /// other addresses. Each pool has one slot per peer, plus this many spare slots.
     spare_slots: usize,
     addresses: PeerAddresses,
     /// The earliest time for the next DNS lookup of the peers' urls. Lookups are rate-limited,
@@ -163,8 +163,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
     /// calls [`end_slice`](Self::end_slice), which deducts the time taken from the CPU budget for
     /// handshakes.
     ///
-    /// Returns `None` if no handshake has bytes to read, if the budget is used up, or if a server
-    /// that started without peers is still waiting for their keys (`opens_at`).
+    /// Returns `None` if no handshake has bytes to read, or if the budget is used up. Also returns
+    /// `None` before `opens_at`, while this server waits for the application to add a first peer.
     pub(crate) fn poll_handshake(&mut self, now: Instant) -> Option<TimeSlice<Id>> {
         if now < self.opens_at {
             return None;
@@ -172,8 +172,8 @@ impl<Id: Copy + Ord> Acceptor<Id> {
         self.admission.poll_slice(now)
     }
 
-    /// Records that the caller has finished the handshake step that `poll_handshake` permitted, and
-    /// deducts the step's duration from the CPU time that handshakes may use.
+    /// Ends the `slice` of time that `poll_handshake` granted for one read. Handshakes may use only
+    /// a share of the input thread's time, and the slice's duration counts against that share.
     pub(crate) fn end_slice(&mut self, slice: TimeSlice<Id>, now: Instant) {
         self.admission.end_slice(slice, now);
     }

@@ -128,8 +128,9 @@ impl<Id: Copy + Ord> PendingConnections<Id> {
         self.pool(slice.origin).charge(slice.origin.cost(length), slice.began);
     }
 
-    /// Returns the earliest time at which a handshake times out, or at which the CPU time budget
-    /// allows a waiting connection to be read.
+    /// Returns the next time at which a handshake times out or can continue. A handshake can
+    /// continue when it has bytes to read, and the CPU time budget for handshakes allows another
+    /// step.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let due = [self.peer_addresses.poll_timeout(), self.elsewhere.poll_timeout()];
         due.into_iter().flatten().min()
@@ -150,9 +151,9 @@ struct Pool<Id> {
     queues: BTreeMap<Option<IpAddr>, VecDeque<Slot<Id>>>,
     /// The number of connections in all queues.
     len: usize,
-    /// Limits the CPU time that these connections spend on TLS handshakes, like a token bucket.
-    /// Each handshake step adds its cost to `paid_until`. While `paid_until` is more than [`BURST`]
-    /// in the future, none of the connections is read.
+    /// Limits this pool's share of the input thread's time. With a share of a tenth, for example, a
+    /// handshake step of 1 ms moves `paid_until` 10 ms later. While `paid_until` is more than
+    /// [`BURST`] in the future, no connection in the pool is read.
     paid_until: Instant,
 }
 
