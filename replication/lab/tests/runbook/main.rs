@@ -39,7 +39,7 @@ fn raft_kv_keeps_its_writes_through_restarts_an_upgrade_and_a_rollback() {
         site.assert_refused("deploy.yml", "needs -e bootstrap=true");
         operator.follow_and_check("First start");
         let output = site.play("deploy.yml");
-        assert_eq!(output.matches("changed=0").count(), 3, "{output}");
+        assert_eq!(site::machines_with("changed=0", &output), 3, "{output}");
         assert!(site.follow("Diagnose").contains("1 more voter may fail"));
 
         operator.follow_and_check("Secrets of your own");

@@ -312,6 +312,11 @@ fn working_directory(program: &Path, prepare: &str) -> TempDir {
     directory
 }
 
+/// Counts the machines that have a figure, such as `failed=0`, in the summary of a playbook.
+pub fn machines_with(figure: &str, output: &str) -> usize {
+    output.lines().filter(|line| line.starts_with("10.0.") && line.contains(figure)).count()
+}
+
 /// Returns each heading of the runbook that contains shell blocks, with these blocks as one script.
 pub fn procedures() -> impl Iterator<Item = (&'static str, String)> {
     RUNBOOK.iter().copied().flat_map(procedures_of)

@@ -1,7 +1,7 @@
 //! A machine, or the service's user on it, tries to take over a playbook.
 
 use crate::queue::{assert_jobs, enqueue, with_queue};
-use crate::site::Site;
+use crate::site::{Site, machines_with};
 
 /// Lets machine 3 add facts to the result of every module, and a template to its messages.
 const LIE: &str = r#"install /dev/stdin machine-3/programs/lie <<'END'
@@ -43,7 +43,7 @@ fn forged_command(site: &Site) {
     site.run("on 3 rm /etc/$name/public.key");
     let output = site.run("ansible-playbook deploy.yml || true");
     site.run("test ! -e machine-1/forged");
-    assert_eq!(output.matches("failed=0").count(), 3, "{output}");
+    assert_eq!(machines_with("failed=0", &output), 3, "{output}");
 }
 
 fn unsafe_settings(site: &Site) {
@@ -60,7 +60,7 @@ fn planted_link(site: &Site) {
     site.run("on 1 runuser -u $name -- ln -sfn /etc /var/lib/$name/incoming.backup");
     let output = site.run("ansible-playbook backup.yml -e base=private.backup || true");
     assert_eq!(site.run("on 1 find /etc -user $name -not -name secret.key"), "");
-    assert_eq!(output.matches("failed=0").count(), 3, "{output}");
+    assert_eq!(machines_with("failed=0", &output), 3, "{output}");
 }
 
 fn garbled_backup(site: &Site) {
