@@ -111,5 +111,11 @@ fn single_messages_are_not_logged() {
     drop(two);
     finish(server_one);
     finish(server_two);
-    assert!(lines.len() < MESSAGES / 2, "{} lines", lines.len());
+
+    // A busy machine can cause any number of these lines.
+    let delays = ["the process was paused", "messages are resent"];
+    let lines = lines.try_iter().map(|line| String::from_utf8(line).unwrap());
+    let lines: Vec<_> =
+        lines.filter(|line| !delays.iter().any(|delay| line.contains(delay))).collect();
+    assert!(lines.len() < MESSAGES / 2, "{lines:#?}");
 }

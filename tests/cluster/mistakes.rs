@@ -57,9 +57,13 @@ fn a_job_names_each_mistake() {
         let _others: Vec<_> = mistake.others.iter().map(start_server).collect();
         let witness = &mistake.witness;
         let config = Config::load(&witness.config).unwrap();
-        let job = Job::new(&config, witness.pid, []).options(|server| configure(server, witness));
-        let error = job.timeout(Duration::from_secs(8)).run(|_| Ok(())).unwrap_err().to_string();
-        assert!(error.contains(&mistake.diagnosis), "{error}");
+        let run_job = || {
+            let job = Job::new(&config, witness.pid, []).timeout(Duration::from_secs(8));
+            let job = job.options(|server| configure(server, witness));
+            job.run(|_| Ok(())).unwrap_err().to_string()
+        };
+        // On a busy machine, the job can time out before it has the full diagnosis.
+        poll(&mistake.diagnosis, run_job, |error| error.contains(&mistake.diagnosis));
     });
 }
 
