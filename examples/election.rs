@@ -62,6 +62,7 @@ fn run(config: &Config, pid: Pid) -> Result<()> {
             recv(end_of_term) -> _ => break,
         }
     }
+    // This program receives no messages, so it has no inbox to drain.
     server.shutdown();
     Ok(())
 }

@@ -74,8 +74,12 @@ fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
                 let update = Envelope::json(Recipient::Broadcast, vote)?.with_id(tally.version);
                 mailbox.outbox.send(update.or_return())?;
             }
-            recv(mailbox.inbox) -> question => {
-                if let Err(error) = asker.answer_json(&question?, &tally) {
+            recv(mailbox.inbox) -> envelope => {
+                let envelope = envelope?;
+                if !envelope.is_question() {
+                    continue;
+                }
+                if let Err(error) = asker.answer_json(&envelope, &tally) {
                     eprintln!("{error}");
                 }
             }

@@ -1,14 +1,14 @@
 //! Questions and answers with deadlines: `cargo run --example request_reply`.
 //!
-//! Two servers ask each other at the same time, from several threads. Then one of them leaves
-//! without an answer.
+//! Two servers ask each other at the same time, from several threads. Then both stop gracefully, one
+//! after the other.
 //!
 //! The thread that reads the inbox must never wait for space in an outbox. If both servers blocked
 //! while sending an answer, each could wait forever for the other to read. `Asker::answer` never
 //! waits.
 
 use std::error::Error;
-use std::thread;
+use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
 use raft_cluster::{Asker, Config, Envelope, Mailbox, Pid, Server};
@@ -26,38 +26,33 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let ask_one = server_one.asker();
     let ask_two = server_two.asker();
     thread::scope(|scope| {
-        scope.spawn(|| serve(&mailbox_one, &ask_one));
-        scope.spawn(|| serve(&mailbox_two, &ask_two));
+        let worker_one = scope.spawn(|| serve(&mailbox_one, &ask_one));
+        let worker_two = scope.spawn(|| serve(&mailbox_two, &ask_two));
         let other = scope.spawn(|| ask_many(&ask_two, ONE));
         println!("server 1 got {} right answers", ask_many(&ask_one, TWO));
         println!("server 2 got {} right answers", other.join().unwrap_or_default());
 
-        // Server 2 leaves while it owes an answer. The pending `ask` then fails at once.
-        let question = scope.spawn(|| ask_one.ask(TWO, "keep this", DEADLINE));
-        if let Err(error) = ask_one.ask(TWO, "are you there?", DEADLINE) {
-            eprintln!("{error}");
-        }
-        server_two.shutdown();
-        if let Ok(Err(error)) = question.join() {
-            println!("server 1 asked a server that left: {error}");
-        }
+        stop(server_two, worker_two);
         // Server 2 is gone, so `ask` waits for it to come back, and fails after the timeout.
         if let Err(error) = ask_one.ask(TWO, "are you back?", Duration::from_millis(100)) {
             println!("server 1 asked a server that is not there: {error}");
         }
-        // The shutdown ends the inbox, which lets the thread in `serve` return.
-        server_one.shutdown();
+        stop(server_one, worker_one);
     });
     Ok(())
 }
 
-/// Answers questions until the server ends. Do long work on other threads, which can
+/// Lets the worker answer the questions that are already in the inbox, and then ends the server.
+fn stop(server: Server, worker: ScopedJoinHandle<'_, ()>) {
+    server.drain(DEADLINE);
+    worker.join().expect("the worker does not panic");
+    server.shutdown();
+}
+
+/// Answers questions until the inbox ends. Do long work on other threads, which can
 /// share a clone of the inbox.
 fn serve(mailbox: &Mailbox, asker: &Asker) {
     for question in mailbox.inbox.iter().filter(Envelope::is_question) {
-        if question.msg == "keep this" {
-            continue;
-        }
         if let Err(error) = asker.answer(&question, question.msg.to_ascii_uppercase()) {
             // The peer reads too slowly. Its question will time out, and it can ask again.
             eprintln!("an answer was dropped: {error}");

@@ -30,6 +30,12 @@ pub struct Stats {
     /// Undelivered messages to peers that have since been [removed](crate::Server::reconfigure)
     /// from the configuration. All these messages were returned to the sender.
     pub removed: u64,
+    /// Questions that were dropped because their [`ask`](crate::Asker::ask) had timed out: this
+    /// server's own as they left their outbox, and those of its peers before they entered the
+    /// inbox. The latter still count as received and acknowledged.
+    pub expired_questions: u64,
+    /// Answers that were not sent, because their asker no longer [waited](crate::Asker::is_awaited).
+    pub expired_answers: u64,
     /// Rejected frames and connections by reason.
     pub rejections: Rejections,
     /// Events that were dropped because the application did not read them: see
@@ -37,7 +43,8 @@ pub struct Stats {
     pub events_missed: u64,
     /// The number of unread messages in the inbox. If it grows, the application reads too slowly.
     /// The number is updated at least once per [heartbeat](crate::Builder::heartbeat) interval, and
-    /// is 0 after the inbox ends.
+    /// is 0 after the inbox ends. A [draining](crate::Server::drain) server can no longer look into
+    /// its inbox, and reports the number with which the drain began.
     pub inbox_messages: u64,
     /// The total time that received messages spent waiting because the inbox was full. If it grows,
     /// the application reads its inbox too slowly. The senders must wait too, once their

@@ -5,7 +5,7 @@
 //!
 //! | target | events |
 //! |---|---|
-//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, or ends; a dropped `Server` may have lost messages |
+//! | `raft_cluster::server` | the server starts, is reconfigured, was paused, drains or ends; messages may be lost at its end |
 //! | `raft_cluster::peer` | a peer comes up, goes down, leaves, restarts, makes messages wait |
 //! | `raft_cluster::connection` | connections are made or fail, messages are resent |
 //! | `raft_cluster::refusal` | a frame or a connection was rejected |

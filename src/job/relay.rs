@@ -134,14 +134,14 @@ impl Relay {
             if let Some(outcome) = self.protocol.poll_exit(now) {
                 // Ignore the report of `shutdown`: the job's outcome already says whether anything
                 // was lost.
-                self.server.shutdown();
+                self.server.shutdown_quietly();
                 return outcome;
             }
             if forwarded >= BURST {
                 thread::yield_now();
             } else if self.wait(now).is_err() {
                 let pid = self.server.pid();
-                let failure = match self.server.shutdown().failure {
+                let failure = match self.server.shutdown_quietly().failure {
                     Some(cause) => Failure::new(pid, format!("has lost its sockets: {cause}")),
                     None => Failure::new(pid, "has lost its sockets"),
                 };

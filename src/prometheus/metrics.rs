@@ -76,6 +76,12 @@ pub(super) const METRICS: &[Metric] = &[
     counter("removed_messages", "Undelivered messages to removed peers.", |stats| {
         one(stats.removed as f64)
     }),
+    counter("expired_questions", "Questions dropped after their timeout.", |stats| {
+        one(stats.expired_questions as f64)
+    }),
+    counter("expired_answers", "Answers dropped because nobody waited for them.", |stats| {
+        one(stats.expired_answers as f64)
+    }),
     counter("missed_events", "Events that the application did not read in time.", |stats| {
         one(stats.events_missed as f64)
     }),

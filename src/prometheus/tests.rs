@@ -51,6 +51,8 @@ fn stats_of_different_numbers() -> Stats {
         no_such_peer: 3,
         discarded: 4,
         removed: 5,
+        expired_questions: 81,
+        expired_answers: 82,
         rejections: rejections_from(61),
         events_missed: 7,
         inbox_messages: 10,

@@ -23,18 +23,21 @@ use crate::message::Envelope;
 ///
 /// ```no_run
 /// use std::thread;
+/// use std::time::Duration;
 /// use raft_cluster::{Config, Pid, Server};
 ///
 /// let config = Config::load("config.json")?;
 /// let (mailbox, server) = Server::start(&config, Pid::new(1))?;
-/// thread::spawn(move || {
+/// let reader = thread::spawn(move || {
 ///     let mailbox = mailbox; // captures the outbox, too
 ///     for envelope in &mailbox.inbox {
 ///         println!("{} sent {:?}", envelope.from, envelope.msg);
 ///     }
 /// });
 /// // Later:
-/// server.shutdown(); // ends the inbox
+/// server.drain(Duration::from_secs(10)); // ends the inbox
+/// reader.join().expect("the reader does not panic");
+/// server.shutdown();
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
@@ -77,8 +80,8 @@ use crate::message::Envelope;
 ///
 /// ```
 /// fn serve(mailbox: &raft_cluster::Mailbox) -> Result<(), Box<dyn std::error::Error>> {
-///     for question in &mailbox.inbox {
-///         // Wrong, if another thread sends questions through the same outbox: this can block.
+///     for question in mailbox.inbox.iter().filter(|envelope| envelope.is_question()) {
+///         // Wrong, if another thread sends through the same outbox: this can block.
 ///         mailbox.outbox.send(question.reply("the answer"))?;
 ///     }
 ///     Ok(())
@@ -102,6 +105,8 @@ pub struct Mailbox {
     /// keep it full. See [`Event::Stalled`](crate::Event::Stalled).
     pub outbox: Sender<Envelope>,
     /// Receives envelopes from the peers.
+    ///
+    /// The inbox ends after its contents when you [drain](crate::Server::drain) or end the server.
     ///
     /// Once every outbox of this server is dropped and empty, the server waits for its peers. The
     /// inbox ends as soon as each peer has finished sending or is lost. A peer counts as lost after

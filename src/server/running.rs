@@ -17,8 +17,6 @@ use crate::trace::{Scope, log};
 pub(super) struct Threads {
     output: JoinHandle<output::OutputReport>,
     input: JoinHandle<io::Result<input::InputReport>>,
-    /// The `tracing` span in which the threads log.
-    pub(super) scope: Scope,
     /// The OS id of the process that started the threads. A forked child inherits this struct but
     /// not the threads, and can tell by comparing ids.
     process: u32,
@@ -53,7 +51,7 @@ impl Threads {
         let input = name("input").spawn(move || of_input.within(run_input))?;
         let output =
             name("output").spawn(move || of_output.within(|| output.run(clock, busy_poll)))?;
-        Ok(Self { output, input, scope: scope.clone(), process: process::id() })
+        Ok(Self { output, input, process: process::id() })
     }
 
     pub(super) fn are_in_this_process(&self) -> bool {

@@ -1,6 +1,6 @@
 //! Values that the unit tests share. Process 7 of server [`OWN`] talks to process 8 of [`PEER`].
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use crate::message::{Delivery, Envelope, Recipient, Role};
 use crate::server::assembly::{ServerParts, Transport};
 use crate::server::outboxes::Outboxes;
 use crate::server::{Asker, Monitor};
-use crate::threads::clock::Clock;
+use crate::threads::clock::{Clock, TimeSource};
 use crate::threads::feedback::Feedback;
 use crate::threads::shared::{ServerOptions, Shared};
 use crate::transport::Outlet;
@@ -40,6 +40,26 @@ impl Limits {
         peer_timeout: Duration::from_secs(5),
         reconnect_grace: Duration::from_millis(500),
     };
+}
+
+/// A clock that moves only when it is set. Its clones show the same time.
+#[derive(Clone, Debug)]
+pub(crate) struct VirtualClock(Arc<Mutex<Duration>>);
+
+impl VirtualClock {
+    pub(crate) fn new(now: Duration) -> Self {
+        Self(Arc::new(Mutex::new(now)))
+    }
+
+    pub(crate) fn set(&self, now: Duration) {
+        *self.0.lock().unwrap() = now;
+    }
+}
+
+impl TimeSource for VirtualClock {
+    fn now(&self) -> Duration {
+        *self.0.lock().unwrap()
+    }
 }
 
 pub(crate) const fn at(millis: u64) -> Duration {
@@ -128,7 +148,7 @@ pub(crate) fn assemble(
         outlets.push(Box::new(outlet));
     }
     let transport = Transport { outlets, inlet, waker, notified: never(), feedback };
-    (ServerParts::new(options, transport, now), departures, arrivals)
+    (ServerParts::new(options, transport, Box::new(VirtualClock::new(now))), departures, arrivals)
 }
 
 /// Checks a property with many random generators. The output of a failed test ends with the seed.

@@ -9,8 +9,9 @@
 //!   peers for a while.
 //! - Servers restart with [`mistakes`] in their configuration, and strangers use their pids.
 //! - The input thread reports to the output thread in the middle of that thread's turn.
-//! - Applications stop reading, flood their outboxes, drop their inboxes, and end their servers in
-//!   any way. Some ask each other questions. Others are finite [`programs`].
+//! - Applications stop reading, flood their outboxes, drop their inboxes, drain, and end their
+//!   servers in any way. Some ask each other questions. Others are finite [`programs`], or
+//!   [`services`] whose work must survive their restarts.
 //!
 //! The [`audit`] tracks every envelope and every question, and checks each step. After the last
 //! fault, the servers must settle within a bounded time and a bounded number of frames.
@@ -34,6 +35,7 @@ mod plan;
 mod process;
 mod programs;
 mod runner;
+mod services;
 mod world;
 
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! The clock that both threads share.
 
+use std::fmt::Debug;
+use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
 
 /// A duration that stands for "no limit". It is longer than any server runs, but unlike
@@ -20,5 +22,17 @@ impl Clock {
 
     pub(crate) fn now(self) -> Duration {
         self.0.elapsed()
+    }
+}
+
+/// The server's clock, for the code that the application's threads call, and that therefore does
+/// not get the time as an argument. The simulation provides a virtual one.
+pub(crate) trait TimeSource: Debug + Send + Sync + RefUnwindSafe {
+    fn now(&self) -> Duration;
+}
+
+impl TimeSource for Clock {
+    fn now(&self) -> Duration {
+        Self::now(*self)
     }
 }

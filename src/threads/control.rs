@@ -15,6 +15,8 @@ const MAX_REFUSALS: usize = 64;
 
 /// What the output thread tells the input thread.
 pub(crate) enum Control {
+    /// The application has called `drain`.
+    Drain,
     /// The server is ending. The input thread can get this twice: first when the application drops
     /// its last outbox, and again when the application ends the server, for example with `finish`.
     End(Ending),
@@ -40,8 +42,8 @@ pub(crate) struct ControlSender {
 }
 
 /// Creates the channel to the input thread. The channel needs no bound, because only a few messages
-/// can be pending. The server announces its end at most twice, and changes its configuration one
-/// change at a time. `MAX_REFUSALS` limits the reports of refused connections.
+/// can be pending. The server drains once, announces its end at most twice, and changes its
+/// configuration one change at a time. `MAX_REFUSALS` limits the reports of refused connections.
 pub(crate) fn channel(waker: Box<dyn Waker>) -> (ControlSender, Receiver<Control>) {
     let (channel, receiver) = unbounded();
     (ControlSender { channel, waker }, receiver)

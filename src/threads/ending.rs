@@ -11,10 +11,13 @@
 
 use std::time::Duration;
 
+use crossbeam_channel::Sender;
+
 use crate::link::Outgoing;
 use crate::link::frame::Phase;
+use crate::message::Envelope;
 use crate::report::EndCause;
-use crate::threads::clock::NEVER;
+use crate::threads::clock::{FOREVER, NEVER};
 
 /// The minimum timeout for a peer to confirm this server's last acknowledgement. A longer
 /// `Builder::linger` extends the timeout.
@@ -22,6 +25,43 @@ use crate::threads::clock::NEVER;
 /// An ending server tells each peer which messages it has received, and waits for a confirmation.
 /// An uninformed peer would send those messages again after this server restarts.
 const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
+
+/// A request from the `Server` to its output thread.
+#[derive(Debug)]
+pub(crate) enum Stop {
+    /// Begins a [`Drain`].
+    Drain {
+        timeout: Duration,
+        placeholder: Sender<Envelope>,
+    },
+    End(Ending),
+}
+
+impl Stop {
+    /// A server sends at most one request of each kind.
+    pub(crate) const MAX_REQUESTS: usize = 2;
+}
+
+/// The time between `Server::drain` and the ending, in which the application handles the rest of
+/// its inbox. The protocol has no state for it: to the peers, the inbox is merely full.
+pub(super) struct Drain {
+    /// When the server shuts down by itself, or `None` once that is no longer necessary.
+    pub(super) times_out_at: Option<Duration>,
+    /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
+    /// the peers that this server has finished.
+    _placeholder: Sender<Envelope>,
+}
+
+impl Drain {
+    pub(super) fn start(timeout: Duration, placeholder: Sender<Envelope>, now: Duration) -> Self {
+        Self { times_out_at: Some(now + timeout.min(FOREVER)), _placeholder: placeholder }
+    }
+
+    /// Extends the timeout by `pause`, in which the application was suspended too.
+    pub(super) fn handle_pause(&mut self, pause: Duration) {
+        self.times_out_at = self.times_out_at.map(|at| at + pause);
+    }
+}
 
 /// The way in which the application ends a server. This can change while the server is ending:
 /// `Leave` becomes `Shutdown` if the application drops its outboxes and later calls `shutdown`.
@@ -33,7 +73,8 @@ pub(crate) enum Ending {
     Finish,
     /// The application has dropped the server.
     Drop,
-    /// The application has called `shutdown`, or has dropped the server in a panic.
+    /// The application has called `shutdown` or dropped the server in a panic, or a drain has timed
+    /// out.
     Shutdown,
 }
 
@@ -143,6 +184,7 @@ pub(super) struct Countdown {
     /// is stopping and may restart. That message cannot be revoked, so this field stays the same
     /// even if `ending` changes.
     pub(super) phase: Phase,
+    pub(super) follows_drain: bool,
     linger: Duration,
     began_at: Duration,
     /// When the output thread learned that this server's inbox is closed. The timeout described at
@@ -161,7 +203,7 @@ pub(super) struct AwaitedPeer<'a> {
 
 impl Countdown {
     pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Duration) -> Self {
-        Self { ending, phase, linger, began_at: now, inbox_closed_at: None }
+        Self { ending, phase, follows_drain: false, linger, began_at: now, inbox_closed_at: None }
     }
 
     /// Changes how the server ends, for example because the application calls `shutdown` after it
@@ -217,10 +259,14 @@ impl Countdown {
 
     /// Returns the time at which the server stops waiting for a peer to acknowledge its messages.
     fn messages_deadline(&self, link: &Outgoing) -> Duration {
+        // A drained server has handled messages that nobody will resend, so its results are worth
+        // waiting for a peer that restarts at the same time.
+        let awaits_restart = self.follows_drain && link.is_peer_stopping();
+        let is_hopeless = link.is_peer_inbox_closed() && !awaits_restart;
         match self.ending {
             Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => NEVER,
             Ending::Leave | Ending::Finish => self.stuck_at(link),
-            Ending::Drop | Ending::Shutdown if link.is_peer_inbox_closed() => Duration::ZERO,
+            Ending::Drop | Ending::Shutdown if is_hopeless => Duration::ZERO,
             Ending::Drop => self.stuck_at(link),
             Ending::Shutdown => self.began_at + self.linger,
         }

@@ -273,7 +273,8 @@ fn a_server_runs_until_its_last_outbox_or_asker_is_dropped() {
     let [(one, server_one), (two, server_two)] = cluster.start_all();
     let further = server_one.outbox_to(TWO).unwrap();
     let asker = server_one.asker();
-    two.outbox.send(Envelope::to(ONE, "anything else?")).unwrap();
+    let caller = server_two.asker();
+    let call = thread::spawn(move || caller.ask(ONE, "anything else?", harness::BOUND));
     drop(one.outbox);
     drop(two.outbox);
     further.send(Envelope::to(TWO, "first")).unwrap();
@@ -281,8 +282,8 @@ fn a_server_runs_until_its_last_outbox_or_asker_is_dropped() {
     assert_eq!(until_end(&two.inbox).next().unwrap().msg, "first");
     asker.answer(&until_end(&one.inbox).next().unwrap(), "one more thing").unwrap();
     drop(asker);
-    let received: Vec<_> = until_end(&two.inbox).map(|envelope| envelope.msg).collect();
-    assert_eq!(received, ["one more thing"]);
+    assert_eq!(call.join().unwrap().unwrap().msg, "one more thing");
+    assert_eq!(until_end(&two.inbox).count(), 0);
     assert_eq!(until_end(&one.inbox).count(), 0);
     for server in [server_one, server_two] {
         finish(server);

@@ -6,6 +6,7 @@
 
 mod support;
 
+mod drain;
 mod ending;
 mod examples;
 mod guarantees;
@@ -21,3 +22,4 @@ mod options;
 mod questions;
 mod reconfigure;
 mod rules;
+mod services;

@@ -4,11 +4,12 @@
 use std::thread;
 use std::time::Duration;
 
-use harness::BOUND;
+use harness::{BOUND, wait_until};
 use raft_cluster::{AnswerError, AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason};
 
 use crate::support::{
-    Cluster, ONE, THREE, TWO, await_connection, finish, receive, shut_down, start, until_end,
+    Cluster, ONE, THREE, TWO, await_connection, await_stats, finish, receive, shut_down, start,
+    until_end,
 };
 
 /// Answers questions until the inbox ends. Returns how many other envelopes arrived.
@@ -110,16 +111,78 @@ fn a_late_answer_is_dropped() {
     assert_eq!(receive(&one).msg, "a message");
 }
 
+/// Asks server 2 until a question enters its inbox in time. Returns the question once it has expired.
+fn expired_question(asker: &Asker, two: &Mailbox, answerer: &Asker) -> Envelope {
+    wait_until(|| {
+        asker.ask(TWO, "are you quick?", Duration::from_millis(20)).unwrap_err();
+        !two.inbox.is_empty()
+    });
+    let question = receive(two);
+    wait_until(|| !answerer.is_awaited(&question));
+    question
+}
+
 #[test]
-fn answering_an_asker_that_has_given_up_is_no_error() {
+fn an_expired_answer_is_no_error_and_is_not_sent() {
+    for cluster in Cluster::with_each_transport(2) {
+        let [(_one, server_one), (two, server_two)] = cluster.start_all();
+        let answerer = server_two.asker();
+        let question = expired_question(&server_one.asker(), &two, &answerer);
+        answerer.answer(&question, "no").unwrap();
+        // These two stand for answers that expire while they wait in an outbox.
+        two.outbox.send(question.reply("small")).unwrap();
+        two.outbox.send(question.reply(vec![0; 1 << 20])).unwrap();
+
+        let stats = finish(server_two).stats;
+        assert_eq!(stats.expired_answers, 3);
+        assert_eq!(stats.peer(ONE).unwrap().accepted, 0);
+    }
+}
+
+#[test]
+fn questions_that_expire_at_a_full_inbox_never_enter_it() {
+    for cluster in Cluster::with_each_transport(2) {
+        let [(one, server_one), (two, server_two)] =
+            cluster.start_all_with(|builder| builder.inbox_capacity(0));
+        await_connection(&server_one, (&one, &two));
+        let asker = server_one.asker();
+        wait_until(|| {
+            asker.ask(TWO, "expired", Duration::from_millis(5)).unwrap_err();
+            server_two.stats().expired_questions >= 3
+        });
+        await_stats(&server_one, TWO, |peer| peer.accepted == peer.acknowledged);
+
+        let call = thread::spawn(move || asker.ask(TWO, "live", BOUND));
+        let question = receive(&two);
+        assert_eq!(question.msg, "live");
+        server_two.asker().answer(&question, "yes").unwrap();
+        call.join().unwrap().unwrap();
+    }
+}
+
+#[test]
+fn numbered_replies_reach_their_own_askers() {
+    for cluster in Cluster::with_each_transport(2) {
+        let [(_one, server_one), (two, server_two)] = cluster.start_all();
+        let service = thread::spawn(move || {
+            for (id, question) in (1..).zip(until_end(&two.inbox)) {
+                let reply = question.reply(question.msg.to_ascii_uppercase());
+                two.outbox.send(reply.with_id(id)).unwrap();
+            }
+        });
+        ask_many(&server_one.asker(), TWO);
+        shut_down(server_two);
+        service.join().unwrap();
+    }
+}
+
+#[test]
+fn a_one_way_message_cannot_be_answered() {
     let cluster = Cluster::new(2);
-    let [(one, server_one), (two, server_two)] = cluster.start_all();
-    await_connection(&server_one, (&one, &two));
-    server_one.asker().ask(TWO, "are you quick?", Duration::ZERO).unwrap_err();
-    let question = receive(&two);
-    let answerer = server_two.asker();
-    assert!(!answerer.is_awaited(&question));
-    answerer.answer(&question, "no").unwrap();
+    let [(one, _server_one), (two, server_two)] = cluster.start_all();
+    one.outbox.send(Envelope::broadcast("news")).unwrap();
+    let refused = server_two.asker().answer(&receive(&two), "echo");
+    assert!(matches!(refused, Err(AnswerError::NotAQuestion)), "{refused:?}");
     assert_eq!(finish(server_two).stats.peer(ONE).unwrap().accepted, 0);
 }
 

@@ -40,6 +40,11 @@ impl Cluster {
         Self { _site: Some(site), ..cluster }
     }
 
+    /// Returns a cluster over libzmq, and one over TLS.
+    pub fn with_each_transport(total: u32) -> [Self; 2] {
+        [Self::new(total), Self::new(total).with_keys()]
+    }
+
     /// Configures servers 1 to `total` over TCP.
     pub fn over_tcp(total: u32) -> Self {
         Self::at(total, |_| free_url())

@@ -36,6 +36,7 @@ impl Incoming {
         self.schedule.reset_times(now);
         if let Some(process) = &mut self.process {
             process.delay = Stamp::ZERO;
+            process.time = now;
             // The model in `src/tests/model` sends on only one stream, so it does not matter which
             // stream is next.
             process.cursor = StreamId::MAILBOX;

@@ -218,7 +218,7 @@ fn fragment_outside_its_payload_is_rejected() {
 #[test]
 fn numbers_out_of_range_are_rejected() {
     let header = encode_header(&header(5), &Payload::HEARTBEAT);
-    for (at, field) in [(32, "sequence"), (40, "base"), (116, "next"), (256, "next")] {
+    for (at, field) in [(32, "sequence"), (40, "base"), (124, "next"), (264, "next")] {
         for edge in [0, u64::MAX, u64::MAX / 2 + 1] {
             let mut header = header;
             header[at..at + 8].copy_from_slice(&edge.to_le_bytes());

@@ -34,7 +34,7 @@ impl Asker {
     /// let (mailbox, shop) = Server::start(&config, Pid::new(2))?;
     /// let answerer = shop.asker();
     /// thread::spawn(move || {
-    ///     for question in &mailbox.inbox {
+    ///     for question in mailbox.inbox.iter().filter(|envelope| envelope.is_question()) {
     ///         let Ok(Price { count, .. }) = question.parse_json() else { continue };
     ///         if let Err(error) = answerer.answer_json(&question, &(count * 3)) {
     ///             eprintln!("{error}");

@@ -11,7 +11,7 @@ use crate::tests::model::interned::Interned;
 use crate::tests::model::scope::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::tests::model::server::Server;
 use crate::tests::model::threads::{Effects, Threads};
-use crate::threads::ending::Ending;
+use crate::threads::ending::{Ending, Stop};
 use crate::threads::output::Output;
 
 /// A linger time that never runs out while the network works.
@@ -84,7 +84,7 @@ impl Recovery {
         if self.running().any(|output| output.ending().map(Ending::phase) == Some(Phase::Stopping))
         {
             let stop = &self.servers[Side::Receiver].stop;
-            stop.try_send(Ending::Drop).unwrap();
+            stop.try_send(Stop::End(Ending::Drop)).unwrap();
         }
         let ended = self.reaches(|it| it.running().count() == 0, HEARTBEAT / 2);
         ended && self.audit.is_complete() && self.saw_goodbye == [true; 2]

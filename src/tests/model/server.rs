@@ -9,7 +9,7 @@ use crate::message::Envelope;
 use crate::tests::model::interned::Interned;
 use crate::tests::model::scope::{NOW, Scope, Side};
 use crate::tests::model::threads::{Effects, Threads};
-use crate::threads::ending::Ending;
+use crate::threads::ending::{Ending, Stop};
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output;
@@ -99,7 +99,7 @@ impl Server {
         let is_known = self.output.as_ref().is_none_or(|output| output.ending.is_some());
         match self.ending {
             Some(Ending::Leave) => threads.outbox = None,
-            Some(ending) if !is_known => threads.stop.try_send(ending).unwrap(),
+            Some(ending) if !is_known => threads.stop.try_send(Stop::End(ending)).unwrap(),
             _ => {}
         }
         threads

@@ -12,7 +12,7 @@ use crate::message::Envelope;
 use crate::report::Loss;
 use crate::tests::fixtures;
 use crate::tests::model::scope::{Scope, Side};
-use crate::threads::ending::Ending;
+use crate::threads::ending::{Ending, Stop};
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
@@ -25,7 +25,7 @@ pub(super) struct Threads {
     pub(super) output: Option<Output>,
     pub(super) input: Option<Input>,
     pub(super) outbox: Option<Sender<Envelope>>,
-    pub(super) stop: Sender<Ending>,
+    pub(super) stop: Sender<Stop>,
     pub(super) arrivals: Arrivals,
     pub(super) feedback: Receiver<Feedback>,
     inbox: Receiver<Envelope>,

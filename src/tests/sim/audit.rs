@@ -32,6 +32,16 @@ pub(super) struct Audit {
     links: BTreeMap<(ProcessId, Pid), Link>,
     pub(super) questions: QuestionAudit,
     pub(super) endings: Endings,
+    pub(super) work: Work,
+}
+
+/// The pieces of work that pass through a chain of services, numbered from 0.
+#[derive(Default)]
+pub(super) struct Work {
+    /// How many the first service has sent.
+    pub(super) created: u64,
+    /// Those that the last service has handled, in order.
+    pub(super) done: Vec<u64>,
 }
 
 /// The envelopes from one process to one peer, whichever process of the peer receives them.
@@ -42,6 +52,8 @@ pub(super) struct Link {
     pending: BTreeSet<usize>,
     acknowledged: u64,
     returned: ReturnCounts,
+    /// How many questions and answers were dropped as they left their outbox.
+    withheld: u64,
     /// The deliveries to each process of the peer.
     receivers: BTreeMap<ProcessId, Receiver>,
     /// The sum of the `Missed` events at all of them.
@@ -69,6 +81,8 @@ struct Entry {
     forbidden: Vec<ProcessId>,
     /// The processes whose applications read it.
     delivered_to: Vec<ProcessId>,
+    /// The process that dropped it as an expired question.
+    expired_at: Option<ProcessId>,
     /// Whether a process learned that it missed this envelope.
     reported: bool,
     /// Whether it returned because one server removed the other. It may then have arrived too.
@@ -132,7 +146,7 @@ impl Audit {
         let entries = self.links.values().flat_map(|link| &link.entries);
         for entry in entries.filter(|entry| entry.fate == Fate::Acknowledged { by }) {
             assert!(
-                entry.delivered_to.contains(&by),
+                entry.delivered_to.contains(&by) || entry.expired_at == Some(by),
                 "exactly once: {by} acknowledged {:?} unread",
                 entry.record
             );
@@ -253,6 +267,17 @@ impl Link {
         }
     }
 
+    /// Records that the sender has dropped a question or an answer as it left its outbox.
+    pub(super) fn withhold(&mut self, record: Record) {
+        self.resolve(record, Fate::Returned);
+        self.withheld += 1;
+    }
+
+    /// Records that this process has dropped an expired question, which it still acknowledges.
+    pub(super) fn expire(&mut self, record: Record, at: ProcessId) {
+        self.entry(record).expired_at = Some(at);
+    }
+
     /// Gives a pending envelope its fate.
     fn resolve(&mut self, record: Record, fate: Fate) {
         let index = self.find(record).unwrap_or_else(|| panic!("{record:?} was never sent"));
@@ -308,6 +333,7 @@ impl Link {
     pub(super) fn add_peer(&mut self) {
         assert!(self.pending.is_empty(), "an envelope was sent to a removed peer");
         self.acknowledged = 0;
+        self.withheld = 0;
         self.returned = ReturnCounts::default();
         self.first = self.entries.len();
     }
@@ -347,7 +373,7 @@ impl Link {
         let unacknowledged = stats.queued + stats.in_flight;
         assert_eq!(stats.accepted, stats.acknowledged + stats.returned.total() + unacknowledged);
         assert_eq!(stats.oldest_unacknowledged.is_some(), unacknowledged > 0, "{stats:?}");
-        let put = (self.entries.len() - self.first) as u64;
+        let put = (self.entries.len() - self.first) as u64 - self.withheld;
         assert!(stats.accepted <= put, "{put} envelopes were sent: {stats:?}");
         assert_eq!(put - stats.accepted + unacknowledged, self.pending.len() as u64, "{stats:?}");
     }
@@ -443,7 +469,7 @@ impl Link {
         let mut optional = 0;
         for index in last.map_or(0, |last| last + 1)..end {
             let entry = &mut self.entries[index];
-            if entry.outbox != outbox {
+            if entry.outbox != outbox || entry.expired_at == Some(at) {
                 continue;
             }
             match entry.fate {

@@ -32,6 +32,9 @@ pub(super) enum Fault {
     /// The server shuts down without waiting for what its peers still send. The application may
     /// continue to send.
     ShutDown,
+    /// The application drains its server, and keeps sending, answering and asking. It shuts down
+    /// once it has handled its inbox, unless the drain times out first.
+    Drain,
     /// The application sends whenever there is space, for a while.
     Flood,
     /// A server removes a peer from its configuration for a while.
@@ -44,7 +47,7 @@ pub(super) enum Fault {
     Stranger,
 }
 
-pub(super) const FAULTS: [Fault; 20] = [
+pub(super) const FAULTS: [Fault; 21] = [
     Fault::PartitionOneWay,
     Fault::Partition,
     Fault::Isolate,
@@ -60,6 +63,7 @@ pub(super) const FAULTS: [Fault; 20] = [
     Fault::Finish,
     Fault::DropServer,
     Fault::ShutDown,
+    Fault::Drain,
     Fault::Flood,
     Fault::RemovePeer,
     Fault::Reroute,

@@ -76,6 +76,11 @@ pub(super) fn forwarded(question: &Envelope, to: Pid, record: Record, bytes: usi
     Envelope { to: to.into(), msg: id.write(record, bytes), ..question.clone() }
 }
 
+/// Returns the message in which a service passes on the piece of work with this number.
+pub(super) fn work(number: u64, to: Pid, record: Record) -> Envelope {
+    Envelope::to(to, QuestionId { asker: NO_ASKER, number }.write(record, QuestionId::LEN))
+}
+
 pub(super) fn is_forwarded(envelope: &Envelope) -> bool {
     envelope.msg.len() >= QuestionId::LEN && QuestionId::of(envelope).asker == NO_ASKER
 }

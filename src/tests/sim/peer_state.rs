@@ -218,6 +218,16 @@ impl PeerStates {
         self.peers[&pid].process.expect("the peer was heard")
     }
 
+    /// The process of this peer that the last event has named.
+    pub(super) fn reported_process(&self, pid: Pid) -> ProcessId {
+        self.peers[&pid].reported.expect("the peer was reported")
+    }
+
+    /// Whether another process of the peer has ever replaced this one.
+    pub(super) fn was_replaced(&self, pid: Pid, process: ProcessId) -> bool {
+        self.peers[&pid].replaced.contains(&process)
+    }
+
     /// The process of this peer that is accepted, if the peer is up.
     pub(super) fn up(&self, pid: Pid) -> Option<ProcessId> {
         self.peers.get(&pid).filter(|peer| peer.up)?.process

@@ -82,6 +82,8 @@ pub(super) struct Plan {
     pub(super) delivery_options: bool,
     /// Whether the applications ask each other questions.
     pub(super) questions: bool,
+    /// Whether the applications are services, instead of acting at random.
+    pub(super) services: bool,
     /// The capacity of the channel between the threads of a server.
     pub(super) feedback: usize,
     /// A server whose heartbeat interval is longer than the timeout of its peers.
@@ -123,6 +125,7 @@ impl Plan {
             delivery_options: rng.bool(),
             rate: pick(rng, &[None, None, None, Some(100_000), Some(10_000)]),
             questions: rng.u32(..3) == 0,
+            services: false,
             chunk: pick(rng, &[None, None, Some(300), Some(900)]),
         }
     }
@@ -171,6 +174,7 @@ impl Plan {
         Self {
             faults: vec![
                 Fault::ShutDown,
+                Fault::Drain,
                 Fault::Leave,
                 Fault::Finish,
                 Fault::DropServer,

@@ -12,6 +12,7 @@ mod membership;
 mod program;
 mod questions;
 mod recipe;
+mod service;
 mod state;
 mod traffic;
 
@@ -28,12 +29,14 @@ use crate::id::{IncarnationNumber, Pid};
 use crate::link::Limits;
 use crate::link::frame::{ClusterId, Header};
 use crate::server::assembly::{ServerParts, Transport};
+use crate::tests::fixtures::VirtualClock;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::mistakes::Mistake;
 use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::peer_state::PeerStates;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, NEVER, Plan, up_to};
+use crate::tests::sim::runner::capture_warnings;
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
 use crate::threads::{input, output};
@@ -80,12 +83,14 @@ impl Process {
         let inlet = Box::new(inlet);
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
-        let parts = ServerParts::new(options, transport, now);
+        let clock = VirtualClock::new(now);
+        let parts = ServerParts::new(options, transport, Box::new(clock.clone()));
         network.listen(pid, arrivals.clone(), mistake, now);
         Self {
             pid,
             id,
             limits,
+            clock,
             mistake,
             has_predecessor: false,
             output: Thread::new(parts.output, now),
@@ -131,6 +136,10 @@ impl Process {
             self.run_program(world);
             return;
         }
+        if world.plan.services {
+            self.run_service(world);
+            return;
+        }
         let floods = world.now < self.app.floods_until;
         let max_wait = if floods { Duration::from_micros(500) } else { world.plan.think_time };
         self.app.busy_until = world.now + up_to(world.rng, max_wait) + Duration::from_micros(100);
@@ -151,6 +160,11 @@ impl Process {
         }
         if world.plan.questions {
             self.use_asker(world);
+        }
+        let has_handled_all =
+            self.app.has_read_to_the_end() && self.app.asking.pending_answers() == 0;
+        if self.app.drain.is_some() && (has_handled_all || world.healed) {
+            self.end_server(Ending::Shutdown, world.now);
         }
     }
 
@@ -263,9 +277,10 @@ impl Process {
         let mut next = output::Next::End;
         if output.take_news(now).is_continue() {
             let has_late_feedback = self.feedback.forward_rest(self.id, world);
-            next = output.send(now);
+            next = capture_warnings(|| output.send(now));
             self.had_late_feedback = has_late_feedback && self.feedback.is_taken();
         }
+        self.note_stop(world.audit, now);
         self.note_receivers();
         self.note_unavailable(now);
         match next {

@@ -2,10 +2,14 @@
 //! them.
 
 use std::fmt;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 pub(super) use harness::seeds::run_seeds;
 use harness::seeds::{is_traced, seed_count};
+use tracing::{Dispatch, Level};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt;
 
 /// Returns how many seeds the main test runs.
 pub(super) fn seeds() -> u64 {
@@ -17,4 +21,13 @@ pub(super) fn trace(now: Duration, step: fmt::Arguments<'_>) {
     if is_traced() {
         eprintln!("{now:>12?} {step}");
     }
+}
+
+/// Keeps the warnings of a server off the real stderr, which thousands of seeds would flood.
+pub(super) fn capture_warnings<T>(act: impl FnOnce() -> T) -> T {
+    static SINK: LazyLock<Dispatch> = LazyLock::new(|| {
+        let warnings = Targets::new().with_target("raft_cluster::server", Level::WARN);
+        Dispatch::new(tracing_subscriber::registry().with(warnings))
+    });
+    tracing::dispatcher::with_default(&SINK, act)
 }

@@ -89,7 +89,7 @@ impl World {
     }
 
     /// Whether all servers run, and none is leaving.
-    fn all_healthy(&self) -> bool {
+    pub(super) fn all_healthy(&self) -> bool {
         self.processes.len() == self.plan.servers as usize
             && self.processes.iter().all(Process::is_open)
     }
@@ -240,6 +240,7 @@ impl World {
             Fault::DropInbox => process.drop_inbox(&mut self.audit, self.now),
             Fault::Leave => process.leave(&mut self.audit),
             Fault::Finish => process.end_server(Ending::Finish, self.now),
+            Fault::Drain => process.drain(until - self.now, self.now),
             Fault::DropServer => process.end_server(Ending::Drop, self.now),
             Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
             Fault::Reroute => process.change(peer, Change::Reroute(Url::Right), self.now),
@@ -318,6 +319,7 @@ impl World {
         let Self { plan, rng, network, audit, processes, .. } = self;
         let mut context = Context { now, healed, plan, rng, network, audit };
         for process in processes.iter_mut().filter(|process| now >= process.paused_until) {
+            process.clock.set(now);
             if process.application_due() <= now {
                 process.use_channels(&mut context);
             }
@@ -403,7 +405,7 @@ impl World {
     }
 
     /// Whether all processes that are not leaving see each other as up.
-    fn is_connected(&self) -> bool {
+    pub(super) fn is_connected(&self) -> bool {
         let mut open = self.pairs().filter(|(from, to)| from.is_open() && to.is_open());
         open.all(|(from, to)| to.peer_states.up(from.pid) == Some(from.id))
     }

@@ -10,7 +10,7 @@ use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
 use crate::link::{Availability, Capacity, FRAME_OVERHEAD, Returned, Verdict};
-use crate::message::{Delivery, Envelope, Recipient};
+use crate::message::{Delivery, Envelope, Recipient, Role};
 use crate::report::{Loss, PeerReport};
 use crate::threads::change::Change;
 use crate::threads::control::Refusal;
@@ -21,6 +21,7 @@ use crate::threads::output::packer::{Addressee, Fit, Packer};
 use crate::threads::output::peer_sender::PeerSender;
 use crate::threads::output::returns::Returns;
 use crate::threads::peers::{Peer, Peers};
+use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
 use crate::transport::Outlet;
@@ -50,6 +51,7 @@ pub(crate) struct Dispatcher {
     has_peer_change: bool,
     feedback: Receiver<Feedback>,
     returns: Returns,
+    questions: Arc<Questions>,
     rejections: RejectionReporter,
     counters: Arc<Counters>,
 }
@@ -66,8 +68,8 @@ pub(crate) struct OutputReport {
 /// The result of dispatching an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Dispatched {
-    /// The envelope was added to the current batch, or was handed back to the application because
-    /// its receiver is not a peer.
+    /// The envelope was added to the current batch, or needs no place in it: its receiver is not a
+    /// peer, or it has expired.
     Batched,
     /// The envelope was not batched, for example because it is large. It was passed directly to the
     /// links of its receivers.
@@ -118,9 +120,14 @@ impl Dispatcher {
             has_peer_change: false,
             feedback,
             returns: Returns::new(shared),
+            questions: Arc::clone(&shared.questions),
             rejections: shared.rejection_reporter(),
             counters: Arc::clone(&shared.counters),
         }
+    }
+
+    pub(super) fn own(&self) -> Pid {
+        self.own
     }
 
     pub(super) fn peers(&self) -> &Peers<PeerSender> {
@@ -155,6 +162,9 @@ impl Dispatcher {
         if let Err(reason) = peer.link.handle_status(&feedback.status) {
             self.rejections.note(reason, None);
         }
+        // Do this before the link confirms the status. The confirmation lets the peer exit, and its
+        // restart would fail all questions that are still open.
+        peer.resolve_questions(&self.questions);
     }
 
     /// Applies a new configuration to the sending side: removes and adds peers, and switches to new
@@ -333,10 +343,19 @@ impl Dispatcher {
             }
             Fit::Batch if self.must_wait(envelope, addressee) => Dispatched::Blocked(Needed::Batch),
             Fit::Batch => {
-                self.packer.push(envelope, addressee);
+                if self.release(envelope) {
+                    self.packer.push(envelope, addressee);
+                }
                 Dispatched::Batched
             }
         }
+    }
+
+    /// Lets an envelope leave its outbox. Returns `false` if it must be dropped instead, because it
+    /// is a question or an answer for which nobody waits.
+    #[inline]
+    fn release(&self, envelope: &Envelope) -> bool {
+        envelope.role.sent() == Role::MESSAGE || self.questions.release(envelope)
     }
 
     /// Reads pending feedback from the input thread, and checks again how much each peer's send
@@ -387,6 +406,9 @@ impl Dispatcher {
         let blocks = |peer| self.blocks(peer, envelope, Needed::Single, stream, now);
         if self.applies_backpressure && receivers.clone().any(blocks) {
             return Dispatched::Blocked(Needed::Single);
+        }
+        if !self.release(envelope) {
+            return Dispatched::Single;
         }
         let Envelope { to, msg_id, ref msg, delivery, role, .. } = *envelope;
         for peer in receivers {

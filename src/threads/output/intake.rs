@@ -171,7 +171,7 @@ impl OutboxIntake {
     /// Queues all remaining envelopes when the server begins to end, even if the send windows are
     /// full. Otherwise one slow or absent peer could hold up the messages for the others until it
     /// is too late to send them. Memory stays bounded, because the outboxes are already closed.
-    pub(super) fn drain(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
+    pub(super) fn queue_remaining(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
         dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {
             while outbox.has_deferred() {

@@ -44,13 +44,14 @@ impl Returns {
         }
     }
 
-    /// Emits a `Returned` event. If the envelope is a question whose asker is still waiting,
-    /// the asker gets an error instead.
+    /// Emits a `Returned` event. For a question, the asker gets an error instead.
     pub(super) fn hand_back(&mut self, peer: Pid, envelope: Envelope, reason: ReturnReason) {
         if !envelope.delivery.is_for_one_process() {
             self.count(peer, reason);
         }
-        if !self.questions.return_to_asker(peer, &envelope, reason) {
+        if envelope.is_question() {
+            self.questions.return_to_asker(peer, &envelope, reason);
+        } else {
             self.events.emit(Event::Returned { peer, envelope, reason });
         }
     }

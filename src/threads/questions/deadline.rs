@@ -1,104 +1,108 @@
 //! How long the asker of a question waits for the answer.
 //!
 //! The library chooses the `msg_id` of a question. The lower 32 bits hold a number with which the
-//! asking server matches the answer to the question. The upper 32 bits say how long the asker
-//! waits.
+//! asking server matches the answer to the question. The upper 32 bits hold the deadline.
 //!
-//! The clocks of two servers cannot be compared, so while the question is in flight, the upper bits
-//! hold the remaining time in milliseconds. When the question enters the inbox, the receiving
-//! server overwrites those bits with the corresponding deadline on its own clock.
+//! The clocks of two servers cannot be compared. In flight, the deadline is therefore a time on the
+//! asker's clock, which also stamps the asker's frames. A later stamp proves to the receiver that
+//! the question has expired, however long it was delayed. When the question enters the inbox, the
+//! receiver [moves](Deadline::translate) the deadline to its own clock.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::message::Envelope;
 
-/// The value of `deadline` which means that the asker waits without a time limit, or that the limit
-/// is unknown.
-const FOREVER: u32 = u32::MAX;
-
-/// The `msg_id` of a question.
+/// The `msg_id` of a question, and of its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct QuestionId {
     pub(crate) number: u32,
-    /// When the asker stops waiting for the answer, in milliseconds. The asker sends this as the
-    /// time remaining, because the servers' clocks differ. When the question enters the inbox, the
-    /// receiver replaces it with a point in time on its own `DeadlineClock`.
-    deadline: u32,
+    pub(crate) deadline: Deadline,
 }
 
 impl QuestionId {
-    /// Creates the id of a question whose asker waits without a limit.
-    pub(crate) fn new(number: u32) -> Self {
-        Self { number, deadline: FOREVER }
-    }
-
-    pub(crate) fn of(question: &Envelope) -> Self {
-        Self::read(question.msg_id)
-    }
-
-    pub(crate) fn read(msg_id: i64) -> Self {
-        let [a, b, c, d, number @ ..] = msg_id.to_be_bytes();
-        Self { number: u32::from_be_bytes(number), deadline: u32::from_be_bytes([a, b, c, d]) }
+    pub(crate) fn of(envelope: &Envelope) -> Self {
+        let [a, b, c, d, number @ ..] = envelope.msg_id.to_be_bytes();
+        let deadline = Deadline(u32::from_be_bytes([a, b, c, d]));
+        Self { number: u32::from_be_bytes(number), deadline }
     }
 
     pub(crate) fn to_msg_id(self) -> i64 {
-        i64::from(self.deadline) << u32::BITS | i64::from(self.number)
-    }
-
-    /// Sets how long the asker waits.
-    pub(crate) fn within(self, timeout: Duration) -> Self {
-        let millis = timeout.as_nanos().div_ceil(1_000_000);
-        let deadline = i32::try_from(millis).map_or(FOREVER, i32::unsigned_abs);
-        Self { deadline, ..self }
+        i64::from(self.deadline.0) << u32::BITS | i64::from(self.number)
     }
 }
 
-/// The millisecond clock on which a server measures the deadlines of received questions. Its value
-/// has 32 bits, so it wraps around to zero after 49 days.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct DeadlineClock(Instant);
+/// The last millisecond in which an asker waits. The value wraps around after 49 days, so it is
+/// compared like a serial number (RFC 1982).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Deadline(u32);
 
-impl DeadlineClock {
-    pub(crate) fn start() -> Self {
-        Self(Instant::now())
+impl Deadline {
+    /// The asker waits without a limit. A real deadline that happens to have this value does no
+    /// harm: its question merely never expires.
+    const NONE: Self = Self(u32::MAX);
+
+    /// A timeout above these 12 days counts as unlimited, so that it cannot wrap into the past.
+    const MAX_TIMEOUT: Duration = Duration::from_millis(1 << 30);
+
+    pub(crate) fn after(timeout: Duration, now: Duration) -> Self {
+        if timeout > Self::MAX_TIMEOUT { Self::NONE } else { Self(millis(now + timeout)) }
     }
 
-    fn millis(self) -> u32 {
-        let [.., a, b, c, d] = self.0.elapsed().as_millis().to_be_bytes();
-        u32::from_be_bytes([a, b, c, d])
+    pub(crate) fn has_passed(self, now: Duration) -> bool {
+        let left = self.0.wrapping_sub(millis(now));
+        self != Self::NONE && left > u32::MAX / 2
     }
 
-    /// Converts the deadline of a newly arrived question to a time on this clock. On arrival,
-    /// `id.deadline` holds a duration, because the servers' clocks differ. For example, 500 ms
-    /// remaining become the deadline 7,500 if this clock shows 7,000.
-    pub(crate) fn arrived(self, id: QuestionId) -> QuestionId {
-        match id.deadline {
-            FOREVER => id,
-            left => QuestionId { deadline: self.millis().wrapping_add(left), ..id },
+    /// Moves the deadline from the asker's clock, which has reached at least `asker_time`, to a
+    /// clock that shows `now`. The result may be too late, but never too early.
+    pub(crate) fn translate(self, asker_time: Duration, now: Duration) -> Self {
+        if self == Self::NONE {
+            return self;
         }
+        let left = self.0.wrapping_sub(millis(asker_time));
+        let now_rounded_up = millis(now).wrapping_add(1);
+        Self(now_rounded_up.wrapping_add(left))
     }
+}
 
-    /// Returns whether the asker of a received question stopped waiting.
-    pub(crate) fn is_over(self, id: QuestionId) -> bool {
-        let left = id.deadline.wrapping_sub(self.millis());
-        id.deadline != FOREVER && (left == 0 || left > u32::MAX / 2)
-    }
+fn millis(time: Duration) -> u32 {
+    let [.., a, b, c, d] = time.as_millis().to_be_bytes();
+    u32::from_be_bytes([a, b, c, d])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tests::fixtures::for_each_seed;
+
+    const MILLISECOND: Duration = Duration::from_millis(1);
 
     #[test]
-    fn an_id_keeps_its_number_and_its_deadline() {
-        let clock = DeadlineClock::start();
-        let hour = Duration::from_secs(3_600);
-        for (timeout, is_over) in [(Duration::ZERO, true), (hour, false), (Duration::MAX, false)] {
-            let sent = QuestionId::new(u32::MAX).within(timeout);
-            let arrived = clock.arrived(QuestionId::read(sent.to_msg_id()));
-            let read = QuestionId::read(arrived.to_msg_id());
-            assert_eq!(read.number, u32::MAX, "{timeout:?}");
-            assert_eq!(clock.is_over(read), is_over, "{timeout:?}");
+    fn a_deadline_passes_just_after_its_timeout_on_both_clocks() {
+        for_each_seed(|rng| {
+            // Either clock may wrap around during the timeout.
+            let mut draw_micros = |most: u64| Duration::from_micros(rng.u64(..most));
+            let asked_at = draw_micros(1 << 44);
+            let received_at = draw_micros(1 << 44);
+            let timeout = draw_micros(1 << 39);
+
+            let sent = Deadline::after(timeout, asked_at);
+            assert!(!sent.has_passed(asked_at + timeout));
+            assert!(sent.has_passed(asked_at + timeout + MILLISECOND));
+
+            let received = sent.translate(asked_at, received_at);
+            assert!(!received.has_passed(received_at + timeout));
+            assert!(received.has_passed(received_at + timeout + MILLISECOND * 3));
+        });
+    }
+
+    #[test]
+    fn a_very_long_timeout_does_not_wrap_into_the_past() {
+        let now = Duration::from_secs(7);
+        for timeout in [Duration::from_secs(30 * 86_400), Duration::MAX] {
+            let sent = Deadline::after(timeout, now);
+            assert!(!sent.has_passed(now));
+            assert!(!sent.translate(now, now + MILLISECOND).has_passed(now + MILLISECOND));
         }
     }
 }

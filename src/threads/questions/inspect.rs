@@ -1,10 +1,9 @@
 //! Test-only access to the table of open questions, for the simulation.
 
-use super::{AskResult, Asked, Passed, Questions};
+use super::{Asked, Outcome, Passed, Questions};
 
 impl Questions {
-    /// Returns what has happened since the last call, in order: which answers arrived, and which
-    /// questions were returned to their askers as undeliverable.
+    /// Returns the envelopes that have ended at this table since the last call, in order.
     pub(crate) fn take_passed(&self) -> Vec<Passed> {
         std::mem::take(&mut self.state().passed)
     }
@@ -15,9 +14,8 @@ impl Questions {
 }
 
 impl Asked {
-    /// Returns the answer, or the reason why the question failed, without blocking. Returns `None`
-    /// if there is no result yet, or if an earlier call has already returned the result.
-    pub(crate) fn poll(&self) -> Option<AskResult> {
-        self.answer.try_recv().ok()
+    /// Takes the outcome without blocking, if there is one.
+    pub(crate) fn poll(&self) -> Option<Outcome> {
+        self.outcome.try_recv().ok()
     }
 }

@@ -14,6 +14,8 @@ pub(crate) struct Endings {
     pub(crate) finished: BTreeSet<ProcessId>,
     /// The processes that may say that they have stopped, or have removed a peer.
     pub(crate) stopped: BTreeSet<ProcessId>,
+    /// The processes that have begun a shutdown or a drop.
+    pub(crate) stopping: BTreeSet<ProcessId>,
     /// How many ordinary messages have returned to each process.
     pub(crate) returned: BTreeMap<ProcessId, u64>,
     pub(crate) ended: BTreeMap<ProcessId, Ended>,

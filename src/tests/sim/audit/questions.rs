@@ -1,6 +1,7 @@
 //! Tracks every question: the process that it reached, and the result that the asker got.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use crate::id::Pid;
 use crate::message::Envelope;
@@ -12,12 +13,18 @@ use crate::threads::questions::NoAnswer;
 #[derive(Default)]
 pub(crate) struct QuestionAudit {
     questions: BTreeMap<QuestionId, Question>,
+    /// The calls that got no answer, and why.
+    pub(crate) failures: Vec<(QuestionId, NoAnswer)>,
+    /// How often a question was repeated.
+    pub(crate) repeats: usize,
 }
 
 struct Question {
     peer: Pid,
-    /// The process that the question is for.
-    receiver: ProcessId,
+    /// When the asker stops waiting.
+    until: Duration,
+    /// The only process that may read the question, if there is one at the moment.
+    receiver: Option<ProcessId>,
     /// Whether this process read the question.
     reached: bool,
     /// Whether this process sent an answer.
@@ -31,19 +38,43 @@ impl QuestionAudit {
         self.questions.get_mut(&id).unwrap_or_else(|| panic!("{id:?} was never asked"))
     }
 
-    /// Records a question to the current process of a peer.
-    pub(crate) fn open(&mut self, id: QuestionId, peer: Pid, receiver: ProcessId) {
-        let question =
-            Question { peer, receiver, reached: false, answered: false, completed: false };
+    /// Records a call of `ask`.
+    pub(crate) fn open(&mut self, id: QuestionId, peer: Pid, until: Duration) {
+        let question = Question {
+            peer,
+            until,
+            receiver: None,
+            reached: false,
+            answered: false,
+            completed: false,
+        };
         let previous = self.questions.insert(id, question);
         assert!(previous.is_none(), "{id:?} is asked twice");
+    }
+
+    /// Records to which process a question goes.
+    pub(crate) fn address(&mut self, id: QuestionId, receiver: ProcessId) {
+        self.question(id).receiver = Some(receiver);
+    }
+
+    /// Records the claim that a question has not entered an inbox, and never will.
+    pub(crate) fn repeat(&mut self, id: QuestionId) {
+        self.repeats += 1;
+        let question = self.question(id);
+        assert!(!question.reached, "at most once: {id:?} has run, and is repeated");
+        question.receiver = None;
+    }
+
+    /// Checks that a question or its answer may be dropped.
+    pub(crate) fn check_has_expired(&mut self, id: QuestionId, now: Duration) {
+        assert!(now >= self.question(id).until, "{id:?} was dropped before its deadline");
     }
 
     /// Records that a question was read from an inbox.
     pub(crate) fn reach(&mut self, id: QuestionId, at: ProcessId) {
         let question = self.question(id);
-        assert_eq!(at, question.receiver, "{id:?} is for another process");
-        assert!(!question.reached, "{id:?} reached {at} twice");
+        assert_eq!(Some(at), question.receiver, "at most once: {id:?} is for another process");
+        assert!(!question.reached, "at most once: {id:?} reached {at} twice");
         question.reached = true;
     }
 
@@ -52,20 +83,20 @@ impl QuestionAudit {
         self.question(id).answered = true;
     }
 
-    /// Records the result that the asker gets.
-    pub(crate) fn complete(&mut self, id: QuestionId, result: &Result<Envelope, NoAnswer>) {
+    /// Records the answer that the asker gets.
+    pub(crate) fn complete(&mut self, id: QuestionId, answer: &Envelope) {
         let question = self.question(id);
-        assert!(!question.completed, "{id:?} gets {result:?}, but was over");
+        assert!(!question.completed, "{id:?} gets {answer:?}, but was over");
         question.completed = true;
-        let Ok(answer) = result else { return };
         assert_eq!(QuestionId::of(answer), id, "the answer belongs to another question");
         assert!(question.reached && question.answered, "{id:?} was not answered: {answer:?}");
-        let from = (answer.from, process_id(answer.incarnation));
+        let from = (answer.from, Some(process_id(answer.incarnation)));
         assert_eq!(from, (question.peer, question.receiver), "another process answered {id:?}");
     }
 
     /// Records that the asker no longer waits.
-    pub(crate) fn abandon(&mut self, id: QuestionId) {
+    pub(crate) fn fail(&mut self, id: QuestionId, no_answer: NoAnswer) {
+        self.failures.push((id, no_answer));
         self.question(id).completed = true;
     }
 

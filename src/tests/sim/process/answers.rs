@@ -74,6 +74,9 @@ impl Process {
                 sent => (sent.is_ok(), REPLIES),
             },
             (None, Some(asker)) if !asker.is_awaited(question) => {
+                if !self.peer_states.was_replaced(to, id.asker) && !self.link(to).was_removed {
+                    world.audit.questions.check_has_expired(id, world.now);
+                }
                 asker.answer(question, msg).expect("a late answer is no error");
                 return true;
             }

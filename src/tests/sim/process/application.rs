@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
 
 use super::asking::Asking;
 use super::recipe::Program;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Mailbox;
-use crate::threads::ending::Ending;
+use crate::tests::sim::message::QuestionId;
+use crate::threads::ending::{Ending, Stop};
 
 /// The channels of an application, and its behaviour.
 #[derive(Default)]
@@ -24,7 +25,7 @@ pub(crate) struct Application {
     /// The last process of each peer that an envelope came from.
     pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
-    pub(super) stop: Option<Sender<Ending>>,
+    pub(super) stop: Option<Sender<Stop>>,
     /// An envelope that found the outbox full.
     pub(super) unsent: Option<Envelope>,
     /// How many envelopes the application wrote.
@@ -33,6 +34,11 @@ pub(crate) struct Application {
     pub(super) taken: usize,
     /// How and when the application has ended the server, other than by dropping its outboxes.
     pub(super) ended: Option<(Ending, Duration)>,
+    pub(super) drain: Option<Draining>,
+    /// Whether the service has stopped creating work and calls of its own.
+    pub(crate) is_quiet: bool,
+    /// What the worker of a service is doing.
+    pub(super) task: Option<Task>,
     /// The finite program that the application runs. Without one, it acts at random.
     pub(crate) program: Option<Program>,
     /// Until when the application sends whenever there is space.
@@ -51,6 +57,23 @@ pub(crate) struct Application {
     pub(crate) extra_writes: usize,
 }
 
+/// A call of `drain`.
+#[derive(Clone, Copy)]
+pub(super) struct Draining {
+    /// The earliest time at which the server may shut down by itself.
+    pub(super) times_out_at: Duration,
+    /// Whether the call came in time to keep the server from finishing.
+    pub(super) holds_outbox: bool,
+}
+
+/// The next step in handling an envelope, for which the worker of a service may have to wait.
+pub(super) enum Task {
+    /// It passes the piece of work with this number on.
+    Forward(u64),
+    /// It answers a question, as soon as its own `nested` call has returned.
+    Answer { question: Envelope, nested: Option<QuestionId> },
+}
+
 /// An outbox that sends to one peer.
 pub(super) struct ExtraOutbox {
     pub(super) peer: Pid,
@@ -60,7 +83,7 @@ pub(super) struct ExtraOutbox {
 }
 
 impl Application {
-    pub(super) fn new(mailbox: Mailbox, stop: Sender<Ending>, now: Duration) -> Self {
+    pub(super) fn new(mailbox: Mailbox, stop: Sender<Stop>, now: Duration) -> Self {
         Self {
             outbox: Some(mailbox.outbox),
             inbox: Some(mailbox.inbox),
@@ -77,7 +100,16 @@ impl Application {
 
     /// Whether the application holds an outbox of any kind.
     pub(super) fn has_outbox(&self) -> bool {
-        self.outbox.is_some() || !self.extra_outboxes.is_empty() || self.asking.holds_outbox()
+        self.drain.is_some_and(|drain| drain.holds_outbox)
+            || self.outbox.is_some()
+            || !self.extra_outboxes.is_empty()
+            || self.asking.holds_outbox()
+    }
+
+    /// Whether a `for` loop over the inbox would have ended.
+    pub(super) fn has_read_to_the_end(&self) -> bool {
+        let Some(inbox) = &self.inbox else { return true };
+        inbox.is_empty() && inbox.try_recv() == Err(TryRecvError::Disconnected)
     }
 
     /// How many envelopes entered the inbox, together with all answers.

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
-use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::Asker;
 use crate::tests::sim::audit::Audit;
-use crate::tests::sim::message::{QuestionId, Record};
+use crate::tests::sim::id::ProcessId;
+use crate::tests::sim::message::QuestionId;
 use crate::tests::sim::plan::NEVER;
 use crate::threads::questions::{Asked, NoAnswer};
 
@@ -32,8 +32,6 @@ pub(crate) struct Asking {
     pub(super) read: Vec<Envelope>,
     /// The questions that will be answered, and when.
     pub(super) scheduled: Vec<(Duration, Envelope)>,
-    /// The questions that returned in events, and why.
-    pub(super) returned: Vec<(QuestionId, ReturnReason)>,
     /// Whether all answers go through the asker, and none through the outbox of the mailbox.
     pub(crate) avoids_mailbox: bool,
     /// How many answers arrived, for any question.
@@ -44,26 +42,39 @@ pub(crate) struct Asking {
     pub(crate) unanswered: BTreeMap<Pid, NoAnswer>,
 }
 
-/// A question that the application asked and still holds.
+/// A call of `ask` that has not returned yet.
 pub(super) struct Question {
     pub(super) id: QuestionId,
     pub(super) peer: Pid,
-    /// The `msg_id` of the question.
+    pub(super) bytes: usize,
+    /// When the application stops waiting.
+    pub(super) until: Duration,
+    /// `None` while the call waits for the peer to come up.
+    pub(super) attempt: Option<Attempt>,
+}
+
+/// A question to one process of the peer.
+pub(super) struct Attempt {
+    pub(super) receiver: ProcessId,
     pub(super) msg_id: i64,
     pub(super) asked: Asked,
     /// The question and its outbox, until there is space in it.
     pub(super) unsent: Option<(Envelope, Sender<Envelope>)>,
-    /// Its number among all envelopes of the process.
-    pub(super) record: Record,
-    pub(super) bytes: usize,
-    /// When the application stops waiting.
-    pub(super) until: Duration,
-    /// How many times a process of the peer had gone when the question was asked.
+    /// How many times a process of the peer had gone when the attempt began.
     pub(super) departures: u64,
     /// Whether the question was undeliverable.
     pub(super) returned: bool,
-    /// Whether the result is known.
-    pub(super) completed: bool,
+}
+
+impl Question {
+    fn is_unsent(&self) -> bool {
+        self.attempt.as_ref().is_none_or(|attempt| attempt.unsent.is_some())
+    }
+
+    /// Whether the question has this envelope under way, rather than a repetition of it.
+    pub(super) fn is_attempted_with(&self, envelope: &Envelope) -> bool {
+        self.attempt.as_ref().is_some_and(|attempt| attempt.msg_id == envelope.msg_id)
+    }
 }
 
 impl Asking {
@@ -79,15 +90,15 @@ impl Asking {
 
     /// Whether there is something to put in the outboxes.
     pub(super) fn is_busy(&self) -> bool {
-        let unsent = |question: &Question| question.unsent.is_some();
+        let mut attempts = self.open.iter().flat_map(|question| &question.attempt);
         self.pending_answers() > 0
             || !self.final_questions.is_empty()
-            || self.open.iter().any(unsent)
+            || attempts.any(|attempt| attempt.unsent.is_some())
     }
 
     /// Whether the application waits for an answer that must arrive.
     pub(crate) fn awaits_final_answers(&self) -> bool {
-        let waits = |question: &Question| question.until == NEVER && !question.completed;
+        let waits = |question: &Question| question.until == NEVER;
         !self.final_questions.is_empty() || self.open.iter().any(waits)
     }
 
@@ -97,7 +108,7 @@ impl Asking {
         self.read.clear();
         self.scheduled.clear();
         self.final_questions.clear();
-        self.drop_questions(audit, |question| question.unsent.is_some());
+        self.drop_questions(audit, Question::is_unsent);
     }
 
     pub(super) fn drop_questions(
@@ -106,7 +117,7 @@ impl Asking {
         is_dropped: impl Fn(&Question) -> bool,
     ) {
         for question in self.open.iter().filter(|question| is_dropped(question)) {
-            audit.questions.abandon(question.id);
+            audit.questions.fail(question.id, NoAnswer::TIMED_OUT);
         }
         self.open.retain(|question| !is_dropped(question));
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::application::Draining;
 use super::asking::QUESTIONS;
 use super::state::Process;
 use crate::id::Pid;
@@ -13,7 +14,7 @@ use crate::tests::sim::audit::endings::Ended;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{Record, UNKNOWN_PID};
 use crate::tests::sim::plan::{LINGER, NEVER};
-use crate::threads::ending::Ending;
+use crate::threads::ending::{Ending, Stop};
 use crate::threads::output::{Output, OutputReport};
 
 /// How much longer than the linger time a shutdown may take, because its threads need to wake.
@@ -32,11 +33,40 @@ impl Process {
     /// Calls `finish` or `shutdown`, or drops the server, unless one of them has consumed it.
     pub(crate) fn end_server(&mut self, ending: Ending, now: Duration) {
         let Some(stop) = self.app.stop.take() else { return };
-        stop.try_send(ending).expect("the server runs");
+        stop.try_send(Stop::End(ending)).expect("the server runs");
         self.app.ended = Some((ending, now));
-        if ending == Ending::Shutdown {
-            self.end_by = Some(now.max(self.paused_until) + LINGER + END_SLACK);
+        let is_bounded = ending == Ending::Shutdown;
+        self.end_by = is_bounded.then(|| now.max(self.paused_until) + LINGER + END_SLACK);
+    }
+
+    /// Calls `drain`, unless the application has already drained or ended the server.
+    pub(crate) fn drain(&mut self, timeout: Duration, now: Duration) {
+        let (Some(stop), None) = (&self.app.stop, self.app.drain) else { return };
+        let placeholder = self.outboxes.open_placeholder();
+        stop.try_send(Stop::Drain { timeout, placeholder }).expect("the server runs");
+        let holds_outbox = self.output.logic.as_ref().and_then(Output::ending).is_none();
+        self.app.drain = Some(Draining { times_out_at: now + timeout, holds_outbox });
+        self.end_by = Some(now.max(self.paused_until) + timeout + LINGER + END_SLACK);
+    }
+
+    /// Notices that the server has begun to stop, perhaps because its drain has timed out. Call
+    /// this after each turn of the output thread.
+    pub(super) fn note_stop(&mut self, audit: &mut Audit, now: Duration) {
+        let ending = self.output.logic.as_ref().and_then(Output::ending);
+        if matches!(ending, Some(Ending::Drop | Ending::Shutdown)) {
+            audit.endings.stopping.insert(self.id);
         }
+        if ending == Some(Ending::Shutdown) && self.app.ended.is_none() {
+            let has_timed_out = self.app.drain.is_some_and(|drain| now >= drain.times_out_at);
+            assert!(has_timed_out, "{} shuts down by itself too early", self.id);
+            self.app.stop = None;
+            self.app.ended = Some((Ending::Shutdown, now));
+        }
+    }
+
+    /// Whether the server must wait for a stopped peer to restart and take its messages.
+    fn awaits_restart(&self, link: &Outgoing) -> bool {
+        self.app.drain.is_some() && link.is_peer_stopping() && link.has_unacknowledged()
     }
 
     /// Keeps sending for as long as that is possible.
@@ -60,6 +90,7 @@ impl Process {
             _ if !self.app.has_outbox() => audit.endings.finished.insert(self.id),
             Some((Ending::Finish, _)) => audit.endings.finished.insert(self.id),
             Some(_) => audit.endings.stopped.insert(self.id),
+            None if self.app.drain.is_some() => audit.endings.stopped.insert(self.id),
             None => false,
         };
     }
@@ -88,6 +119,7 @@ impl Process {
             !link.is_peer_inbox_closed()
                 || !link.is_own_inbox_closed()
                 || link.lacks_confirmation_of_last_ack()
+                || self.awaits_restart(link)
         };
         let has_reason = output.links().any(is_reason);
         assert!(has_reason, "bounded shutdown: {} waits for closed inboxes", self.id);
@@ -195,6 +227,7 @@ impl Process {
             _ if !lacks_messages && link.peer_process().is_none() => true,
             Ending::Leave | Ending::Finish if lacks_messages => is_stuck && !is_worth_any_wait,
             Ending::Leave | Ending::Finish => link.is_settled() && !link.is_peer_stopping(),
+            _ if self.awaits_restart(link) => has_lingered,
             _ if link.is_settled() || !lacks_messages && !link.hears_peer() => true,
             Ending::Drop => is_stuck,
             Ending::Shutdown => has_lingered,

@@ -7,24 +7,26 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use crossbeam_channel::TrySendError;
 
-use super::asking::{QUESTIONS, Question};
+use super::asking::{Attempt, QUESTIONS, Question};
 use super::state::Process;
 use crate::event::ReturnReason;
 use crate::id::Pid;
-use crate::message::Envelope;
+use crate::link::Outgoing;
+use crate::message::{Envelope, Recipient};
 use crate::tests::fixtures;
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
-use crate::tests::sim::id::process_id;
+use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::{Mode, QuestionId, Record};
 use crate::tests::sim::plan::{NEVER, up_to};
-use crate::threads::questions::{NoAnswer, Passed};
+use crate::threads::output::Output;
+use crate::threads::questions::{NoAnswer, Outcome, Passed};
 
 /// The longest that an application waits for an answer.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 
 /// The maximum number of open questions per application during the faults.
-const MAX_OPEN: usize = 6;
+pub(super) const MAX_OPEN: usize = 6;
 
 /// How soon an application retries its questions and answers after the faults.
 const RETRY: Duration = Duration::from_millis(1);
@@ -47,7 +49,7 @@ impl Process {
     }
 
     /// Creates the first asker, and sometimes a new one.
-    fn renew_asker(&mut self, world: &mut Context<'_>) {
+    pub(super) fn renew_asker(&mut self, world: &mut Context<'_>) {
         let leaves = self.app.outbox.is_none();
         let renews = self.app.asking.askers == 0 || !world.healed && world.rng.u32(..30) == 0;
         if renews && !leaves {
@@ -60,60 +62,104 @@ impl Process {
     fn ask_peers(&mut self, world: &mut Context<'_>) {
         if world.healed {
             for (peer, count) in std::mem::take(&mut self.app.asking.final_questions) {
-                let mut asked = 0;
-                while asked < count && self.ask(peer, NEVER, world) {
-                    asked += 1;
-                }
-                if asked < count {
-                    self.app.asking.final_questions.insert(peer, count - asked);
+                for _ in 0..count {
+                    self.ask(peer, QuestionId::LEN, NEVER, world.audit);
                 }
             }
         } else if self.app.asking.open.len() < MAX_OPEN && world.rng.bool() {
             let peer = self.draw_peer(world);
-            let until = world.now + up_to(world.rng, MAX_WAIT);
-            self.ask(peer, until, world);
+            let longest = if world.rng.u32(..4) == 0 { MAX_WAIT / 50 } else { MAX_WAIT };
+            let until = world.now + up_to(world.rng, longest);
+            self.ask(peer, self.draw_length(world), until, world.audit);
         }
     }
 
-    /// Asks a peer. Returns whether the peer could be asked.
-    fn ask(&mut self, peer: Pid, until: Duration, world: &mut Context<'_>) -> bool {
-        let Some(asker) = &self.app.asking.asker else { return false };
-        let opened = asker.open(peer, Bytes::new(), Instant::now());
-        let (question, outbox, asked) = match opened {
-            Ok(opened) => opened,
-            Err(no_answer) => {
-                self.check_refusal(peer, &no_answer);
-                return false;
-            }
-        };
-        assert!(self.peer_states.is_reported_up(peer), "{} asks {peer}, which is not up", self.id);
-        let receiver = process_id(question.bound_to);
-        self.peer_states.check_writer(peer, receiver);
-        let bytes = if until == NEVER { QuestionId::LEN } else { self.draw_length(world) };
+    /// Begins a call, which `send_questions` carries on.
+    pub(crate) fn ask(
+        &mut self,
+        peer: Pid,
+        bytes: usize,
+        until: Duration,
+        audit: &mut Audit,
+    ) -> QuestionId {
         let asking = &mut self.app.asking;
         let id = QuestionId { asker: self.id, number: asking.asked };
         asking.asked += 1;
-        world.audit.questions.open(id, peer, receiver);
-        asking.open.push(Question {
-            id,
-            peer,
-            msg_id: question.msg_id,
+        audit.questions.open(id, peer, until);
+        asking.open.push(Question { id, peer, bytes, until, attempt: None });
+        id
+    }
+
+    /// Puts the open questions in their outboxes, if their peers are up and there is space.
+    pub(super) fn send_questions(&mut self, world: &mut Context<'_>) {
+        for mut question in std::mem::take(&mut self.app.asking.open) {
+            match self.send_question(&mut question, world) {
+                Ok(()) | Err(NoAnswer::TimedOut { .. }) => self.app.asking.open.push(question),
+                Err(no_answer) => self.fail(&question, no_answer, world.audit),
+            }
+        }
+    }
+
+    fn send_question(
+        &mut self,
+        question: &mut Question,
+        world: &mut Context<'_>,
+    ) -> Result<(), NoAnswer> {
+        let attempt = match question.attempt.take() {
+            Some(attempt) => attempt,
+            None => self.begin_attempt(question, world)?,
+        };
+        let attempt = question.attempt.insert(attempt);
+        let Some((mut envelope, outbox)) = attempt.unsent.take() else { return Ok(()) };
+        let mode = Mode::ForIncarnation(envelope.bound_to);
+        envelope.msg = question.id.write(self.next_record(), question.bytes);
+        match outbox.try_send(envelope) {
+            Ok(()) => self.note_sent(question.peer.into(), QUESTIONS, mode, world),
+            Err(TrySendError::Full(envelope)) => attempt.unsent = Some((envelope, outbox)),
+            // The server is shutting down.
+            Err(TrySendError::Disconnected(_)) => {
+                self.app.asking.asker = None;
+                return Err(NoAnswer::Ended);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with `TimedOut` where `ask` would wait for the peer to come up.
+    fn begin_attempt(
+        &self,
+        question: &Question,
+        world: &mut Context<'_>,
+    ) -> Result<Attempt, NoAnswer> {
+        let Question { id, peer, until, .. } = *question;
+        let asker = self.app.asking.asker.as_ref().ok_or(NoAnswer::Ended)?;
+        let deadline = self.shared.questions.deadline_after(until - world.now);
+        let opened = asker.open(peer, Bytes::new(), deadline, Instant::now());
+        if let Err(no_answer) = &opened {
+            self.check_refusal(peer, no_answer, world.audit);
+        }
+        let (envelope, outbox, asked) = opened?;
+        assert!(self.peer_states.is_reported_up(peer), "{} asks {peer}, which is not up", self.id);
+        let receiver = process_id(envelope.bound_to);
+        self.peer_states.check_writer(peer, receiver);
+        world.audit.questions.address(id, receiver);
+        Ok(Attempt {
+            receiver,
+            msg_id: envelope.msg_id,
             asked,
-            unsent: Some((question, outbox)),
-            record: Record::default(),
-            bytes,
-            until,
+            unsent: Some((envelope, outbox)),
             departures: self.peer_states.departures(peer),
             returned: false,
-            completed: false,
-        });
-        true
+        })
     }
 
     /// Checks that there was a reason for not asking the peer.
-    fn check_refusal(&self, peer: Pid, no_answer: &NoAnswer) {
+    fn check_refusal(&self, peer: Pid, no_answer: &NoAnswer, audit: &Audit) {
         let has_cause = match no_answer {
-            NoAnswer::TimedOut { .. } => !self.peer_states.is_reported_up(peer),
+            NoAnswer::TimedOut { .. } if self.peer_states.is_reported_up(peer) => {
+                audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
+            }
+            NoAnswer::TimedOut { .. } => true,
             NoAnswer::NoSuchPeer { .. } => self.link(peer).was_removed,
             NoAnswer::Ended => !self.is_inbox_open(),
             _ => false,
@@ -121,70 +167,97 @@ impl Process {
         assert!(has_cause, "{} cannot ask {peer}: {no_answer}", self.id);
     }
 
-    /// Puts the open questions in their outboxes, if there is space.
-    fn send_questions(&mut self, world: &mut Context<'_>) {
-        for mut question in std::mem::take(&mut self.app.asking.open) {
-            if let Some((mut envelope, outbox)) = question.unsent.take() {
-                let mode = Mode::ForIncarnation(envelope.bound_to);
-                question.record = self.next_record();
-                envelope.msg = question.id.write(question.record, question.bytes);
-                match outbox.try_send(envelope) {
-                    Ok(()) => self.note_sent(question.peer.into(), QUESTIONS, mode, world),
-                    Err(TrySendError::Full(envelope)) => question.unsent = Some((envelope, outbox)),
-                    // The server is shutting down.
-                    Err(TrySendError::Disconnected(_)) => {
-                        world.audit.questions.abandon(question.id);
-                        self.app.asking.asker = None;
-                        continue;
-                    }
-                }
-            }
-            self.app.asking.open.push(question);
+    fn fail(&mut self, question: &Question, no_answer: NoAnswer, audit: &mut Audit) {
+        audit.questions.fail(question.id, no_answer.clone());
+        if question.until == NEVER {
+            self.app.asking.unanswered.insert(question.peer, no_answer);
         }
     }
 
     /// Checks the results that the threads passed to the askers, and that none is missing. Call
     /// this after each turn.
     pub(super) fn check_answers(&mut self, world: &mut Context<'_>) {
+        let mut withheld = Vec::new();
         for passed in self.shared.questions.take_passed() {
             match passed {
                 Passed::Answer(answer) => self.note_answer(&answer, world.audit),
-                Passed::Returned { peer, id, reason } => self.note_return(peer, id, reason, world),
+                Passed::Returned { peer, question, reason } => {
+                    self.note_return(peer, &question, reason, world);
+                }
+                Passed::Withheld(envelope) => withheld.push(envelope),
+                Passed::Expired(question) => {
+                    let record = Record::of(&question);
+                    world.audit.questions.check_has_expired(QuestionId::of(&question), world.now);
+                    world.audit.link(record.writer, self.pid).expire(record, self.id);
+                }
             }
         }
-        let mut open = std::mem::take(&mut self.app.asking.open);
-        for question in &mut open {
-            self.check_question(question, world.audit);
+        for question in std::mem::take(&mut self.app.asking.open) {
+            self.poll_question(question, world.audit);
         }
-        for (id, reason) in self.app.asking.returned.drain(..) {
-            let waits = open.iter().any(|question| question.id == id && !question.completed);
-            assert!(!waits, "{id:?} returned ({reason}), but its asker still waits");
+        for envelope in withheld {
+            self.note_withheld(&envelope, world);
         }
-        let still_open = open.iter().filter(|question| !question.completed).count();
-        assert_eq!(self.shared.questions.open_count(), still_open, "{}: open questions", self.id);
-        self.app.asking.open = open;
+        let attempts = self.app.asking.open.iter().flat_map(|question| &question.attempt).count();
+        assert_eq!(self.shared.questions.open_count(), attempts, "{}: open questions", self.id);
     }
 
-    /// Checks that a question fails if no answer can arrive, and only then.
-    fn check_question(&mut self, question: &mut Question, audit: &mut Audit) {
-        let gone = self.peer_states.departures(question.peer) > question.departures;
+    /// Checks that a question fails if no answer can arrive, and only then. Keeps it if it stays
+    /// open.
+    fn poll_question(&mut self, mut question: Question, audit: &mut Audit) {
+        let Question { id, peer, .. } = question;
+        let Some(attempt) = &question.attempt else {
+            self.app.asking.open.push(question);
+            return;
+        };
+        let gone = self.peer_states.departures(peer) > attempt.departures;
         let ended = !self.is_inbox_open();
-        while let Some(result) = question.asked.poll() {
-            audit.questions.complete(question.id, &result);
-            question.completed = true;
-            let Err(no_answer) = result else { continue };
-            let has_cause = match no_answer {
-                NoAnswer::PeerGone { .. } => question.returned || gone,
-                NoAnswer::Returned(_) => question.returned,
-                NoAnswer::Ended => ended,
-                _ => false,
-            };
-            assert!(has_cause, "{:?} fails without a reason: {no_answer}", question.id);
-            if question.until == NEVER {
-                self.app.asking.unanswered.insert(question.peer, no_answer);
+        match attempt.asked.poll() {
+            Some(Outcome::Answered(answer)) => audit.questions.complete(id, &answer),
+            Some(Outcome::Failed(no_answer)) => {
+                let has_cause = match no_answer {
+                    NoAnswer::PeerGone { .. } => attempt.returned || gone,
+                    NoAnswer::Returned(_) => attempt.returned,
+                    NoAnswer::Ended => ended,
+                    _ => false,
+                };
+                assert!(has_cause, "{id:?} fails without a reason: {no_answer}");
+                self.fail(&question, no_answer, audit);
+            }
+            Some(Outcome::Unread) => {
+                audit.questions.repeat(id);
+                question.attempt = None;
+                self.app.asking.open.push(question);
+            }
+            None => {
+                let is_hopeless = gone && !self.awaits_last_ack(peer, attempt.receiver, audit);
+                assert!(!is_hopeless && !ended && !attempt.returned, "{id:?} is still open");
+                self.app.asking.open.push(question);
             }
         }
-        assert!(question.completed || !(gone || ended), "{:?} is still open", question.id);
+    }
+
+    /// Whether a stopping process has said goodbye, but the output thread may still learn from it
+    /// that a question is unread.
+    fn awaits_last_ack(&self, peer: Pid, process: ProcessId, audit: &Audit) -> bool {
+        let mut links = self.output.logic.iter().flat_map(Output::links);
+        let link = links.find(|link| link.peer_process().is_some_and(|it| it.to_wire() == process));
+        audit.endings.stopping.contains(&process)
+            && self.peer_states.has_left(peer)
+            && !link.is_some_and(Outgoing::has_peer_stopped)
+    }
+
+    /// Checks that nobody waits for an envelope that was dropped as it left its outbox.
+    fn note_withheld(&self, envelope: &Envelope, world: &mut Context<'_>) {
+        let id = QuestionId::of(envelope);
+        if envelope.is_question() {
+            let is_live = self.app.asking.open.iter().any(|open| open.is_attempted_with(envelope));
+            assert!(!is_live, "{id:?} was dropped, but its asker still waits");
+        } else {
+            world.audit.questions.check_has_expired(id, world.now);
+        }
+        let Recipient::Peer(peer) = envelope.to else { panic!("{id:?} is a broadcast") };
+        world.audit.link(self.id, peer).withhold(Record::of(envelope));
     }
 
     /// Records an answer, which does not pass through the inbox.
@@ -195,19 +268,18 @@ impl Process {
         audit.link(record.writer, self.pid).deliver(record, self.id);
     }
 
-    /// Records that a question returned, as its asker knows.
+    /// Records that a question was undeliverable.
     fn note_return(
         &mut self,
         peer: Pid,
-        msg_id: i64,
+        question: &Envelope,
         reason: ReturnReason,
         world: &mut Context<'_>,
     ) {
-        let mut open = self.app.asking.open.iter_mut();
-        let question = open.find(|question| question.peer == peer && question.msg_id == msg_id);
-        let question = question.expect("an open question");
-        question.returned = true;
-        let Question { record, bytes, .. } = *question;
-        self.note_returned(peer, record, bytes, reason, world);
+        let mut attempts = self.app.asking.open.iter_mut().flat_map(|open| &mut open.attempt);
+        if let Some(attempt) = attempts.find(|attempt| attempt.msg_id == question.msg_id) {
+            attempt.returned = true;
+        }
+        self.note_returned(peer, Record::of(question), question.msg.len(), reason, world);
     }
 }

@@ -15,6 +15,7 @@ use crate::link::Limits;
 use crate::link::frame::Header;
 use crate::server::outboxes::Outboxes;
 use crate::stats::Stats;
+use crate::tests::fixtures::VirtualClock;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::mistakes::{Mistake, Url};
@@ -33,6 +34,7 @@ pub(crate) struct Process {
     pub(crate) pid: Pid,
     pub(crate) id: ProcessId,
     pub(crate) limits: Limits,
+    pub(crate) clock: VirtualClock,
     pub(crate) mistake: Option<Mistake>,
     /// Whether the server had an earlier process.
     pub(crate) has_predecessor: bool,
@@ -155,9 +157,10 @@ impl Process {
         self.output.logic.is_none()
     }
 
-    /// Whether the application still holds all its channels.
+    /// Whether the application still holds all its channels, and does not drain.
     pub(crate) fn is_open(&self) -> bool {
-        self.app.outbox.is_some() && self.app.stop.is_some() && self.app.inbox.is_some()
+        let Application { outbox, stop, inbox, drain, .. } = &self.app;
+        outbox.is_some() && stop.is_some() && inbox.is_some() && drain.is_none()
     }
 
     /// Whether the input thread still delivers envelopes and answers.

@@ -56,9 +56,7 @@ impl Process {
                         reason,
                         world,
                     );
-                    if envelope.is_question() {
-                        self.app.asking.returned.push((QuestionId::of(&envelope), reason));
-                    }
+                    assert!(!envelope.is_question(), "{envelope:?} belongs to its asker");
                 }
                 Event::Rejected { reason: Rejection::Conflict(_), .. } => {}
                 Event::Rejected {
@@ -130,23 +128,31 @@ impl Process {
 
     /// Reads at most this many envelopes from the inbox.
     pub(crate) fn read(&mut self, envelopes: usize, audit: &mut Audit) {
-        let Some(inbox) = &self.app.inbox else { return };
-        for envelope in inbox.try_iter().take(envelopes) {
-            self.app.taken += 1;
-            let record = Record::of(&envelope);
-            assert!(message::includes(envelope.to, self.pid), "{} got {envelope:?}", self.id);
-            assert!(message::is_intact(&envelope), "{} got a mixed message: {envelope:?}", self.id);
-            self.peer_states.check_writer(envelope.from, record.writer);
-            assert_eq!(process_id(envelope.incarnation), record.writer);
-            self.app.incarnations.insert(envelope.from, envelope.incarnation);
-            audit.link(record.writer, self.pid).deliver(record, self.id);
-            assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
+        for _ in 0..envelopes {
+            let Some(envelope) = self.read_one(audit) else { break };
             if envelope.is_question() {
-                assert!(!message::is_forwarded(&envelope), "{envelope:?} is not a question");
-                audit.questions.reach(QuestionId::of(&envelope), self.id);
                 self.app.asking.read.push(envelope);
             }
         }
+    }
+
+    /// Takes the next envelope out of the inbox, and checks it.
+    pub(super) fn read_one(&mut self, audit: &mut Audit) -> Option<Envelope> {
+        let envelope = self.app.inbox.as_ref()?.try_recv().ok()?;
+        self.app.taken += 1;
+        let record = Record::of(&envelope);
+        assert!(message::includes(envelope.to, self.pid), "{} got {envelope:?}", self.id);
+        assert!(message::is_intact(&envelope), "{} got a mixed message: {envelope:?}", self.id);
+        self.peer_states.check_writer(envelope.from, record.writer);
+        assert_eq!(process_id(envelope.incarnation), record.writer);
+        self.app.incarnations.insert(envelope.from, envelope.incarnation);
+        audit.link(record.writer, self.pid).deliver(record, self.id);
+        assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
+        if envelope.is_question() {
+            assert!(!message::is_forwarded(&envelope), "{envelope:?} is not a question");
+            audit.questions.reach(QuestionId::of(&envelope), self.id);
+        }
+        Some(envelope)
     }
 
     /// When the application uses its channels next.

@@ -1,0 +1,163 @@
+//! Tests what services achieve across their restarts: each piece of work is done once, and each
+//! call is answered. `process/service.rs` describes the services.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::endings::with_quiet_servers;
+use super::faults::Fault;
+use super::message::QuestionId;
+use super::plan::{HEARTBEAT, LINGER, Plan, pick, up_to};
+use super::process::Process;
+use super::runner::{run_seeds, seeds};
+use super::world::World;
+use crate::id::Pid;
+use crate::report::Loss;
+
+const ONE: Pid = Pid::new(1);
+const TWO: Pid = Pid::new(2);
+
+/// Long enough for a service to handle its inbox.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Services on a network that works, with windows that hold the messages of a restart.
+fn with_services(plan: Plan, rng: &mut Rng) -> Plan {
+    Plan {
+        services: true,
+        servers: pick(rng, &[2, 3, 3, 4]),
+        window: Some(1 << 20),
+        delay: Duration::from_millis(pick(rng, &[1, 10, 30])),
+        think_time: Duration::from_millis(pick(rng, &[10, 30])),
+        longest_fault: Duration::from_millis(pick(rng, &[1, 100, 2_000])),
+        repeats: plan.repeats,
+        ..plan.undisturbed(rng)
+    }
+}
+
+fn drain(world: &mut World, pid: Pid, timeout: Duration) {
+    let now = world.now;
+    world.process(pid).drain(timeout, now);
+}
+
+/// Waits until all servers are up, and then lets them work for a while.
+fn run_under_load(world: &mut World) {
+    world.expect_within(LINGER, |world| world.all_healthy() && world.is_connected());
+    let time = up_to(&mut world.rng, HEARTBEAT / 2);
+    world.run_for(time);
+}
+
+fn restart(world: &mut World, pid: Pid) {
+    let old = world.process(pid).id;
+    // As the book says, a service ends its own calls first if the worker of a peer may ask it.
+    // No worker asks the first service.
+    if pid != ONE {
+        world.process(pid).app.is_quiet = true;
+        world.expect_within(DRAIN_TIMEOUT, |world| {
+            world.processes.iter().any(|process| process.id == old && !process.has_own_calls())
+        });
+    }
+    drain(world, pid, DRAIN_TIMEOUT);
+    world.expect_within(DRAIN_TIMEOUT, |world| world.audit.endings.ended.contains_key(&old));
+    assert_eq!(world.audit.endings.ended[&old].losses, []);
+}
+
+#[test]
+fn rolling_restarts_lose_no_work_and_fail_no_call() {
+    run_seeds(seeds() / 2, |seed| {
+        let mut world = World::new(seed, with_services);
+        // Go on until a restart has caught a question on its way.
+        let mut restarts = 0;
+        while restarts < 3 || world.audit.questions.repeats == 0 {
+            assert_eq!(world.audit.questions.failures, []);
+            assert!(restarts < 100, "no question was repeated");
+            run_under_load(&mut world);
+            let pid = Pid::new(world.rng.u32(1..=world.plan.servers));
+            restart(&mut world, pid);
+            restarts += 1;
+        }
+
+        world.end_faults();
+        world.expect_within(DRAIN_TIMEOUT, |world| {
+            let work = &world.audit.work;
+            work.done.len() as u64 >= work.created && world.processes.iter().all(Process::is_idle)
+        });
+        let work = &world.audit.work;
+        assert_eq!(work.done, Vec::from_iter(0..work.created));
+        assert_eq!(world.audit.questions.failures, []);
+    });
+}
+
+/// These services drain together, or with open calls, so they can wait for each other. Each process
+/// checks for itself that its report names the messages that it has not delivered.
+#[test]
+fn services_that_stop_carelessly_end_within_the_bound() {
+    run_seeds(seeds() / 10, |seed| {
+        let mut world = World::new(seed, with_services);
+        run_under_load(&mut world);
+        world.end_faults();
+        let timeout = up_to(&mut world.rng, HEARTBEAT);
+        let staying = world.rng.usize(..world.plan.servers as usize);
+        for pid in world.plan.pids().skip(staying) {
+            drain(&mut world, pid, timeout);
+        }
+        let bound = timeout + LINGER + HEARTBEAT / 10;
+        world.expect_within(bound, |world| world.processes.len() == staying);
+    });
+}
+
+#[test]
+fn a_drained_server_waits_for_a_peer_that_restarts_at_the_same_time() {
+    with_quiet_servers(|world| {
+        drain(world, TWO, DRAIN_TIMEOUT);
+        world.expect_within(HEARTBEAT, |world| world.newest(TWO).is_none());
+        let sender = world.process(ONE).id;
+        world.process(ONE).write_to(TWO);
+        drain(world, ONE, DRAIN_TIMEOUT);
+        world.run_for(LINGER / 2);
+        assert_eq!(world.audit.pending(sender, TWO), 1);
+
+        world.start(TWO);
+        world.expect_within(HEARTBEAT, |world| world.newest(ONE).is_none());
+        let losses = &world.audit.endings.ended[&sender].losses;
+        assert!(!losses.iter().any(|loss| matches!(loss, Loss::Unacknowledged { .. })));
+    });
+}
+
+/// A removal returns questions with `InboxClosed`, as a stop does, but they may have run.
+#[test]
+fn no_question_runs_twice_when_stops_meet_removals_and_crashes() {
+    run_seeds(seeds() / 2, |seed| {
+        let mut world = World::new(seed, |plan, rng| Plan {
+            faults: vec![
+                Fault::Drain,
+                Fault::ShutDown,
+                Fault::RemovePeer,
+                Fault::RemovePeer,
+                Fault::Kill,
+                Fault::Pause,
+            ],
+            questions: true,
+            inbox: plan.inbox,
+            think_time: Duration::from_millis(50),
+            ..plan.with_short_removals(rng)
+        });
+        world.run_with_faults();
+        world.heal();
+        world.idle();
+        world.check_questions();
+    });
+}
+
+#[test]
+fn questions_that_expire_in_a_partition_do_not_run_afterwards() {
+    with_quiet_servers(|world| {
+        let now = world.now;
+        let before = world.process(TWO).stats().expired_questions;
+        world.isolate(TWO, now + HEARTBEAT * 3);
+        let asker = world.newest(ONE).unwrap();
+        world.processes[asker].ask(TWO, QuestionId::LEN, now + HEARTBEAT, &mut world.audit);
+        world.run_for(HEARTBEAT * 10);
+        assert_eq!(world.process(TWO).stats().expired_questions, before + 1);
+    });
+}
