@@ -57,9 +57,8 @@ pub(crate) enum ProcessChange {
     Down,
     /// A different process now acts as the peer, normally because the peer has restarted.
     Replaced,
-    Left {
-        finished: bool,
-    },
+    /// The process has said goodbye, in this phase.
+    Left(Phase),
     /// Frames from the peer's process still arrive, but that process has received nothing from this
     /// server for the peer timeout.
     OneWay,
@@ -165,7 +164,7 @@ impl FailureDetector {
     pub(super) fn handle_goodbye(&mut self, phase: Phase) {
         if !self.presence.has_left() {
             self.presence = Presence::Left;
-            self.report(ProcessChange::Left { finished: phase == Phase::Finished });
+            self.report(ProcessChange::Left(phase));
         }
     }
 

@@ -55,7 +55,7 @@ fn nack(incoming: &Incoming) -> Option<Epoch> {
 }
 
 const UP: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Up);
-const LEFT: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Left { finished: false });
+const LEFT: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Left(Phase::Running));
 const ONE_WAY: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::OneWay);
 
 fn events(incoming: &mut Incoming) -> Vec<PeerEvent> {

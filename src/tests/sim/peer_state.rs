@@ -223,6 +223,12 @@ impl PeerStates {
         self.peers[&pid].reported.expect("the peer was reported")
     }
 
+    /// Whether the reported process of this peer is its current one, and knows this process.
+    pub(super) fn is_acquainted(&self, pid: Pid) -> bool {
+        let peer = &self.peers[&pid];
+        peer.is_aware && peer.process == peer.reported
+    }
+
     /// Whether another process of the peer has ever replaced this one.
     pub(super) fn was_replaced(&self, pid: Pid, process: ProcessId) -> bool {
         self.peers[&pid].replaced.contains(&process)

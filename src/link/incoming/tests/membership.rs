@@ -18,8 +18,7 @@ fn resumed(sequence: u64) -> Frame {
     Frame { header, payload: Payload::HEARTBEAT }
 }
 
-const FINISHED: PeerEvent =
-    PeerEvent::Process(process(PEER), ProcessChange::Left { finished: true });
+const FINISHED: PeerEvent = PeerEvent::Process(process(PEER), ProcessChange::Left(Phase::Finished));
 
 /// The oldest unacknowledged frame of a peer that has begun to finish. It has no `resumed` flag.
 fn finishing(mut frame: Frame) -> Frame {

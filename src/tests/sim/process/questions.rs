@@ -158,6 +158,7 @@ impl Process {
         let has_cause = match no_answer {
             NoAnswer::TimedOut { .. } if self.peer_states.is_reported_up(peer) => {
                 audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
+                    || !self.peer_states.is_acquainted(peer)
             }
             NoAnswer::TimedOut { .. } => true,
             NoAnswer::NoSuchPeer { .. } => self.link(peer).was_removed,
