@@ -201,6 +201,17 @@ pub(super) struct AwaitedPeer<'a> {
     pub(super) has_failed_to_connect: bool,
 }
 
+/// How long an ending server waits for a peer. No wait goes on once the peer is lost.
+#[derive(Clone, Copy)]
+enum Patience {
+    UntilLost,
+    /// Until the peer has acknowledged nothing new for the linger time.
+    UntilStuck,
+    /// For the linger time, from the beginning of the ending.
+    Linger,
+    None,
+}
+
 impl Countdown {
     pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Duration) -> Self {
         Self { ending, phase, follows_drain: false, linger, began_at: now, inbox_closed_at: None }
@@ -220,21 +231,16 @@ impl Countdown {
     }
 
     /// Returns the time at which the server will stop waiting for its peers, if nothing changes.
+    /// Call this only once the inbox is closed, because no server ends before its inbox.
     pub(super) fn poll_end<'a>(
         &mut self,
-        peers: impl Iterator<Item = AwaitedPeer<'a>> + Clone,
+        peers: impl Iterator<Item = AwaitedPeer<'a>>,
         now: Duration,
     ) -> Duration {
-        if !peers.clone().all(|peer| peer.link.is_own_inbox_closed()) {
-            return NEVER;
-        }
         let closed_at = *self.inbox_closed_at.get_or_insert(now);
         let mut end = Duration::ZERO;
         for peer in peers {
-            let gives_up_at = self.delivery_deadline(peer).min(peer.absence.lost_at());
-            end = end.max(gives_up_at);
-            // Keep running until the peer confirms that it has received our last acknowledgement.
-            // Without that acknowledgement, it would count messages in our inbox as undelivered.
+            end = end.max(self.gives_up_at(peer));
             if peer.link.lacks_confirmation_of_last_ack() {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
@@ -242,56 +248,53 @@ impl Countdown {
         end
     }
 
-    fn delivery_deadline(&self, peer: AwaitedPeer<'_>) -> Duration {
-        if peer.link.has_unacknowledged() {
-            self.messages_deadline(peer.link)
-        } else if peer.link.peer_process().is_some() {
-            self.goodbye_deadline(peer.link)
-        } else if peer.has_failed_to_connect {
-            Duration::ZERO
+    fn gives_up_at(&self, peer: AwaitedPeer<'_>) -> Duration {
+        let patience = if peer.link.has_unacknowledged() {
+            self.patience_for_messages(peer.link)
         } else {
-            // No messages are pending for this peer, only the goodbye. The peer has never been
-            // heard from, so it is probably not running. Try to reach the peer until a connection
-            // attempt fails or `linger` has passed.
-            self.began_at + self.linger
+            self.patience_for_goodbye(peer)
+        };
+        let lost_at = peer.absence.lost_at();
+        let progressed_at = self.began_at.max(peer.link.progressed_at());
+        match patience {
+            Patience::UntilLost => lost_at,
+            Patience::UntilStuck => lost_at.min(progressed_at + self.linger),
+            Patience::Linger => lost_at.min(self.began_at + self.linger),
+            Patience::None => Duration::ZERO,
         }
     }
 
-    /// Returns the time at which the server stops waiting for a peer to acknowledge its messages.
-    fn messages_deadline(&self, link: &Outgoing) -> Duration {
+    fn patience_for_messages(&self, link: &Outgoing) -> Patience {
         // A drained server has handled messages that nobody will resend, so its results are worth
         // waiting for a peer that restarts at the same time.
         let awaits_restart = self.follows_drain && link.is_peer_stopping();
         let is_hopeless = link.is_peer_inbox_closed() && !awaits_restart;
         match self.ending {
-            Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => NEVER,
-            Ending::Leave | Ending::Finish => self.stuck_at(link),
-            Ending::Drop | Ending::Shutdown if is_hopeless => Duration::ZERO,
-            Ending::Drop => self.stuck_at(link),
-            Ending::Shutdown => self.began_at + self.linger,
+            Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => {
+                Patience::UntilLost
+            }
+            Ending::Leave | Ending::Finish => Patience::UntilStuck,
+            Ending::Drop | Ending::Shutdown if is_hopeless => Patience::None,
+            Ending::Drop => Patience::UntilStuck,
+            Ending::Shutdown => Patience::Linger,
         }
     }
 
-    /// Returns the time at which the server stops waiting to deliver its goodbye, which tells the
-    /// peer that no more messages follow. `delivery_deadline` uses other deadlines for a peer that
-    /// has never been heard from, or has not acknowledged all messages.
-    fn goodbye_deadline(&self, link: &Outgoing) -> Duration {
+    fn patience_for_goodbye(&self, peer: AwaitedPeer<'_>) -> Patience {
+        let link = peer.link;
+        if link.peer_process().is_none() {
+            // The peer is probably not running, so it gets only one attempt to connect.
+            return if peer.has_failed_to_connect { Patience::None } else { Patience::Linger };
+        }
         let lacks_goodbye = !link.is_settled();
         match self.ending {
-            // The peer must learn that no more messages follow, so wait for it without a deadline.
-            // A peer that shuts down before finishing may restart. Keep waiting in that case too,
-            // because its new process also needs the goodbye. `poll_end` still gives up on a peer
-            // that stays unavailable for `linger`.
-            Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => NEVER,
-            Ending::Drop if lacks_goodbye && link.hears_peer() => self.stuck_at(link),
-            Ending::Shutdown if lacks_goodbye && link.hears_peer() => self.began_at + self.linger,
-            _ => Duration::ZERO,
+            // The next process of a stopping peer must also learn that this server has finished.
+            Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => {
+                Patience::UntilLost
+            }
+            Ending::Drop if lacks_goodbye && link.hears_peer() => Patience::UntilStuck,
+            Ending::Shutdown if lacks_goodbye && link.hears_peer() => Patience::Linger,
+            _ => Patience::None,
         }
-    }
-
-    /// Returns the time at which the peer counts as stuck, because it has acknowledged nothing new
-    /// for `Builder::linger`. Time before the start of the countdown (`began_at`) does not count.
-    fn stuck_at(&self, link: &Outgoing) -> Duration {
-        self.began_at.max(link.progressed_at()) + self.linger
     }
 }

@@ -167,6 +167,12 @@ impl Dispatcher {
         peer.resolve_questions(&self.questions);
     }
 
+    /// Returns whether this server's inbox is closed. The input thread reports that to each link,
+    /// together with the last acknowledgement for its peer, and all of them must have arrived.
+    pub(super) fn is_inbox_closed(&self) -> bool {
+        self.peers.iter().all(|peer| peer.link.is_own_inbox_closed())
+    }
+
     /// Applies a new configuration to the sending side: removes and adds peers, and switches to new
     /// urls and keys.
     pub(super) fn handle_change(&mut self, change: &mut Change, now: Duration) {
