@@ -18,6 +18,7 @@ mod listen;
 mod log;
 mod mistakes;
 mod network;
+mod numbers;
 mod options;
 mod questions;
 mod reconfigure;
