@@ -47,15 +47,14 @@ impl Trigger {
 /// time `linger` has then passed, the returned channel receives a message.
 ///
 /// The shutdown can hang if the main thread is stuck writing to a full stdout pipe. The process is
-/// therefore forced to exit on a second such signal, or after `linger` plus `STDOUT_TIMEOUT`.
+/// therefore forced to exit on a later SIGINT, or after `linger` plus `STDOUT_TIMEOUT`. A later
+/// SIGTERM is ignored, because `timeout` sends one to its child and another to the process group.
 pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Receiver<()>> {
     let lingered = Trigger::new();
     let has_lingered = lingered.fired().clone();
     let is_leaving = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        let status = Exit::Interrupted as i32;
-        flag::register_conditional_shutdown(signal, status, Arc::clone(&is_leaving))?;
-    }
+    let status = Exit::Interrupted as i32;
+    flag::register_conditional_shutdown(SIGINT, status, Arc::clone(&is_leaving))?;
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     threads::spawn("signals", move || {
         for signal in signals.forever() {

@@ -21,12 +21,13 @@ fn an_interrupted_server_reports_what_was_not_delivered() {
 }
 
 #[test]
-fn a_leaving_server_still_shows_events_and_ignores_sighup() {
+fn a_leaving_server_still_shows_events_and_ignores_sighup_and_a_second_sigterm() {
     let site = Site::of(&[1, 2, 3]);
     let mut first = site.server(1, &["--linger=3600"]);
-    first.signal(Signal::INT);
+    first.signal(Signal::TERM);
     first.stderr.until("interrupt again");
     first.signal(Signal::HUP);
+    first.signal(Signal::TERM);
     let _second = site.server(2, &[]);
     first.stdout.until("peer 2 is up");
     // Server 1 waits until server 3 acknowledges its greeting.
@@ -42,7 +43,7 @@ fn a_second_interrupt_ends_at_once() {
     let mut server = site.server(1, &["--linger=3600"]);
     server.signal(Signal::INT);
     server.stderr.until("interrupt again");
-    server.signal(Signal::TERM);
+    server.signal(Signal::INT);
     assert_eq!(server.finish().code, Some(130));
 }
 

@@ -109,10 +109,8 @@ impl Frontend {
                 // Load balancers keep sending requests until they learn that this server stops.
                 api.drain();
                 tracing::info!("the server drains its clients for {drain:?}, and then stops");
-                tokio::select! {
-                    () = sleep(drain) => {}
-                    _ = self.terminate.recv() => {}
-                }
+                // A second SIGTERM must not end the drain, because `timeout` sends two at once.
+                sleep(drain).await;
             };
             let hangup = async { self.hangup.as_mut()?.recv().await };
             tokio::select! {

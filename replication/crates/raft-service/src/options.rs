@@ -41,8 +41,8 @@ pub struct Options {
     pub insecure: bool,
     /// For how long the server keeps serving after SIGTERM, while `/ready` fails
     ///
-    /// This gives load balancers time to stop sending requests. SIGINT or a second SIGTERM stops
-    /// the server without that delay.
+    /// This gives load balancers time to stop sending requests. SIGINT stops the server without
+    /// that delay.
     #[arg(long, value_name = "SECONDS", default_value_t = 5)]
     pub drain: u16,
 }

@@ -86,7 +86,7 @@ fn a_server_that_is_cut_off_ends_its_watches_and_sends_its_clients_away() {
 }
 
 #[test]
-fn after_sigterm_a_server_drains_until_a_second_signal() {
+fn after_sigterm_a_server_drains_until_sigint() {
     let site = Site::with_clients(1);
     let [mut server] = site.start_service(example("bookings"), [1], &["--drain", "3600"]);
     let url = &server.url;
@@ -97,12 +97,14 @@ fn after_sigterm_a_server_drains_until_a_second_signal() {
 
     server.process.signal(Signal::TERM);
     wait_until(|| get("/ready").send(url).status == 503);
+    // `timeout` sends its signal twice.
+    server.process.signal(Signal::TERM);
     assert_eq!(get("/live").send(url).status, 200);
     for response in [restock("seat", 1).send(url), watcher.response().unwrap()] {
         assert_eq!((response.status, response.header("connection")), (200, "close"));
     }
 
-    server.process.signal(Signal::TERM);
+    server.process.signal(Signal::INT);
     assert_eq!(server.process.finish().code, Some(0));
 }
 
