@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use oxhttp::model::header::CONTENT_TYPE;
-use oxhttp::model::{Body, HeaderValue, Response, StatusCode};
+use oxhttp::model::header::{CONNECTION, CONTENT_TYPE};
+use oxhttp::model::{Body, HeaderValue, Request, Response, StatusCode, Version};
 use raft_cluster::Monitor;
 use raft_cluster::prometheus::Collector;
 use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
@@ -23,10 +23,14 @@ pub fn serve(address: SocketAddr, monitor: Monitor) -> Result<()> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Collector::new(monitor)));
 
-    let http = oxhttp::Server::new(move |request| match request.uri().path() {
-        "/metrics" => scrape(&registry),
-        "/live" => empty_response(StatusCode::OK),
-        _ => empty_response(StatusCode::NOT_FOUND),
+    let http = oxhttp::Server::new(move |request| {
+        let mut response = match request.uri().path() {
+            "/metrics" => scrape(&registry),
+            "/live" => empty_response(StatusCode::OK),
+            _ => empty_response(StatusCode::NOT_FOUND),
+        };
+        close_afterwards(request, &mut response);
+        response
     });
     http.with_max_concurrent_connections(MAX_CONNECTIONS)
         .with_global_timeout(TIMEOUT)
@@ -34,6 +38,16 @@ pub fn serve(address: SocketAddr, monitor: Monitor) -> Result<()> {
         .spawn()
         .with_context(|| format!("cannot serve metrics on {address}"))?;
     Ok(())
+}
+
+/// Ends the connection after this response. If it stayed idle until `TIMEOUT`, oxhttp would send an
+/// unrequested 500, which Prometheus logs.
+///
+/// oxhttp obeys `Connection: close` in a request, but removes it from a response. The client
+/// therefore learns of the end from the version, since HTTP/1.0 closes by default.
+fn close_afterwards(request: &mut Request<Body>, response: &mut Response<Body>) {
+    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    *response.version_mut() = Version::HTTP_10;
 }
 
 fn scrape(registry: &Registry) -> Response<Body> {

@@ -132,21 +132,23 @@ fn a_log_that_cannot_be_written_does_not_stop_the_server() {
 }
 
 #[test]
-fn metrics_are_served_while_the_server_runs() {
+fn metrics_are_served_with_one_response_per_connection() {
     let address = free_address();
     let site = Site::of(&[1]);
     let mut server = site.server(1, &["--stay", "--metrics", &address.to_string()]);
     let get = |path: &str| {
         let mut connection = TcpStream::connect(address).unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n");
+        let request = format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n");
         connection.write_all(request.as_bytes()).unwrap();
-        io::read_to_string(connection).unwrap()
+        let received = io::read_to_string(connection).unwrap();
+        assert_eq!(received.matches("HTTP/1.").count(), 1, "{received}");
+        received
     };
     let metrics = get("/metrics");
-    assert!(metrics.starts_with("HTTP/1.1 200 "), "{metrics}");
+    assert!(metrics.starts_with("HTTP/1.0 200 "), "{metrics}");
     assert!(metrics.contains(r#"raft_cluster_server_info{pid="1","#), "{metrics}");
-    assert!(get("/live").starts_with("HTTP/1.1 200 "));
-    assert!(get("/other").starts_with("HTTP/1.1 404 "));
+    assert!(get("/live").starts_with("HTTP/1.0 200 "));
+    assert!(get("/other").starts_with("HTTP/1.0 404 "));
     server.signal(Signal::TERM);
     assert_eq!(server.finish().code, Some(0));
 }
