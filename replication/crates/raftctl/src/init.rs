@@ -41,6 +41,7 @@ const TEMPLATES: &[(&str, &str)] = &templates![
     "tasks/ready.yml",
     "tasks/stage.yml",
     "tasks/switch.yml",
+    "tasks/try-addresses.py",
     "tasks/upload.yml",
     "templates/check-clients.sh.j2",
     "templates/config.json.j2",

@@ -15,6 +15,7 @@ mod inventory;
 mod restore;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::io;
 
@@ -29,6 +30,9 @@ use crate::output::Outcome;
 #[derive(Deserialize)]
 struct Input {
     request: Request,
+    /// The names of all variables of the servers, including the options of the command.
+    #[serde(default)]
+    variables: Vec<String>,
     servers: Vec<Line>,
     retired: Vec<Line>,
 }
@@ -52,6 +56,9 @@ pub fn run() -> Result<Outcome> {
 }
 
 fn decide(input: Input) -> Result<Value> {
+    for name in &input.variables {
+        variables::check(name, &input.request)?;
+    }
     let inventory = Inventory::new(input.servers, input.retired)?;
     Ok(match input.request {
         Request::Backup => json!({}),

@@ -4,8 +4,6 @@
 #   --skip-tags ready  back up a server that is stopped, which may lack the latest commands
 - name: Look at the machines
   ansible.builtin.import_playbook: survey.yml
-  vars:
-    known_options: [base]
 
 - name: Write a backup on each server that is ready, so that a sick machine cannot prevent it
   hosts: servers

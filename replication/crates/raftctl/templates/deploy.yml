@@ -17,8 +17,6 @@
 #   bootstraps, upgrades, changes_members
 - name: Look at the machines
   ansible.builtin.import_playbook: survey.yml
-  vars:
-    known_options: "{{ ['accept', 'bootstrap', 'downgrade', 'restart'] + (['server'] if rejoining is defined else []) }}"
 
 - name: Check the request
   hosts: servers
@@ -27,18 +25,21 @@
     - name: Check the working directory
       ansible.builtin.import_tasks: tasks/directory.yml
 
+    # A fact named `request` would override the request of the next playbook in the same command.
     - name: Describe the request
       ansible.builtin.set_fact:
-        request:
-          deploy:
-            release: "{{ release_file.stat.checksum }}"
-            bootstrap: "{{ bootstrap | default(false) | bool }}"
-            downgrade: "{{ downgrade | default(false) | bool }}"
-            prepare: "{{ 'prepare' not in ansible_skip_tags }}"
-            rejoining: "{{ rejoining | default(none) }}"
+        deploy_request:
+          release: "{{ release_file.stat.checksum }}"
+          bootstrap: "{{ bootstrap | default(false) | bool }}"
+          downgrade: "{{ downgrade | default(false) | bool }}"
+          prepare: "{{ 'prepare' not in ansible_skip_tags }}"
+          rejoining: "{{ rejoining | default(none) }}"
 
     - name: Compare the inventory with the machines
       ansible.builtin.import_tasks: tasks/plan.yml
+      vars:
+        request:
+          deploy: "{{ deploy_request }}"
 
     - name: Note whether any check remains that needs the files on the machines
       ansible.builtin.set_fact:
@@ -72,6 +73,9 @@
 
     - name: Plan again, without the machines that have failed
       ansible.builtin.import_tasks: tasks/plan.yml
+      vars:
+        request:
+          deploy: "{{ deploy_request }}"
 
     - name: Try the change of the members
       when: plan.changes_members and inventory_hostname == plan.guide
@@ -257,6 +261,8 @@
         - name: Plan the next run
           ansible.builtin.import_tasks: tasks/plan.yml
           vars:
+            request:
+              deploy: "{{ deploy_request }}"
             plan_name: next_plan
 
         - name: Report that the members are unchanged

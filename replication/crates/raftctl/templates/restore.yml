@@ -22,8 +22,6 @@
 #   program, prevailing_program   the release of the leader, and that of most servers
 - name: Look at the machines
   ansible.builtin.import_playbook: survey.yml
-  vars:
-    known_options: [backup, base, before, confirmed, majority_lost, replay, restore_options, undo_upgrade]
 
 - name: Check the request
   hosts: servers

@@ -1,5 +1,4 @@
-# Checks the settings, and looks at each machine. This changes nothing. All other playbooks begin with it,
-# and pass the names of their options in `known_options`.
+# Checks the settings, and looks at each machine. This changes nothing. All other playbooks begin with it.
 - name: Check the settings
   # With localhost, this play also runs if Ansible has found no inventory.
   hosts: all:localhost
@@ -29,28 +28,24 @@
         quiet: true
       run_once: true # noqa: run-once[task]
 
+- name: Check the settings of the servers
+  hosts: servers
+  any_errors_fatal: true
+  tags: always
+  tasks:
     # Ansible itself only warns about such a line, and skips it.
     - name: Require that each machine is listed under `hosts`
       ansible.builtin.assert:
         that: misplaced | length == 0
-        fail_msg: In inventory.yml, indent the line of {{ misplaced | join(', ') }} so that it is under `hosts`.
+        fail_msg: In {{ inventory_file | basename }}, indent the line of {{ misplaced | join(', ') }} so that it is under `hosts`.
         quiet: true
       vars:
-        inventory_groups: "{{ lookup('file', 'inventory.yml') | from_yaml | dict2items | map(attribute='value') | select }}"
-        misplaced: "{{ inventory_groups | map('list') | flatten | difference(['hosts', 'vars', 'children']) }}"
+        # `from_yaml` does not know Ansible's own tags.
+        listing: "{{ lookup('file', inventory_file) | regex_replace('!(vault|unsafe) ', '') | from_yaml }}"
+        our_groups: "{{ [listing.get('servers'), listing.get('retired')] | select }}"
+        misplaced: "{{ our_groups | map('list') | flatten | difference(['hosts', 'vars', 'children']) }}"
+      when: inventory_file is search('[.]ya?ml$')
       run_once: true # noqa: run-once[task]
-
-    # Otherwise a typo such as `-e befor=18` or `votr: false` would be ignored.
-    - name: Require that each variable is known
-      ansible.builtin.fail:
-        msg: >-
-          This playbook does not know {{ unknown | join(', ') }}. Its options are {{ known_options | join(', ') }}.
-          A variable of your own needs a default in group_vars/all.yml.
-      vars:
-        settings: "{{ lookup('file', 'group_vars/all.yml') | from_yaml | list }}"
-        known: "{{ known_options + settings + ['pid', 'info', 'groups', 'group_names', 'playbook_dir'] }}"
-        unknown: "{{ hostvars[inventory_hostname].keys() | reject('match', 'ansible_|inventory_') | difference(known) }}"
-      when: unknown | length > 0
 
     # Ansible takes any word that it does not know, such as `ture`, for false.
     - name: Require that each switch is true or false
@@ -66,3 +61,13 @@
   tasks:
     - name: Look at the machine
       ansible.builtin.import_tasks: tasks/describe.yml
+
+    # tasks/directory.yml acts on the answer, so that a wrong address does not prevent a backup.
+    - name: Try the addresses for clients and for metrics
+      ansible.builtin.command:
+        cmd: python3 -I - {{ service }} {{ server_info.clients }} {{ server_info.metrics | default('', true) }}
+        stdin: "{{ lookup('file', 'tasks/try-addresses.py') }}"
+      register: address_problems
+      timeout: 60
+      check_mode: false
+      changed_when: false

@@ -16,6 +16,7 @@ mod queue;
 mod refusals;
 mod restores;
 mod scheduled_backups;
+mod settings;
 mod sickness;
 mod site;
 mod team;

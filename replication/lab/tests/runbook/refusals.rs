@@ -2,6 +2,8 @@
 //!
 //! A refused run changes nothing, so many cases can share one cluster.
 
+use std::net::TcpListener;
+
 use crate::queue::{SCRIPT, WRONG_IDS, assert_jobs, enqueue, stage_release, with_queue};
 use crate::site::Site;
 
@@ -28,7 +30,6 @@ fn a_wrong_inventory_changes_nothing() {
         swapped_pids,
         mistyped_address,
         repeated_line,
-        misplaced_line,
         new_machine_alone,
         retired_machine_alone,
         removal_of_a_needed_server,
@@ -42,11 +43,21 @@ fn a_wrong_file_or_option_changes_nothing() {
         rejoin_with_wrong_tokens,
         dot_file_and_folder,
         missing_release,
+        folder_as_backup,
+        failed_rehearsal,
+    ]);
+}
+
+#[test]
+fn a_typo_or_an_unusable_address_changes_nothing() {
+    run_cases(&[
+        misplaced_line,
         mistyped_name,
         mistyped_switch,
         mistyped_port,
-        folder_as_backup,
-        failed_rehearsal,
+        occupied_port,
+        foreign_address,
+        name_of_a_loopback_address,
     ]);
 }
 
@@ -121,10 +132,10 @@ fn missing_release(site: &Site) {
 }
 
 fn mistyped_name(site: &Site) {
-    site.assert_harmless("restore.yml -e befor=18", "does not know befor");
-    site.assert_harmless("deploy.yml -e server=10.0.0.3", "does not know server");
+    site.assert_harmless("restore.yml -e befor=18", "a typo of `before`");
+    site.assert_harmless("deploy.yml -e server=10.0.0.3", "an option of rejoin.yml");
     site.run("sed -i 's/pid: 3/&, votr: false/' inventory.yml");
-    site.assert_harmless("deploy.yml", "does not know votr");
+    site.assert_harmless("deploy.yml", "a typo of `voter`");
 }
 
 fn mistyped_switch(site: &Site) {
@@ -136,6 +147,29 @@ fn mistyped_switch(site: &Site) {
 fn mistyped_port(site: &Site) {
     site.run("set_variable client_port 808");
     site.assert_harmless("restore.yml", "Correct the client_port 808");
+}
+
+fn occupied_port(site: &Site) {
+    let _other_program = TcpListener::bind("10.0.0.3:8081").unwrap();
+    site.run("set_variable client_port 8081");
+    for playbook in ["deploy.yml", "restore.yml"] {
+        site.assert_harmless(playbook, "cannot listen at 10.0.0.3:8081");
+    }
+}
+
+fn foreign_address(site: &Site) {
+    site.run(r#"sed -i 's/pid: 3/&, info: {metrics: "10.9.9.9:9090"}/' inventory.yml"#);
+    site.assert_harmless("restore.yml", "cannot listen at 10.9.9.9:9090");
+}
+
+/// Debian gives a machine's own name the address 127.0.1.1.
+fn name_of_a_loopback_address(site: &Site) {
+    site.run(
+        r"sed -i s/10.0.0.3/127.0.1.1/ machine-3/etc/hosts
+        sed -i s/10.0.0.3/machine-3/ inventory.yml
+        printf 'Host machine-3\n HostName 10.0.0.3\n' >>ssh_config",
+    );
+    site.assert_harmless("restore.yml", "machine-3 is 127.0.1.1");
 }
 
 fn folder_as_backup(site: &Site) {

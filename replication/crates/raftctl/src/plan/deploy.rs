@@ -22,6 +22,12 @@ pub struct Request {
     rejoining: Option<Vec<String>>,
 }
 
+impl Request {
+    pub fn is_rejoin(&self) -> bool {
+        self.rejoining.is_some()
+    }
+}
+
 /// The top of `deploy.yml` explains the fields.
 #[derive(Serialize)]
 pub struct Plan {

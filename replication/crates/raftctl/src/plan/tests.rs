@@ -11,12 +11,17 @@ const NEXT_RELEASE: &str = "2222222222222222222222222222222222222222222222222222
 struct Site {
     servers: Vec<Value>,
     retired: Vec<Value>,
+    variables: Vec<&'static str>,
 }
 
 impl Site {
     /// Server 2 leads.
     fn healthy() -> Self {
-        let mut site = Self { servers: vec![member(1), member(2), member(3)], retired: vec![] };
+        let mut site = Self {
+            servers: vec![member(1), member(2), member(3)],
+            retired: vec![],
+            variables: vec![],
+        };
         site.survey(2)["server"]["role"] = json!("Leader");
         site
     }
@@ -60,7 +65,10 @@ impl Site {
                 }
             }
         }
-        let input = json!({"request": request, "servers": servers, "retired": self.retired});
+        let input = json!({
+            "request": request, "variables": self.variables,
+            "servers": servers, "retired": self.retired,
+        });
         decide(serde_json::from_value(input).unwrap())
     }
 
@@ -313,7 +321,7 @@ fn an_upgrade_is_prepared_once_and_only_with_all_machines_on_one_release() {
 #[test]
 fn a_bootstrap_is_advised_and_allowed_only_if_all_machines_have_answered() {
     let servers = vec![empty_machine("10.0.0.1", 1), empty_machine("10.0.0.2", 2)];
-    let mut site = Site { servers, retired: vec![] };
+    let mut site = Site { servers, retired: vec![], variables: vec![] };
     let bootstrap = deploy_with("bootstrap", true);
     site.assert_refused(&deploy(), "-e bootstrap=true");
     assert_eq!(site.plan(&bootstrap)["bootstraps"], true);
@@ -423,4 +431,30 @@ fn a_machine_can_neither_name_a_path_nor_answer_for_another() {
     site.assert_refused(&choose_log(), reason);
     site.line(1)["log"] = format!("{}{}", log(1, 10), log(2, 10)).into();
     site.assert_refused(&choose_log(), reason);
+}
+
+#[test]
+fn an_unknown_variable_is_refused_only_if_it_resembles_a_known_one() {
+    let mut site = Site::healthy();
+    site.variables = vec!["before", "service", "saved_as", "backup_bucket", "time_server"];
+    site.plan(&restore());
+
+    for typo in ["befor", "beforre", "bifore", "befroe", "BEFORE"] {
+        site.variables = vec![typo];
+        site.assert_refused(&restore(), &format!("`{typo}` looks like a typo of `before`"));
+    }
+}
+
+#[test]
+fn only_a_backup_ignores_the_options_of_a_rejoin_or_a_restore() {
+    let mut site = Site::healthy();
+    site.variables = vec!["server"];
+    site.plan(&json!("backup"));
+    site.plan(&rejoin(&["10.0.0.3"]));
+    site.assert_refused(&deploy(), "an option of rejoin.yml");
+    site.assert_refused(&restore(), "an option of rejoin.yml");
+
+    site.variables = vec!["backup"];
+    site.assert_refused(&deploy(), "an option of restore.yml");
+    site.assert_refused(&rejoin(&["10.0.0.3"]), "an option of restore.yml");
 }

@@ -24,6 +24,11 @@
     msg: Correct the client_port {{ client_port }}. Only root can listen below 1024, and the servers use 4001 among themselves.
   when: client_port | int < 1024 or client_port | int == 4001
 
+- name: Refuse an address at which the server cannot serve
+  ansible.builtin.fail:
+    msg: "{{ address_problems.stdout }}"
+  when: address_problems.stdout != ''
+
 - name: Compute the hash of the release
   ansible.builtin.stat:
     path: "{{ release }}"
