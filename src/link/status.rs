@@ -39,8 +39,7 @@ pub(crate) struct PeerStatus {
     /// The peer's heartbeat interval.
     pub(crate) heartbeat: Duration,
     pub(crate) phase: Phase,
-    /// Whether the peer has said that it will send no more messages to this server, and that it
-    /// expects no further acknowledgement.
+    /// Whether the peer's link to this server is settled.
     pub(crate) settled: bool,
 }
 

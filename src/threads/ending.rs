@@ -2,7 +2,7 @@
 //! has a sequence diagram.
 //!
 //! [`Ending`] lists the ways to end a server. In all of them, the server closes its outboxes, sends
-//! what they held, and then sends each peer a goodbye, which says that no more messages follow.
+//! what they held, and then sends each peer a goodbye.
 //!
 //! In the input thread, [`InboxEnd`] decides when the inbox ends if the application has only
 //! dropped its outboxes. In the output thread, [`Countdown`] decides how long the server waits for

@@ -158,9 +158,8 @@ impl FailureDetector {
         }
     }
 
-    /// Handles the peer's goodbye, its notice that it will send no more messages, and reports the
-    /// peer as `Left`. Call this only once all of the peer's messages have entered the inbox, so
-    /// that the event follows the last of them.
+    /// Reports the peer as `Left`. Call this only once all of the peer's messages have entered the
+    /// inbox, so that the event follows the last of them.
     pub(super) fn handle_goodbye(&mut self, phase: Phase) {
         if !self.presence.has_left() {
             self.presence = Presence::Left;

@@ -1,8 +1,7 @@
 //! The states through which a sender goes when it closes its link to a peer.
 //!
-//! A server ends a link with a *goodbye*, a last payload that follows all messages. The link
-//! normally goes from `Open` through `Closing` to `Closed`. The test in `link/tests.rs` shows this
-//! frame by frame.
+//! A link normally goes from `Open` through `Closing` to `Closed`. The test in `link/tests.rs` shows
+//! this frame by frame.
 
 /// Whether a link is open, closing or closed. The method [`after`](Self::after) defines the
 /// transitions between these states.
@@ -14,10 +13,9 @@ pub(super) enum LinkState {
     /// The removal told the peer that this server was leaving, so a flag in every frame now
     /// withdraws that goodbye.
     Resumed,
-    /// The link accepts no new envelopes. It delivers the queued ones, and then a goodbye, which
-    /// tells the peer that this server is leaving.
+    /// The link accepts no new envelopes. It delivers the queued ones, and then a goodbye.
     Closing,
-    /// The peer has acknowledged all messages, and this server's notice that no more follow.
+    /// The peer has acknowledged all messages, and the goodbye.
     Closed,
     /// This server is closing the link, but cannot deliver what is still queued, because the peer
     /// has closed its inbox. The queued envelopes are kept in case the peer restarts.
@@ -61,9 +59,7 @@ impl LinkState {
         matches!(self, Self::Open | Self::Resumed)
     }
 
-    /// Returns whether this server has stopped sending messages to the peer, and expects no further
-    /// acknowledgement. Every frame header carries the result in its flag `settled`, so even a peer
-    /// that accepts no more messages learns of it.
+    /// Every header carries the result, so even a peer that accepts no more payloads learns of it.
     pub(super) fn is_settled(self) -> bool {
         matches!(self, Self::Closed | Self::Suspended)
     }

@@ -35,12 +35,12 @@ impl Streams {
         self.queues.used().all(SendQueue::is_empty)
     }
 
-    /// Whether the streams are empty, or hold only the goodbye that says this server is leaving.
+    /// Whether the streams are empty, or hold only the goodbye.
     pub(super) fn hold_only_goodbye(&self) -> bool {
         self.queues.used().all(SendQueue::holds_only_goodbye)
     }
 
-    /// Whether the goodbye, the last payload of the link, is queued or in flight.
+    /// Whether the goodbye is queued or in flight.
     pub(super) fn hold_goodbye(&self) -> bool {
         !self.is_empty() && self.hold_only_goodbye()
     }

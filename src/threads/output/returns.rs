@@ -23,11 +23,7 @@ pub(crate) struct Returns {
     counts: Vec<Count>,
 }
 
-/// How many messages to one peer were returned to the sender for one reason.
-///
-/// Some messages, such as replies, are meant only for the peer's current process, and not for its
-/// successor after a restart. Their sender expects that they may be lost, so the count leaves them
-/// out.
+/// How many ordinary messages to one peer were returned to the sender for one reason.
 struct Count {
     peer: Pid,
     reason: ReturnReason,
