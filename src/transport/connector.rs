@@ -124,8 +124,8 @@ impl Connector {
             {
                 self.connect(Timeouts::SHORTEST, now);
             }
-            State::Waiting { .. } => return None,
-            State::Trying { .. } => {}
+            // Even between two attempts, the outlet may find the peer at another address.
+            State::Waiting { .. } | State::Trying { .. } => {}
             State::Connected { since } => {
                 if confirmed_at > since {
                     self.failures = 0;

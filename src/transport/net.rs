@@ -3,6 +3,7 @@
 mod attempt;
 pub(super) mod bind;
 mod connection;
+mod evidence;
 mod held;
 pub(super) mod keepalive;
 mod launcher;

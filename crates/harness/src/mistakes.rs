@@ -36,20 +36,29 @@ pub struct Setup {
 
 /// Prepares a cluster for each mistake.
 pub fn all() -> Vec<Mistake> {
+    all_at(&loopback_host().to_string())
+}
+
+/// Works like [`all`], with this host in the urls.
+pub fn all_at(host: &str) -> Vec<Mistake> {
     let mut mistakes = vec![
-        keys_on_one_side(),
-        keys_generated_on_each_machine(),
-        another_cluster_name(),
-        typo_in_a_host_name(),
-        wrong_port(),
-        duplicate_pid(),
-        another_protocol_version(),
+        keys_on_one_side(host),
+        keys_generated_on_each_machine(host),
+        another_cluster_name(host),
+        typo_in_a_host_name(host),
+        wrong_port(host),
+        duplicate_pid(host),
+        another_protocol_version(host),
     ];
     // Other systems have no second loopback address.
     if cfg!(target_os = "linux") {
-        mistakes.push(listening_on_loopback());
+        mistakes.push(listening_on_loopback(host));
     }
     mistakes
+}
+
+fn free_url(host: &str) -> String {
+    format!("{host}:{}", free_address().port())
 }
 
 /// A directory, and an address for each of the servers 1 to 3.
@@ -59,8 +68,8 @@ struct Draft {
 }
 
 impl Draft {
-    fn new() -> Self {
-        Self { site: Site::empty(), urls: [(); 3].map(|()| free_address().to_string()) }
+    fn new(host: &str) -> Self {
+        Self { site: Site::empty(), urls: [(); 3].map(|()| free_url(host)) }
     }
 
     /// Returns a correct configuration for this many servers.
@@ -106,22 +115,22 @@ impl Draft {
     }
 }
 
-fn keys_on_one_side() -> Mistake {
-    let draft = Draft::new();
+fn keys_on_one_side(host: &str) -> Mistake {
+    let draft = Draft::new(host);
     let witness = draft.server_with_keys("a", 1);
     let other = draft.server("b", 2, &draft.config(2));
     draft.never_answers(witness, vec![other], "it has no keys, whereas this server has keys")
 }
 
-fn keys_generated_on_each_machine() -> Mistake {
-    let draft = Draft::new();
+fn keys_generated_on_each_machine(host: &str) -> Mistake {
+    let draft = Draft::new(host);
     let witness = draft.server_with_keys("a", 1);
     let other = draft.server_with_keys("b", 2);
     draft.never_answers(witness, vec![other], "its key differs from the one in this server's")
 }
 
-fn another_cluster_name() -> Mistake {
-    let draft = Draft::new();
+fn another_cluster_name(host: &str) -> Mistake {
+    let draft = Draft::new(host);
     let mut renamed = draft.config(2);
     renamed["cluster"] = json!("Prod");
     let witness = draft.server("a", 1, &draft.config(2));
@@ -129,32 +138,32 @@ fn another_cluster_name() -> Mistake {
     draft.never_answers(witness, vec![other], "a server with its pid has another cluster name")
 }
 
-fn typo_in_a_host_name() -> Mistake {
+fn typo_in_a_host_name(host: &str) -> Mistake {
     // The label is too long for DNS, so the lookup fails without a query.
     let url = format!("{}.invalid:4002", "x".repeat(64));
-    Draft::new().wrong_url(&url, "the host name cannot be resolved")
+    Draft::new(host).wrong_url(&url, "the host name cannot be resolved")
 }
 
-fn wrong_port() -> Mistake {
-    let url = free_address().to_string();
-    Draft::new()
+fn wrong_port(host: &str) -> Mistake {
+    let url = free_url(host);
+    Draft::new(host)
         .wrong_url(&url, "it runs, but connections are refused, so it listens on another port")
 }
 
 /// Server 2 lists itself with a loopback address, whereas server 1 knows another address of its machine.
-fn listening_on_loopback() -> Mistake {
-    let draft = Draft::new();
-    let url = draft.urls[1].replace(&loopback_host().to_string(), "127.0.0.2");
+fn listening_on_loopback(host: &str) -> Mistake {
+    let draft = Draft::new(host);
+    let url = draft.urls[1].replace(host, "127.0.0.2");
     let cause = "it runs, but connections are refused, so it listens on another port or address, \
                  such as 127.0.0.1";
     draft.wrong_url(&url, cause)
 }
 
 /// The machine of server 3 starts as server 2, and listens on the port that all machines use.
-fn duplicate_pid() -> Mistake {
-    let draft = Draft::new();
+fn duplicate_pid(host: &str) -> Mistake {
+    let draft = Draft::new(host);
     let mut third = draft.config(3);
-    third["Servers"][1]["listen"] = json!(draft.urls[2]);
+    third["Servers"][1]["listen"] = json!(draft.urls[2].replace("localhost", "127.0.0.1"));
     let witness = draft.server("c", 2, &third);
     let others =
         vec![draft.server("a", 1, &draft.config(3)), draft.server("b", 2, &draft.config(3))];
@@ -167,8 +176,8 @@ fn duplicate_pid() -> Mistake {
 }
 
 /// A thread plays server 2, and sends a frame as soon as server 1 listens.
-fn another_protocol_version() -> Mistake {
-    let draft = Draft::new();
+fn another_protocol_version(host: &str) -> Mistake {
+    let draft = Draft::new(host);
     let url = draft.urls[0].clone();
     thread::spawn(move || poll("server 1", || send_old_frame(&url), Result::is_ok));
     let witness = draft.server("a", 1, &draft.config(2));

@@ -2,12 +2,15 @@
 //!
 //! The servers use keys if `LAB_KEYS` is set.
 
+mod causes;
 mod links;
 mod names;
 mod ports;
 
 use anyhow::Result;
 use lab::BOUND;
+use lab::hosts::Hosts;
+use lab::network::Namespace;
 use lab::servers::Servers;
 use lab::waits::receive;
 use raft_cluster::{Envelope, Mailbox, Server};
@@ -25,6 +28,10 @@ impl From<(Mailbox, Server)> for Running {
 
 fn servers_at(urls: impl IntoIterator<Item: ToString>) -> Servers {
     Servers::at(urls).with_keys_on_request()
+}
+
+fn with_hosts(test: impl FnOnce(Hosts) -> Result<()>) -> Result<()> {
+    Namespace::new()?.enter(|| test(Hosts::new()?))
 }
 
 /// Sends 100 messages of 10 kB and their replies, and checks their order.

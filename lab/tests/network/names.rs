@@ -6,17 +6,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use harness::{BOUND, try_poll};
-use lab::hosts::Hosts;
-use lab::network::Namespace;
 use lab::servers::{ONE, TWO};
 use lab::waits::{await_all_up, await_peers};
 use socket2::{Domain, Socket, Type};
 
-use crate::{Running, exchange, servers_at};
-
-fn with_hosts(test: impl FnOnce(Hosts) -> Result<()>) -> Result<()> {
-    Namespace::new()?.enter(|| test(Hosts::new()?))
-}
+use crate::{Running, exchange, servers_at, with_hosts};
 
 #[test]
 fn a_silent_dns_server_delays_neither_other_peers_nor_the_shutdown() -> Result<()> {

@@ -4,7 +4,6 @@
 //! complete the handshake. These steps block, so each attempt runs on a thread of its own.
 
 use std::io;
-use std::iter;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +11,7 @@ use std::time::Duration;
 use socket2::{SockAddr, Socket, Type};
 
 use super::connection::{Candidate, Connection, OpenError, Opener};
+use super::evidence::Evidence;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::stats::ConnectionFailure;
@@ -30,16 +30,48 @@ pub(crate) struct Attempt {
     opener: Arc<dyn Opener>,
     /// This server's secret key and the public keys of its peers. `None` in a cluster without TLS.
     pub(super) keys: Option<Arc<Keyring>>,
-    /// The address of the last successful connection, which is tried first.
+    /// The address of the last successful connection.
     pub(super) last: Option<Candidate>,
+    pub(super) targets: Targets,
     /// How often connecting succeeded but the peer never responded, for example because another
     /// program listens at that address. If the peer has several addresses, their list is rotated by
     /// this number, so that a wrong one is not tried first every time.
     pub(super) skipped: usize,
 }
 
-/// A new connection with its address, or the cause of the failure.
-pub(super) type AttemptResult = Result<(Box<dyn Connection>, Candidate), ConnectionFailure>;
+/// The addresses that an attempt tries.
+#[derive(Clone)]
+pub(super) enum Targets {
+    /// The address of the last connection. If the name does not have that address, all that it has.
+    Last,
+    /// All addresses of the name.
+    All,
+    /// The addresses that an earlier attempt has left [untried](Failure::untried).
+    Untried(Vec<Candidate>),
+}
+
+/// A new connection with its address, or the failure.
+pub(super) type AttemptResult = Result<(Box<dyn Connection>, Candidate), Failure>;
+
+/// Why an attempt has failed.
+pub(super) struct Failure {
+    pub(super) cause: ConnectionFailure,
+    /// The other addresses of the name, if only that of the last connection was tried.
+    pub(super) untried: Vec<Candidate>,
+}
+
+impl From<ConnectionFailure> for Failure {
+    fn from(cause: ConnectionFailure) -> Self {
+        Self { cause, untried: Vec::new() }
+    }
+}
+
+/// A failure at one address.
+struct Miss<'a> {
+    candidate: &'a Candidate,
+    cause: ConnectionFailure,
+    evidence: Evidence,
+}
 
 impl Attempt {
     pub(crate) fn new(
@@ -48,26 +80,74 @@ impl Attempt {
         opener: Arc<dyn Opener>,
         keys: Option<Arc<Keyring>>,
     ) -> Self {
-        Self { peer, url: url.to_owned(), opener, keys, last: None, skipped: 0 }
+        Self {
+            peer,
+            url: url.to_owned(),
+            opener,
+            keys,
+            last: None,
+            targets: Targets::Last,
+            skipped: 0,
+        }
     }
 
-    /// Tries each of the peer's addresses in turn, and returns the first connection that succeeds.
+    /// Returns the first connection that succeeds.
     pub(super) fn run(&self, timeouts: Timeouts) -> AttemptResult {
-        let mut failure = ConnectionFailure::Name;
-        // Try the last known address first, and query DNS only if that address fails. DNS may be
-        // slow, and the peer has probably not moved.
-        let others = iter::once_with(|| self.resolve()).flatten();
-        let others = others.filter(|candidate| Some(candidate) != self.last.as_ref());
-        for candidate in self.last.iter().cloned().chain(others) {
-            match self.open(&candidate, timeouts) {
-                Ok(connection) => return Ok((connection, candidate)),
-                Err(error) => {
-                    self.log_failure(&candidate.url, &error.source);
-                    failure = more_telling(failure, error.cause);
-                }
+        match (&self.targets, &self.last) {
+            (Targets::Last, Some(last)) => self.try_last(last, timeouts),
+            (Targets::Last | Targets::All, _) => self.try_each(&self.resolve(), None, timeouts),
+            (Targets::Untried(candidates), _) => self.try_each(candidates, None, timeouts),
+        }
+    }
+
+    /// Tries the address of the last connection, and queries DNS only if that fails. DNS may be
+    /// slow, and the peer has probably not moved.
+    fn try_last(&self, last: &Candidate, timeouts: Timeouts) -> AttemptResult {
+        let miss = match self.open(last, timeouts) {
+            Ok(connection) => return Ok((connection, last.clone())),
+            Err(miss) => miss,
+        };
+        let mut candidates = self.resolve();
+        if candidates.iter().any(|candidate| self.is_last(candidate)) {
+            candidates.retain(|candidate| !self.is_last(candidate));
+            return Err(Failure { cause: miss.cause, untried: candidates });
+        }
+        let former = Miss { evidence: Evidence::FormerAddress, ..miss };
+        self.try_each(&candidates, Some(former), timeouts)
+    }
+
+    /// Tries the candidates in turn. If all fail, reports the failure at the address that is most
+    /// likely the peer's, which can also be that of the `earlier` miss.
+    fn try_each(
+        &self,
+        candidates: &[Candidate],
+        earlier: Option<Miss<'_>>,
+        timeouts: Timeouts,
+    ) -> AttemptResult {
+        let mut misses = Vec::new();
+        for candidate in candidates {
+            match self.open(candidate, timeouts) {
+                Ok(connection) => return Ok((connection, candidate.clone())),
+                Err(miss) => misses.push(miss),
             }
         }
-        Err(failure)
+        let likeliest = misses.into_iter().chain(earlier).max_by_key(|miss| miss.evidence);
+        let Miss { candidate, cause, .. } = likeliest.ok_or(ConnectionFailure::Name)?;
+
+        // If a server with another pid listens even at the likeliest of all addresses, that is a
+        // mistake. Connect as if the name had no other address, so that this server is rejected
+        // there, and the mistake becomes visible on both sides.
+        let was_passed_over = cause == ConnectionFailure::OtherServer && candidate.has_alternatives;
+        if was_passed_over && !matches!(self.targets, Targets::Untried(_)) {
+            let only = Candidate { has_alternatives: false, ..candidate.clone() };
+            let connection = self.open(&only, timeouts).map_err(|miss| miss.cause)?;
+            return Ok((connection, candidate.clone()));
+        }
+        Err(cause.into())
+    }
+
+    fn is_last(&self, candidate: &Candidate) -> bool {
+        self.last.as_ref().is_some_and(|last| last.address == candidate.address)
     }
 
     /// Returns the peer's addresses in the order in which to try them, or an empty list if the
@@ -94,29 +174,22 @@ impl Attempt {
     }
 
     /// Connects, and blocks until the handshake is complete.
-    fn open(
+    fn open<'a>(
         &self,
-        candidate: &Candidate,
+        candidate: &'a Candidate,
         timeouts: Timeouts,
-    ) -> Result<Box<dyn Connection>, OpenError> {
-        let socket = connect(&candidate.address, timeouts.connect)?;
-        self.opener.open(socket, candidate, self.keys.as_ref(), timeouts.handshake)
-    }
-}
-
-/// Returns the more informative of two failures at different addresses of the same peer. The
-/// ranking, best first:
-///
-/// 1. A refusal, which shows that the peer's machine is running.
-/// 2. Any failure not listed here, such as a timeout.
-/// 3. `OtherServer`: the address led to a different server, which says nothing about the peer.
-/// 4. `Name`: a failed DNS lookup, and the caller's initial value.
-fn more_telling(first: ConnectionFailure, second: ConnectionFailure) -> ConnectionFailure {
-    match (first, second) {
-        (ConnectionFailure::Name | ConnectionFailure::OtherServer, _) => second,
-        (_, ConnectionFailure::OtherServer) => first,
-        _ if first.is_refusal() => first,
-        _ => second,
+    ) -> Result<Box<dyn Connection>, Miss<'a>> {
+        let miss = |evidence, error: OpenError| {
+            self.log_failure(&candidate.url, &error.source);
+            let evidence = if self.is_last(candidate) { Evidence::LastAddress } else { evidence };
+            Miss { candidate, cause: error.cause, evidence }
+        };
+        let address = &candidate.address;
+        let socket = connect(address, timeouts.connect)
+            .map_err(|error| miss(Evidence::of_connect(address, &error), error.into()))?;
+        self.opener
+            .open(socket, candidate, self.keys.as_ref(), timeouts.handshake)
+            .map_err(|error| miss(Evidence::of_handshake(address, error.cause), error))
     }
 }
 
@@ -150,6 +223,7 @@ fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     }
     addresses.sort();
+    addresses.dedup();
     Ok(addresses)
 }
 
@@ -170,16 +244,47 @@ fn connect(address: &SockAddr, timeout: Duration) -> io::Result<Socket> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
+    use harness::free_address;
+
     use super::*;
+    use crate::tests::fixtures::PEER;
+
+    /// Fails each handshake with this cause.
+    struct Failing(ConnectionFailure);
+
+    impl Opener for Failing {
+        fn open(
+            &self,
+            _socket: Socket,
+            _candidate: &Candidate,
+            _keys: Option<&Arc<Keyring>>,
+            _timeout: Duration,
+        ) -> Result<Box<dyn Connection>, OpenError> {
+            Err(OpenError { cause: self.0, source: io::Error::other("the handshake has failed") })
+        }
+    }
 
     #[test]
-    fn an_address_of_another_server_does_not_hide_the_fault_of_the_peer() {
-        use ConnectionFailure::{Name, OtherServer, Refused, Unanswered};
-        for fault in [Refused, Unanswered] {
-            assert_eq!(more_telling(OtherServer, fault), fault);
-            assert_eq!(more_telling(fault, OtherServer), fault);
+    fn the_failure_at_the_likeliest_address_is_reported_in_any_order() {
+        use ConnectionFailure::{OtherServer, Refused, Unanswered};
+        let candidate = |address: SocketAddr| endpoints(&address.to_string()).unwrap().remove(0);
+        let listener = TcpListener::bind(free_address()).unwrap();
+        let open = candidate(listener.local_addr().unwrap());
+        let closed = candidate(free_address());
+        for (handshake, last, expected) in [
+            (Unanswered, None, Unanswered),
+            (Unanswered, Some(&closed), Refused),
+            (OtherServer, None, Refused),
+        ] {
+            let mut attempt = Attempt::new(PEER, "", Arc::new(Failing(handshake)), None);
+            attempt.last = last.cloned();
+            for candidates in [[open.clone(), closed.clone()], [closed.clone(), open.clone()]] {
+                let failure = attempt.try_each(&candidates, None, Timeouts::SHORTEST).err();
+                assert_eq!(failure.unwrap().cause, expected, "{handshake:?} after {last:?}");
+            }
         }
-        assert_eq!(more_telling(Name, OtherServer), OtherServer);
     }
 
     #[test]

@@ -56,8 +56,8 @@ pub(crate) struct Candidate {
     pub(crate) address: SockAddr,
     /// `address` written as a url, such as `tcp://10.0.0.1:4001`. It contains no host name.
     pub(crate) url: String,
-    /// Whether the peer's host name resolves to other addresses too. If so, the libzmq transport
-    /// checks which server listens at `address`, and tries another address if it is not the peer.
+    /// Whether the peer's host name resolves to other addresses too. If so, another server at
+    /// `address` need not be a mistake, so the transport leaves without making it report a rejection.
     pub(crate) has_alternatives: bool,
 }
 

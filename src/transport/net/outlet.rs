@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
-use super::attempt::{Attempt, AttemptResult};
-use super::connection::Connection;
+use super::attempt::{Attempt, AttemptResult, Failure, Targets};
+use super::connection::{Candidate, Connection};
 use super::launcher::Launcher;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
@@ -26,42 +26,75 @@ pub(crate) struct NetOutlet {
     attempt: Attempt,
     /// Receives the result of the running attempt to connect, if there is one.
     result: Option<Receiver<AttemptResult>>,
+    /// Receives the result of the running search for the peer at the other addresses of its name.
+    ///
+    /// The peer probably uses none of them, and each can take seconds to fail. So the search runs
+    /// beside the attempts at the last address, whose refusals must reveal a crash without delay.
+    search: Option<Receiver<AttemptResult>>,
+    /// The time limits of the latest attempt.
+    timeouts: Timeouts,
     connection: Option<Box<dyn Connection>>,
     launcher: Launcher,
 }
 
 impl NetOutlet {
     pub(crate) fn new(attempt: Attempt, launcher: Launcher) -> Self {
-        Self { attempt, result: None, connection: None, launcher }
+        let timeouts = Timeouts::SHORTEST;
+        Self { attempt, result: None, search: None, timeouts, connection: None, launcher }
     }
+
+    fn adopt(&mut self, connection: Box<dyn Connection>, candidate: Candidate) {
+        self.result = None;
+        self.search = None;
+        self.attempt.last = Some(candidate);
+        self.connection = Some(connection);
+    }
+
+    fn start_search(&mut self, untried: Vec<Candidate>) {
+        if self.search.is_none() && !untried.is_empty() {
+            let mut attempt = self.attempt.clone();
+            attempt.targets = Targets::Untried(untried);
+            self.search = Some(self.launcher.launch(attempt, self.timeouts));
+        }
+    }
+}
+
+/// Returns the result of an attempt once it has ended, and then drops its channel.
+fn take_result(channel: &mut Option<Receiver<AttemptResult>>) -> Option<AttemptResult> {
+    let result = match channel.as_ref()?.try_recv() {
+        Err(TryRecvError::Empty) => return None,
+        // The channel was closed without a result, because no thread was available to run the
+        // connection attempt. Report a failure, so that the caller retries.
+        Err(TryRecvError::Disconnected) => {
+            Err(ConnectionFailure::Unreachable { errno: None }.into())
+        }
+        Ok(result) => result,
+    };
+    *channel = None;
+    Some(result)
 }
 
 impl Outlet for NetOutlet {
     fn connect(&mut self, timeouts: Timeouts) {
         self.connection = None;
+        self.timeouts = timeouts;
         self.result = Some(self.launcher.launch(self.attempt.clone(), timeouts));
+        self.attempt.targets = Targets::Last;
     }
 
     fn poll(&mut self, now: Duration) -> Option<ConnectionEvent> {
-        if let Some(result) = &self.result {
-            let result = match result.try_recv() {
-                Err(TryRecvError::Empty) => return None,
-                // The channel was closed without a result, because no thread was available to run
-                // the connection attempt. Report a failure, so that the caller retries.
-                Err(TryRecvError::Disconnected) => {
-                    Err(ConnectionFailure::Unreachable { errno: None })
-                }
-                Ok(result) => result,
-            };
-            self.result = None;
-            return Some(match result {
-                Ok((connection, candidate)) => {
-                    self.attempt.last = Some(candidate);
-                    self.connection = Some(connection);
-                    ConnectionEvent::Made
-                }
-                Err(cause) => ConnectionEvent::Failed(cause),
-            });
+        // A failed search says nothing about the peer.
+        let found = take_result(&mut self.search).filter(Result::is_ok);
+        match found.or_else(|| take_result(&mut self.result)) {
+            Some(Ok((connection, candidate))) => {
+                self.adopt(connection, candidate);
+                return Some(ConnectionEvent::Made);
+            }
+            Some(Err(Failure { cause, untried })) => {
+                self.start_search(untried);
+                return Some(ConnectionEvent::Failed(cause));
+            }
+            None => {}
         }
         if self.connection.as_mut()?.poll(now) {
             return None;
@@ -80,7 +113,7 @@ impl Outlet for NetOutlet {
     }
 
     fn skip_address(&mut self) {
-        self.attempt.last = None;
+        self.attempt.targets = Targets::All;
         self.attempt.skipped += 1;
     }
 
@@ -88,6 +121,8 @@ impl Outlet for NetOutlet {
     /// connection whose keys are still valid.
     fn handle_keys(&mut self, keys: &Arc<Keyring>) -> bool {
         self.attempt.keys = Some(Arc::clone(keys));
+        // A running search would still accept the old keys.
+        self.search = None;
         let connection = self.connection.as_ref();
         !connection.is_some_and(|connection| connection.matches(keys))
     }

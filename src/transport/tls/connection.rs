@@ -13,6 +13,7 @@ use super::watcher::{Watched, Watcher};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
+use crate::stats::ConnectionFailure;
 use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener};
 use crate::transport::tls::protocol::{Client, PeerAddresses};
 
@@ -46,10 +47,19 @@ impl Opener for TlsOpener {
         }
         let mut client = Client::new(keys, self.peer, &self.url)?;
         if let Err(source) = handshake(&socket, &mut client, timeout) {
-            return Err(match client.mismatch(&source) {
+            let error = match client.mismatch(&source) {
                 Some(cause) => OpenError { cause, source },
                 None => source.into(),
-            });
+            };
+            // The other side reports a TLS alert as a rejection. That would be a false alarm at an
+            // address that the peer just does not use, such as one that leads back to this server.
+            let is_unused =
+                error.cause == ConnectionFailure::OtherServer && candidate.has_alternatives;
+            if !is_unused {
+                // Ignore a failure to send the alert, because `error` is the real cause.
+                let _ = send_output(&socket, &mut client);
+            }
+            return Err(error);
         }
         Ok(Box::new(TlsConnection {
             socket: Watched::new(socket, Arc::clone(&self.watcher))?,
@@ -83,12 +93,7 @@ fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Res
             result => result?,
         }
         let len = stream::read(socket, &mut buffer)?;
-        if let Err(error) = client.handle_bytes(&buffer[..len]) {
-            // Try to send the peer a TLS alert. A failure to send it is ignored, because `error` is
-            // the real reason why the handshake failed.
-            let _ = send_output(socket, client);
-            return Err(error);
-        }
+        client.handle_bytes(&buffer[..len])?;
     }
     Ok(())
 }

@@ -39,7 +39,10 @@ pub(super) fn is_listener(pid: Pid, mut socket: &Socket, timeout: Duration) -> i
     // length byte, and a body that ends with the socket's identity.
     let mut head = [0; GREETING_LEN + 2];
     socket.read_exact(&mut head)?;
-    let [.., length] = head;
+    let [signature, .., length] = head;
+    if signature != GREETING[0] {
+        return Err(io::Error::new(io::ErrorKind::InvalidData, "another program listens there"));
+    }
     let mut ready = vec![0; length.into()];
     socket.read_exact(&mut ready)?;
     Ok(ready.ends_with(&of(pid)))

@@ -1,0 +1,72 @@
+//! Decides which failure to report when all addresses of a peer's name have failed.
+//!
+//! A name often has addresses that the peer does not use: `::1` for `localhost`, an IPv6 address
+//! without a route, or Docker's 172.17.0.1, which leads back to this machine. They always fail, so
+//! their failures say nothing about the peer.
+
+use std::io;
+use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
+
+use socket2::SockAddr;
+
+use crate::stats::ConnectionFailure;
+
+/// The evidence that a failed address is the one that the peer uses, from weakest to strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Evidence {
+    /// Nothing listens at `::1`. That is normal, because a server at `localhost` uses `127.0.0.1`.
+    Ipv6Loopback,
+    /// The address leads to this server, or to another one on this machine.
+    LocalServer,
+    /// The peer was last found at this address, but the lookup no longer returns it.
+    FormerAddress,
+    /// This machine cannot send to the address.
+    NoRoute,
+    /// The address leads to a closed port of this machine.
+    LocalRefusal,
+    /// A server with another pid listens on another machine.
+    RemoteServer,
+    /// No machine answers.
+    Silence,
+    /// Another machine answers, but its port is closed.
+    RemoteRefusal,
+    /// A process accepts the connection, but does not complete the handshake.
+    Listener,
+    /// A server answers, but the keys do not match.
+    KeyMismatch,
+    /// The peer was last found at this address, and its name still has it.
+    LastAddress,
+}
+
+impl Evidence {
+    /// Rates an address that did not accept the connection.
+    pub(super) fn of_connect(address: &SockAddr, error: &io::Error) -> Self {
+        let is_ipv6_loopback = address.as_socket().is_some_and(|it| it.ip() == Ipv6Addr::LOCALHOST);
+        match error.kind() {
+            _ if is_ipv6_loopback => Self::Ipv6Loopback,
+            io::ErrorKind::ConnectionRefused if is_local(address) => Self::LocalRefusal,
+            io::ErrorKind::ConnectionRefused => Self::RemoteRefusal,
+            io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => Self::Silence,
+            _ => Self::NoRoute,
+        }
+    }
+
+    /// Rates an address that accepted the connection, and then failed the handshake.
+    pub(super) fn of_handshake(address: &SockAddr, cause: ConnectionFailure) -> Self {
+        match cause {
+            ConnectionFailure::OtherServer if is_local(address) => Self::LocalServer,
+            ConnectionFailure::OtherServer => Self::RemoteServer,
+            ConnectionFailure::Keys(_) => Self::KeyMismatch,
+            _ => Self::Listener,
+        }
+    }
+}
+
+/// Returns whether the address belongs to this machine. Only such an address can be bound.
+fn is_local(address: &SockAddr) -> bool {
+    let can_bind = |mut address: SocketAddr| {
+        address.set_port(0);
+        UdpSocket::bind(address).is_ok()
+    };
+    address.as_socket().is_none_or(can_bind)
+}
