@@ -44,6 +44,10 @@ pub(crate) enum Condition {
     NeverAnswered,
     Down,
     OneWay,
+    /// A new process of the peer is heard, and has had too little time to confirm a frame.
+    Restarted,
+    /// Like `Restarted`, for the first process of a peer that was absent.
+    StartedLate,
     /// The peer runs and may still send, but has closed its inbox.
     InboxClosed,
     Stopped,
@@ -100,7 +104,7 @@ impl Diagnosis {
     fn write_cause(&self, cause: Cause, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match cause {
             Cause::Connecting => f.write_str("the first attempt to connect has not ended yet"),
-            Cause::Failure(ConnectionFailure::Refused) if self.condition == Condition::OneWay => f
+            Cause::Failure(ConnectionFailure::Refused) if self.condition.is_unconfirmed() => f
                 .write_str(
                     "it runs, but connections are refused, so it listens on another port or \
                      address, such as 127.0.0.1, or a firewall rejects them",
@@ -119,6 +123,7 @@ impl Diagnosis {
     fn explain_silence(&self) -> &'static str {
         match self.condition {
             _ if self.untraced.is_some() => "its address accepts connections",
+            Condition::Restarted | Condition::StartedLate => "its address accepts connections",
             Condition::Down => "it has fallen silent",
             Condition::OneWay => {
                 "its address accepts connections, so another server may listen there, or the \
@@ -159,6 +164,11 @@ impl fmt::Debug for Diagnosis {
 }
 
 impl Condition {
+    /// Returns whether the peer's frames arrive, but do not confirm those of this server.
+    fn is_unconfirmed(self) -> bool {
+        matches!(self, Self::OneWay | Self::Restarted | Self::StartedLate)
+    }
+
     /// Returns whether the peer has told this server that it has stopped or finished. For such a
     /// peer, the `cause` of a `Diagnosis` describes the attempts to reach it since then.
     fn has_ended(self) -> bool {
@@ -172,6 +182,8 @@ impl fmt::Display for Condition {
             Self::NeverAnswered => "never answered",
             Self::Down => "is down",
             Self::OneWay => "does not hear this server",
+            Self::Restarted => "has restarted, and has not answered yet",
+            Self::StartedLate => "has started late, and has not answered yet",
             Self::InboxClosed => "has closed its inbox",
             Self::Stopped => "has stopped",
             Self::Finished => "has finished, and has closed its inbox",

@@ -196,7 +196,7 @@ impl Clues {
     fn absent_since(&self, condition: Condition) -> Duration {
         let worked_at = match condition {
             Condition::NeverAnswered => Duration::ZERO,
-            Condition::OneWay => self.contact.confirmed_at,
+            _ if condition.is_unconfirmed() => self.contact.confirmed_at,
             _ => self.contact.heard_at,
         };
         worked_at.max(self.findings.since)
@@ -244,11 +244,10 @@ impl Clues {
         // A stranger can send invalid frames with the peer's pid. If the real peer was sending
         // valid frames at the same time, assume that the rejected frames came from a stranger.
         // There are two such cases:
-        // - The link is `OneWay`: the peer's valid frames still arrive, but ours do not reach the
-        //   peer.
+        // - The peer's valid frames still arrive, although ours may not reach the peer.
         // - The rejections began before the outage, while the link still worked.
         let is_beside_peer =
-            condition == Condition::OneWay || rejected.first_at < self.absent_since(condition);
+            condition.is_unconfirmed() || rejected.first_at < self.absent_since(condition);
         let is_current = rejected.last_at >= attempt.previous_at;
         (is_current && !is_beside_peer).then_some(Mistake::Frames(rejected.reason))
     }

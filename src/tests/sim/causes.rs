@@ -234,6 +234,29 @@ fn a_peer_that_never_answered_and_gave_up_is_explained_until_its_url_changes() {
     });
 }
 
+/// `ask` reads the diagnosis as soon as the first frame of the new process has arrived.
+#[test]
+fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
+    fn start_unreachable(world: &mut World, expected: &str) {
+        Trouble::Drops.begin(world);
+        world.start(TWO);
+        world.run_for(HEARTBEAT / 2);
+        let diagnosis = diagnose(world, ONE, TWO).unwrap();
+        assert!(diagnosis.contains(expected), "{diagnosis}");
+        world.run_for(PEER_TIMEOUT);
+        Trouble::Drops.check(&diagnose(world, ONE, TWO).unwrap());
+    }
+
+    with_quiet_servers(|world| {
+        world.kill(TWO, NEVER);
+        start_unreachable(world, "has restarted");
+
+        start_anew(world, ONE);
+        world.run_for(PEER_TIMEOUT * 2);
+        start_unreachable(world, "has started late");
+    });
+}
+
 #[test]
 fn finish_names_the_trouble_although_the_peer_finishes_too() {
     with_quiet_servers(|world| {

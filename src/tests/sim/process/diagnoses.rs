@@ -142,6 +142,7 @@ impl Process {
         let absent_since = match text {
             _ if text.contains("never answered") => Duration::ZERO,
             _ if text.contains("does not hear") => history.confirmed_at,
+            _ if text.contains("has not answered yet") => history.confirmed_at,
             _ => history.heard_at,
         };
         for (_, fact) in CLAIMS.iter().filter(|(words, _)| text.contains(words)) {
