@@ -92,8 +92,8 @@ impl Diagnosis {
     /// to connect was not refused. A peer that was up and keeps refusing has most likely crashed.
     ///
     /// The time runs from the first to the latest of the consecutive refusals, so it grows with
-    /// each attempt to connect, about once a second. It is reset by an attempt with any other
-    /// result, and when this server's own process is suspended.
+    /// each [attempt to connect](crate::ConnectionFailures). It is reset by an attempt with any
+    /// other result, and when this server's own process is suspended.
     ///
     /// Accepting a connection and then closing it also counts as
     /// [refusing](crate::Builder::reconnect_grace), because a proxy does that for a dead peer.

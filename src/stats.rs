@@ -270,8 +270,8 @@ impl Rejections {
 }
 
 /// The number of failed attempts to connect to one peer, by cause. The pause between attempts grows
-/// from 10 ms to 20 ms and so on, up to a second. The attempts continue after a peer has left, in
-/// case it comes back.
+/// from 10 ms to 20 ms and so on, up to a second. For a peer that has stopped or finished, the
+/// pause soon becomes 10 s, and ends when the peer comes back.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ConnectionFailures {

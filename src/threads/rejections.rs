@@ -61,6 +61,11 @@ impl RejectionReporter {
         }
     }
 
+    /// Returns how many frames and connections both threads have rejected so far.
+    pub(crate) fn total(&self) -> u64 {
+        self.counters.rejections()
+    }
+
     /// Counts a rejection towards the next report. Returns `false`, without counting it, if this
     /// combination of reason and address is new and the list of tracked combinations is full.
     fn count(&mut self, reason: Rejection, address: Option<IpAddr>) -> bool {

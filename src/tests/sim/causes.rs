@@ -257,6 +257,43 @@ fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
     });
 }
 
+/// Ends server 2, and checks that server 1 comes to try it only every ten seconds.
+fn end_for_long(world: &mut World) {
+    let minute = Duration::from_secs(60);
+    let refusals =
+        |world: &mut World| world.process(ONE).stats().peers[0].connection_failures.refused;
+    let ending = pick(&mut world.rng, &[Ending::Shutdown, Ending::Finish]);
+    end(world, TWO, ending);
+    let downtime = minute / 2 + up_to(&mut world.rng, minute);
+    world.run_for(downtime);
+    let before = refusals(world);
+    world.run_for(minute);
+    let attempts = refusals(world) - before;
+    assert!((5..=7).contains(&attempts), "{attempts} attempts in a minute");
+}
+
+#[test]
+fn a_peer_that_ended_long_ago_is_served_at_once_when_it_returns() {
+    with_quiet_servers(|world| {
+        end_for_long(world);
+        world.start(TWO);
+        world.expect_within(HEARTBEAT / 10, |world| world.is_up(ONE, TWO) && world.is_up(TWO, ONE));
+    });
+}
+
+#[test]
+fn the_mistake_of_a_peer_that_ended_long_ago_is_soon_named_on_both_sides() {
+    with_quiet_servers(|world| {
+        end_for_long(world);
+        world.mistakes.insert(TWO, Mistake::ClusterName);
+        world.start(TWO);
+        world.run_for(PEER_TIMEOUT / 2);
+        for (pid, peer) in [(ONE, TWO), (TWO, ONE)] {
+            Trouble::Restarted(Mistake::ClusterName).check(&diagnose(world, pid, peer).unwrap());
+        }
+    });
+}
+
 #[test]
 fn finish_names_the_trouble_although_the_peer_finishes_too() {
     with_quiet_servers(|world| {
