@@ -5,9 +5,11 @@
 
 use std::time::Duration;
 
-use super::endings::{end, has_ended, start_anew, with_quiet_servers};
+use fastrand::Rng;
+
+use super::endings::{end, has_ended, start_anew, with_quiet_servers, with_quiet_servers_of};
 use super::mistakes::{Mistake, Url};
-use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, pick, up_to};
+use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
 use super::process::Change;
 use super::runner::trace;
 use super::world::World;
@@ -327,11 +329,12 @@ fn finish_names_the_trouble_of_a_sink_that_gives_up() {
 
 #[test]
 fn messages_that_returned_in_an_earlier_outage_get_no_later_cause() {
-    with_quiet_servers(|world| {
+    fn returning(plan: Plan, rng: &mut Rng) -> Plan {
+        Plan { on_outage: Some(OnOutage::Return), ..plan.with_small_inboxes(rng) }
+    }
+
+    with_quiet_servers_of(returning, |world| {
         let id = world.process(ONE).id;
-        if world.process(ONE).limits.on_outage == OnOutage::Wait {
-            return;
-        }
         world.kill(TWO, NEVER);
         while world.process(ONE).stats().peers[0].returned.peer_down == 0 {
             world.process(ONE).app.extra_writes = 8;

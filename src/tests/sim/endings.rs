@@ -5,6 +5,8 @@
 use std::panic::RefUnwindSafe;
 use std::time::Duration;
 
+use fastrand::Rng;
+
 use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
 use super::process::Change;
 use super::runner::{run_seeds, seeds};
@@ -21,8 +23,16 @@ const CLOSING_ENDINGS: [Ending; 3] = [Ending::Finish, Ending::Drop, Ending::Shut
 
 /// Runs the scenario with two servers that have exchanged messages, and now send nothing more.
 pub(super) fn with_quiet_servers(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
+    with_quiet_servers_of(Plan::with_small_inboxes, scenario);
+}
+
+/// Works like [`with_quiet_servers`], with another plan.
+pub(super) fn with_quiet_servers_of(
+    plan: fn(Plan, &mut Rng) -> Plan,
+    scenario: impl Fn(&mut World) + RefUnwindSafe + Sync,
+) {
     run_seeds(seeds() / 5, |seed| {
-        let mut world = World::new(seed, Plan::with_small_inboxes);
+        let mut world = World::new(seed, plan);
         world.run_for(HEARTBEAT);
         world.heal();
         world.idle();
