@@ -82,7 +82,9 @@ const INBOX_CAPACITY: usize = 4_096;
 ///    outboxes or returned from their closures. A server that is its own source must therefore drop
 ///    its outbox before it reads to the end.
 ///
-/// Servers are free to send everything before they read: in a job, that cannot deadlock.
+/// Servers are free to send everything before they read: in a job, that cannot deadlock. This
+/// needs a `send` that blocks, because a job recognizes a deadlock by its full outboxes. Servers
+/// that instead sleep while `outbox.len()` is high do deadlock.
 ///
 /// Delivery options such as [`or_return`](Envelope::or_return) are ignored, since a job delivers
 /// every message.
@@ -96,6 +98,8 @@ const INBOX_CAPACITY: usize = 4_096;
 /// - For each source, an inbox holds up to 4 MiB plus one message. It grows beyond that only to
 ///   resolve a deadlock, in which servers wait for each other in `send`, and none of them has read
 ///   for a second.
+/// - A backlog enters the inbox in portions, so `inbox.len()` and `try_iter` may see only a part of
+///   the messages that have arrived.
 /// - An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.
 /// - If a job runs repeatedly and a server might miss a run, set a [`run_id`](Self::run_id).
 /// - Jobs that might run on the same ports at the same time need different [cluster
@@ -193,8 +197,8 @@ impl<'a> Job<'a> {
     /// Starts the server, waits for all others, and calls `work` on this thread. Returns its value
     /// once all servers have succeeded.
     ///
-    /// If the job fails on another server, the inbox discards its messages and ends, and `send`
-    /// fails. This call still waits for `work` to return.
+    /// If the job fails on another server, the inbox ends early, and `send` fails. Even then, `work`
+    /// reads the messages of each source without gaps. This call still waits for `work` to return.
     ///
     /// # Errors
     ///

@@ -51,10 +51,10 @@ const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 /// The longest pause between two calls of `advance`, which checks the timeouts.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The pause between two calls of `advance` while a sender may be waiting for this server's
-/// application to read its inbox. A channel does not signal that it was read or has become full, so
-/// this server has to poll to learn when it can allow the sender to continue.
-const SHORT_TICK: Duration = Duration::from_millis(2);
+/// The pause between two calls of `advance` while this server waits for a channel to be read, for
+/// example because it can then allow a sender to continue. A channel does not signal that it was
+/// read or has become full, so this server has to poll.
+pub(super) const SHORT_TICK: Duration = Duration::from_millis(2);
 
 /// What the application has chosen for one server.
 #[derive(Clone, Debug)]
@@ -83,6 +83,8 @@ pub(super) struct Protocol {
     /// The peers to which this server must send a `Control::Credit`, because it now allows them to
     /// send more bytes.
     credited: BTreeSet<Pid>,
+    /// The peers that have failed to deliver a message to this server.
+    gaps: BTreeSet<Pid>,
     /// How many bytes of error text fit into the control message that reports a failure to a peer.
     max_reason: usize,
     closure: Closure,
@@ -144,6 +146,7 @@ impl Protocol {
             lagging_since: None,
             due: BTreeSet::new(),
             credited: BTreeSet::new(),
+            gaps: BTreeSet::new(),
             max_reason: MAX_REASON,
             closure: Closure::Running,
             outbox_ended_at: None,
@@ -212,10 +215,19 @@ impl Protocol {
         self.is_running() && self.roster.contains(server, process)
     }
 
+    /// Records that a peer has given up on a message to this server, for example because it was too
+    /// large. The peer will fail the job. Until then, the closure must not get its later messages.
+    pub(super) fn handle_gap(&mut self, peer: Pid, process: Incarnation) {
+        if self.takes_part(peer, process) {
+            self.gaps.insert(peer);
+        }
+    }
+
     /// Returns whether a received message goes into the inbox, which it does if its sender takes
-    /// part in the running job. If so, counts its `size` in bytes for flow control.
+    /// part in the running job, and no earlier message is missing. If so, counts its `size` in
+    /// bytes for flow control.
     pub(super) fn handle_message(&mut self, from: Pid, process: Incarnation, size: usize) -> bool {
-        let belongs = self.takes_part(from, process);
+        let belongs = self.takes_part(from, process) && !self.gaps.contains(&from);
         if belongs {
             self.credits.handle_received(from, size);
             self.starved_since = None;
@@ -503,6 +515,11 @@ impl Protocol {
     /// Returns whether no further message will enter the inbox.
     pub(super) fn has_inbox_ended(&self) -> bool {
         self.outcome.is_some() || self.is_running() && self.open_sources().next().is_none()
+    }
+
+    #[cfg(test)]
+    pub(super) fn roster(&self) -> &Roster {
+        &self.roster
     }
 
     pub(super) fn outcome(&self) -> Option<&Outcome> {

@@ -1,18 +1,29 @@
 //! The thread that drives the [`Protocol`]. In a job, the application and the server each have a
 //! mailbox, and this thread forwards messages between the two.
+//!
+//! Only [`Relay::run`] reads the clock, so the simulation can call its steps in virtual time.
+
+mod endpoint;
+mod inbox;
+#[cfg(test)]
+mod inspect;
+mod queued_credits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use std::{io, panic};
 
-use crossbeam_channel::{Receiver, RecvError, Select, Sender, TryRecvError, bounded, unbounded};
+use crossbeam_channel::{Receiver, RecvError, Select, Sender, TryRecvError, bounded};
 
+pub(super) use self::endpoint::Endpoint;
+use self::inbox::Inbox;
+use self::queued_credits::QueuedCredits;
 use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
 use crate::job::clock::Clock;
 use crate::job::error::Failure;
-use crate::job::protocol::{Channels, Protocol, Return};
+use crate::job::protocol::{Channels, Protocol, Return, SHORT_TICK};
 use crate::job::status::{Control, Outcome};
 use crate::job::wire;
 use crate::message::{Envelope, Recipient};
@@ -29,33 +40,41 @@ const BATCH: usize = 4_096;
 /// more than forwarding them.
 const BURST: usize = 16;
 
-/// Each peer has a dedicated outbox for control messages, which fills up only if its capacity is
-/// tiny. A send to a full one waits this long, then fails and is retried later.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(10);
-
-pub(super) struct Relay {
+pub(super) struct Relay<S> {
     protocol: Protocol,
-    started: Instant,
-    clock: Clock,
-    server: Server,
+    server: S,
     /// The mailbox of the server.
     network: Mailbox,
+    queued_credits: QueuedCredits,
     /// For each peer, an outbox for the control messages that report this server's progress in the
     /// job. It is separate so that these messages never wait behind the application's.
     status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
 
-    // The channels to and from the closure passed to `Job::run`. Each is `None` once it is closed.
+    // The channels to and from the closure passed to `Job::run`. `None` means closed.
     beginning: Option<Sender<()>>,
     result: Option<Receiver<Return>>,
     outbox: Option<Receiver<Envelope>>,
-    inbox: Option<Sender<Envelope>>,
-    /// A second receiver for the application's inbox. It lets this thread count the unread messages
-    /// even after the application has dropped its own receiver.
-    unread: Receiver<Envelope>,
+    inbox: Inbox,
     /// The application's messages that wait for flow-control credit, or for space in the server's
     /// outbox. While a message waits here, the relay takes no further one from `outbox`. The
     /// exception is `close_outbox`, which moves all remaining messages here.
     backlog: VecDeque<Envelope>,
+}
+
+/// The other ends of the relay's channels to and from the closure.
+pub(super) struct ClosureEnds {
+    pub(super) mailbox: Mailbox,
+    pub(super) beginning: Receiver<()>,
+    pub(super) result: Sender<Return>,
+}
+
+/// What has ended a [wait](Relay::wait) of the relay before its timeout.
+pub(super) enum Wakeup {
+    Event(Event),
+    Envelope(Envelope),
+    Result(Return),
+    /// The relay can continue with the closure's outbox.
+    Outbox,
 }
 
 /// The handle with which `Job::run` waits for the job to begin, passes the result of the
@@ -90,47 +109,33 @@ impl Handle {
     }
 }
 
-impl Relay {
+impl Relay<Server> {
     /// Starts the relay thread. Returns the application's mailbox, and a handle to the thread.
     pub(super) fn spawn(
         protocol: Protocol,
         server: Server,
         network: Mailbox,
     ) -> io::Result<(Mailbox, Handle)> {
-        let (outbox_sender, outbox) = bounded(network.outbox.capacity().unwrap_or(BATCH));
-        // The channel needs no bound, because flow control (`credits.rs`) limits what the sources
-        // send.
-        let (inbox, unread) = unbounded();
-        let mailbox = Mailbox { outbox: outbox_sender, inbox: unread.clone() };
-        let (beginning_sender, beginning) = bounded(1);
-        let (result, result_receiver) = bounded(1);
-
         let open_outbox = |peer| Some((peer, server.outbox_to(peer)?));
         let status_outboxes = server.peers().into_iter().filter_map(open_outbox).collect();
         let name = format!("job-{}", server.pid());
-        let relay = Self {
-            protocol,
-            started: Instant::now(),
-            clock: Clock::default(),
-            server,
-            network,
-            status_outboxes,
-            beginning: Some(beginning_sender),
-            result: Some(result_receiver),
-            outbox: Some(outbox),
-            inbox: Some(inbox),
-            unread,
-            backlog: VecDeque::new(),
-        };
+        let (relay, ends) = Self::new(protocol, server, network, status_outboxes);
+        let ClosureEnds { mailbox, beginning, result } = ends;
         let scope = Scope::current();
         let thread = spawn(&name, move || scope.within(|| relay.run()))?;
         Ok((mailbox, Handle { beginning, result, thread }))
     }
 
     fn run(mut self) -> Outcome {
+        let started = Instant::now();
+        let mut clock = Clock::default();
+        let mut wakeup = None;
         loop {
-            let now = self.now();
-            let forwarded = self.turn(now);
+            let now = clock.read(started.elapsed());
+            let forwarded = self.turn(wakeup, now);
+            if let Some(warning) = self.protocol.poll_warning(now) {
+                warn_loudly(&warning);
+            }
             if let Some(outcome) = self.protocol.poll_exit(now) {
                 // Ignore the report of `shutdown`: the job's outcome already says whether anything
                 // was lost.
@@ -139,7 +144,10 @@ impl Relay {
             }
             if forwarded >= BURST {
                 thread::yield_now();
-            } else if self.wait(now).is_err() {
+                wakeup = None;
+            } else if let Ok(next) = self.wait(self.poll_timeout(now) - now) {
+                wakeup = next;
+            } else {
                 let pid = self.server.pid();
                 let failure = match self.server.shutdown_quietly().failure {
                     Some(cause) => Failure::new(pid, format!("has lost its sockets: {cause}")),
@@ -149,22 +157,43 @@ impl Relay {
             }
         }
     }
+}
 
-    fn now(&mut self) -> Duration {
-        self.clock.read(self.started.elapsed())
+impl<S: Endpoint> Relay<S> {
+    pub(super) fn new(
+        protocol: Protocol,
+        server: S,
+        network: Mailbox,
+        status_outboxes: BTreeMap<Pid, Sender<Envelope>>,
+    ) -> (Self, ClosureEnds) {
+        let (outbox_sender, outbox) = bounded(network.outbox.capacity().unwrap_or(BATCH));
+        let (inbox, inbox_receiver) = Inbox::new();
+        let (beginning_sender, beginning) = bounded(1);
+        let (result, result_receiver) = bounded(1);
+        let relay = Self {
+            protocol,
+            server,
+            network,
+            queued_credits: QueuedCredits::default(),
+            status_outboxes,
+            beginning: Some(beginning_sender),
+            result: Some(result_receiver),
+            outbox: Some(outbox),
+            inbox,
+            backlog: VecDeque::new(),
+        };
+        let mailbox = Mailbox { outbox: outbox_sender, inbox: inbox_receiver };
+        (relay, ClosureEnds { mailbox, beginning, result })
     }
 
     /// Runs one iteration of the relay's loop: forwards messages in both directions, and advances
     /// the protocol. Returns how many envelopes it has received or sent.
-    fn turn(&mut self, now: Duration) -> usize {
-        // Read the events first and the inbox second, so that the protocol never sees a peer's
-        // `Left` event without the peer's last control message, which may report success. That
-        // message enters the inbox before the event is emitted.
-        while let Ok(event) = self.server.events().try_recv() {
-            self.handle_event(&event, now);
+    pub(super) fn turn(&mut self, wakeup: Option<Wakeup>, now: Duration) -> usize {
+        if let Some(wakeup) = wakeup {
+            self.handle_wakeup(wakeup, now);
         }
+        let received = self.handle_events(now);
         self.update_causes(now);
-        let received = self.network.inbox.len();
         for _ in 0..received {
             if let Ok(envelope) = self.network.inbox.try_recv() {
                 self.receive(envelope);
@@ -175,18 +204,45 @@ impl Relay {
         }
         let sent = self.send_messages(now);
 
-        let channels = Channels {
-            unread: self.unread.len(),
+        self.protocol.advance(self.channels(), now);
+        self.send_controls(now);
+        self.repeat_blocked_credits(now);
+        self.update_closure();
+        received + sent
+    }
+
+    fn handle_wakeup(&mut self, wakeup: Wakeup, now: Duration) {
+        match wakeup {
+            Wakeup::Event(event) => self.handle_event(&event, now),
+            Wakeup::Envelope(envelope) => {
+                // An event may report a gap before this envelope.
+                self.handle_events(now);
+                self.receive(envelope);
+            }
+            Wakeup::Result(result) => self.handle_result(result, now),
+            Wakeup::Outbox => {}
+        }
+    }
+
+    pub(super) fn channels(&self) -> Channels {
+        Channels {
+            unread: self.inbox.unread(),
             waiting_for: self.backlog.front().map(|envelope| envelope.to),
             is_outbox_full: self.outbox.as_ref().is_some_and(Receiver::is_full),
-        };
-        self.protocol.advance(channels, now);
-        self.send_controls(now);
-        self.update_closure();
-        if let Some(warning) = self.protocol.poll_warning(now) {
-            warn_loudly(&warning);
         }
-        received + sent
+    }
+
+    /// Handles all events. Returns how many envelopes have entered the server's inbox before the
+    /// next event. The relay must receive exactly those before the protocol advances:
+    ///
+    /// - With fewer, it could see `Left` without the peer's last status, which may report success.
+    /// - With more, it could pass on a message that follows a gap, before `Missed` reports the gap.
+    fn handle_events(&mut self, now: Duration) -> usize {
+        loop {
+            let arrived = self.network.inbox.len();
+            let Ok(event) = self.server.events().try_recv() else { return arrived };
+            self.handle_event(&event, now);
+        }
     }
 
     fn handle_event(&mut self, event: &Event, now: Duration) {
@@ -196,6 +252,7 @@ impl Relay {
                 self.protocol.handle_away(peer, event.to_string(), now);
             }
             Event::Left { peer, .. } => self.protocol.handle_left(peer, event.to_string()),
+            Event::Missed { peer, incarnation, .. } => self.protocol.handle_gap(peer, incarnation),
             Event::Returned { peer, ref envelope, reason, .. } => {
                 self.handle_returned(peer, envelope, reason, now);
             }
@@ -267,11 +324,8 @@ impl Relay {
             if let Some(control) = wire::decode_control(&envelope) {
                 self.protocol.handle_control(from, envelope.incarnation, control);
             }
-        } else if let Some(inbox) = &self.inbox {
-            if self.protocol.handle_message(from, envelope.incarnation, envelope.msg.len()) {
-                // This cannot fail, because `self.unread` is a receiver of the same channel.
-                let _ = inbox.send(wire::decode_message(envelope));
-            }
+        } else if self.protocol.handle_message(from, envelope.incarnation, envelope.msg.len()) {
+            self.inbox.push(wire::decode_message(envelope));
         }
     }
 
@@ -320,6 +374,8 @@ impl Relay {
         } else if let Err(refused) = self.network.outbox.try_send(envelope) {
             self.backlog.push_front(refused.into_inner());
             return false;
+        } else {
+            self.queued_credits.handle_message();
         }
         self.protocol.handle_sent(to, size);
         true
@@ -337,14 +393,12 @@ impl Relay {
             };
             let is_sent = match control {
                 Control::Status(_) => self.send_ahead(peer, envelope),
-                // A credit allows the peer to send more bytes. Credits are frequent, so send them
-                // through the same outbox as the application's messages if possible.
-                //
-                // A second busy outbox to the same peer would make this server use smaller frames.
-                // That would halve the throughput of large messages.
-                Control::Credit(_) => match self.network.outbox.try_send(envelope) {
-                    Ok(()) => true,
-                    Err(refused) => self.send_ahead(peer, refused.into_inner()),
+                Control::Credit(_) => match self.network.outbox.try_send(envelope.clone()) {
+                    Ok(()) => {
+                        self.queued_credits.handle_credit(peer, envelope, now);
+                        true
+                    }
+                    Err(_) => self.send_ahead(peer, envelope),
                 },
             };
             if !is_sent {
@@ -353,11 +407,25 @@ impl Relay {
         }
     }
 
+    /// Repeats the credits that wait behind messages to another peer: see [`QueuedCredits`].
+    fn repeat_blocked_credits(&mut self, now: Duration) {
+        self.queued_credits.handle_progress(self.network.outbox.len());
+        for (peer, credit) in self.queued_credits.blocked(now) {
+            // If another peer keeps blocking the outbox, this link will soon run out of messages.
+            if self.server.is_link_busy(peer) {
+                continue;
+            }
+            if self.send_ahead(peer, credit) {
+                self.queued_credits.handle_repeated(peer);
+            }
+        }
+    }
+
     /// Sends a job status or a flow-control credit through a separate outbox, so that it does not
     /// wait behind the application's messages. Returns whether it was sent.
     fn send_ahead(&self, peer: Pid, envelope: Envelope) -> bool {
         let outbox = self.status_outboxes.get(&peer);
-        outbox.is_some_and(|outbox| outbox.send_timeout(envelope, STATUS_TIMEOUT).is_ok())
+        outbox.is_some_and(|outbox| self.server.offer(outbox, envelope))
     }
 
     /// Applies the protocol's decisions to the closure passed to `Job::run`. When all servers are
@@ -374,25 +442,34 @@ impl Relay {
             self.backlog.clear();
         }
         if self.protocol.discards_inbox() {
-            while self.unread.try_recv().is_ok() {}
+            self.inbox.close();
         }
-        if self.protocol.has_inbox_ended() {
-            self.inbox = None;
+        self.inbox.refill();
+        if self.protocol.has_inbox_ended() && !self.inbox.is_withholding() {
+            self.inbox.close();
         }
     }
 
-    /// Blocks until one of the relay's channels is ready or the protocol's next timeout is due, and
-    /// performs the ready send or receive. Fails if the server has ended by itself.
+    /// Returns the time of the next turn, unless a channel becomes ready first.
+    pub(super) fn poll_timeout(&self, now: Duration) -> Duration {
+        let due = self.protocol.poll_timeout(now);
+        let is_watching = self.inbox.is_withholding() || self.queued_credits.are_pending();
+        if is_watching { due.min(now + SHORT_TICK) } else { due }
+    }
+
+    /// Blocks for up to `timeout` until one of the relay's channels is ready, and performs the
+    /// ready send or receive. Fails if the server has ended by itself.
     ///
     /// `Select::ready` would be simpler, but it yields before it blocks, which takes milliseconds
     /// on a busy machine.
-    fn wait(&mut self, now: Duration) -> Result<(), RecvError> {
+    pub(super) fn wait(&mut self, timeout: Duration) -> Result<Option<Wakeup>, RecvError> {
         let sendable =
             self.backlog.front().map(|next| next.to).filter(|&to| self.protocol.may_send(to));
         if sendable == Some(self.own_address()) {
-            return Ok(());
+            return Ok(Some(Wakeup::Outbox));
         }
-        let mut select = Select::new();
+        // The next turn serves all channels, so a fixed order starves none of them.
+        let mut select = Select::new_biased();
         let on_event = select.recv(self.server.events());
         let on_envelope = select.recv(&self.network.inbox);
         let on_result = self.result.as_ref().map(|result| select.recv(result));
@@ -401,30 +478,31 @@ impl Relay {
         if sendable.is_some() {
             select.send(&self.network.outbox);
         }
-        let timeout = self.protocol.poll_timeout(now) - now;
-        let Ok(ready) = select.select_timeout(timeout) else { return Ok(()) };
+        let Ok(ready) = select.select_timeout(timeout) else { return Ok(None) };
 
         let index = ready.index();
         if index == on_event {
             let event = ready.recv(self.server.events())?;
-            let now = self.now();
-            self.handle_event(&event, now);
-        } else if index == on_envelope {
+            return Ok(Some(Wakeup::Event(event)));
+        }
+        if index == on_envelope {
             let envelope = ready.recv(&self.network.inbox)?;
-            self.receive(envelope);
-        } else if let Some(result) = self.result.as_ref().filter(|_| on_result == Some(index)) {
+            return Ok(Some(Wakeup::Envelope(envelope)));
+        }
+        if let Some(result) = self.result.as_ref().filter(|_| on_result == Some(index)) {
             let result = ready.recv(result)?;
-            let now = self.now();
-            self.handle_result(result, now);
-        } else if let Some(outbox) = outbox.filter(|_| on_message == Some(index)) {
+            return Ok(Some(Wakeup::Result(result)));
+        }
+        if let Some(outbox) = outbox.filter(|_| on_message == Some(index)) {
             // If the outbox is disconnected, the next call of `turn` handles that.
             if let Ok(envelope) = ready.recv(outbox) {
                 self.send(wire::encode_message(envelope));
             }
         } else if let Some(envelope) = self.backlog.pop_front() {
             self.protocol.handle_sent(envelope.to, envelope.msg.len());
+            self.queued_credits.handle_message();
             ready.send(&self.network.outbox, envelope).map_err(|_| RecvError)?;
         }
-        Ok(())
+        Ok(Some(Wakeup::Outbox))
     }
 }

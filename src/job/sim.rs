@@ -1,13 +1,14 @@
 //! Simulates jobs in virtual time.
 //!
-//! Each process runs the real [`Protocol`](super::protocol::Protocol), between a random [`closure`]
-//! and a [`network`] that behaves as `Server` promises. Every step checks the promises of `Job` and
-//! the bound of the credits against what really happened, and every job has to end. The
-//! [`scenario`] decides what else is expected.
+//! Each process runs the real [`Relay`](super::relay::Relay) with real channels, between a random
+//! [`closure`] and a [`network`] that behaves as `Server` promises. Every step checks the promises
+//! of `Job` and the bound of the credits against what really happened, and every job has to end.
+//! The [`scenario`] decides what else is expected.
 //!
 //! Each run depends only on its seed: see [`harness::seeds`].
 
 mod closure;
+mod endpoint;
 mod network;
 mod process;
 mod scenario;
@@ -18,37 +19,67 @@ use harness::seeds::{run_seeds, seed_count};
 
 use self::scenario::Scenario;
 use self::world::World;
+use crate::id::Pid;
 use crate::job::credits::WINDOW;
 
-/// Runs and checks one scenario. Returns the [largest backlog](World::largest_backlog).
-fn simulate(seed: u64, draw: fn(&mut Rng) -> Scenario) -> u64 {
+/// Runs and checks one scenario. Then calls `check` for further checks.
+fn simulate(seed: u64, draw: fn(&mut Rng) -> Scenario, check: fn(&World<'_>)) {
     let mut random = Rng::with_seed(seed);
     let scenario = draw(&mut random);
     let mut world = World::new(&scenario, random);
     world.run();
     world.check_outcomes();
-    world.largest_backlog
+    check(&world);
 }
 
 #[test]
 fn jobs_keep_their_promises_for_every_seed() {
-    run_seeds(seed_count(500), |seed| {
-        simulate(seed, Scenario::draw);
-    });
+    run_seeds(seed_count(500), |seed| simulate(seed, Scenario::draw, |_| {}));
 }
 
 #[test]
 fn no_inbox_grows_while_one_server_of_a_cycle_keeps_reading() {
     run_seeds(seed_count(500) / 50, |seed| {
-        let backlog = simulate(seed, Scenario::draw_slow_boss);
-        // Until the boss reads its first result it can look stuck, so a window may double once.
-        assert!((WINDOW / 2..WINDOW * 3).contains(&backlog), "an inbox has held {backlog} bytes");
+        simulate(seed, Scenario::draw_slow_boss, |world| {
+            let bytes = world.largest_backlog;
+            // Until the boss reads its first result it can look stuck, so a window may double once.
+            assert!((WINDOW / 2..WINDOW * 3).contains(&bytes), "an inbox has held {bytes} bytes");
+        });
     });
 }
 
 #[test]
 fn the_sink_of_a_pipeline_names_an_indirect_source_that_fails_slowly() {
+    run_seeds(seed_count(500) / 50, |seed| simulate(seed, Scenario::draw_failing_pipeline, |_| {}));
+}
+
+#[test]
+fn a_failure_ends_the_inbox_of_a_slow_reader_soon_and_without_a_gap() {
     run_seeds(seed_count(500) / 50, |seed| {
-        simulate(seed, Scenario::draw_failing_pipeline);
+        simulate(seed, Scenario::draw_failure_behind_backlog, |world| {
+            let left = world.closure(Pid::new(1)).readable.len();
+            assert!((1..=16).contains(&left), "{left} messages precede the end of the inbox");
+        });
+    });
+}
+
+#[test]
+fn a_fast_reader_gets_its_backlog_in_growing_portions() {
+    run_seeds(seed_count(500) / 50, |seed| {
+        simulate(seed, Scenario::draw_fast_reader, |world| {
+            let portion = world.closure(Pid::new(1)).fullest_inbox;
+            assert!(portion >= 64, "the inbox has held at most {portion} messages");
+        });
+    });
+}
+
+#[test]
+fn credit_does_not_wait_behind_messages_to_a_slow_peer() {
+    run_seeds(seed_count(500) / 50, |seed| {
+        simulate(seed, Scenario::draw_fast_flow_beside_slow_one, |world| {
+            let fast = world.closure(Pid::new(1)).read_at.unwrap();
+            let slow = world.closure(Pid::new(2)).read_at.unwrap();
+            assert!(fast < slow / 2, "the fast flow takes {fast:?}, and the slow one {slow:?}");
+        });
     });
 }

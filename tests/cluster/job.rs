@@ -333,15 +333,20 @@ fn a_message_to_a_server_that_does_not_read_it_fails_the_job() {
 }
 
 #[test]
-fn a_message_that_is_too_large_fails_the_job() {
+fn a_message_that_is_too_large_fails_the_job_and_no_later_one_is_read() {
     let results = on_all(Cluster::simulated(2), |cluster, pid| {
         let job = job(cluster, pid, [ONE]).options(|server| server.max_message(2_000));
-        job.run(|mailbox| {
+        let mut read = Vec::new();
+        let result = job.run(|mailbox| {
             if pid == ONE {
                 mailbox.outbox.send(Envelope::to(TWO, vec![0; 2_001]))?;
+                mailbox.outbox.send(Envelope::to(TWO, "after the gap"))?;
             }
-            Ok(read_all(mailbox))
-        })
+            read = read_all(mailbox);
+            Ok(())
+        });
+        assert_eq!(read, []);
+        result
     });
     assert_all_name(&results, ONE, "larger than the limit of 2000 bytes");
 }

@@ -1,13 +1,20 @@
 //! The closure of a job, as a state machine with its two channels.
 
 use std::collections::VecDeque;
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender, TrySendError};
 use fastrand::Rng;
 
 use crate::id::{Incarnation, Pid};
-use crate::job::sim::scenario::{Fault, Reading, Scenario, Server, Style};
-use crate::message::Recipient;
+use crate::job::sim::scenario::{Fault, LARGEST_MESSAGE, Reading, Scenario, Server, Style};
+use crate::message::{Envelope, Recipient};
+use crate::server::Mailbox;
+
+/// All messages are slices of this, so their size costs nothing.
+static CONTENT: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; LARGEST_MESSAGE]);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Message {
@@ -17,6 +24,23 @@ pub(super) struct Message {
     pub(super) number: usize,
     pub(super) to: Recipient,
     pub(super) size: usize,
+}
+
+impl Message {
+    pub(super) fn of(envelope: &Envelope) -> Self {
+        Self {
+            from: envelope.from,
+            process: envelope.incarnation,
+            number: envelope.msg_id as usize,
+            to: envelope.to,
+            size: envelope.msg.len(),
+        }
+    }
+
+    fn to_envelope(self) -> Envelope {
+        let content = Bytes::from_static(&CONTENT[..self.size]);
+        Envelope { to: self.to, ..Envelope::broadcast(content).with_id(self.number as i64) }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -46,14 +70,16 @@ pub(super) struct Closure<'a> {
     /// When it has last read a message.
     pub(super) read_at: Option<Duration>,
 
-    pub(super) outbox: VecDeque<Message>,
-    pub(super) has_dropped_outbox: bool,
+    outbox: Option<Sender<Envelope>>,
     /// Whether it was an error that dropped the outbox.
     pub(super) has_failed_with_outbox: bool,
-    pub(super) inbox: VecDeque<Message>,
+    inbox: Receiver<Envelope>,
+    /// A copy of the messages in the inbox, for the checks.
+    pub(super) readable: VecDeque<Message>,
+    /// Whether the relay has dropped the sender of the inbox.
     pub(super) has_inbox_ended: bool,
-    /// Whether the relay has dropped the receiver of the outbox.
-    pub(super) is_cut_off: bool,
+    /// The most messages that it could have read without waiting.
+    pub(super) fullest_inbox: usize,
 }
 
 impl<'a> Closure<'a> {
@@ -62,6 +88,7 @@ impl<'a> Closure<'a> {
         process: Incarnation,
         scenario: &'a Scenario,
         fault: Option<Fault>,
+        mailbox: Mailbox,
     ) -> Self {
         let server = scenario.server(from);
         let mut planned = server.messages.clone();
@@ -79,17 +106,38 @@ impl<'a> Closure<'a> {
             expected: scenario.messages_for(from),
             read: Vec::new(),
             read_at: None,
-            outbox: VecDeque::new(),
-            has_dropped_outbox: false,
+            outbox: Some(mailbox.outbox),
             has_failed_with_outbox: false,
-            inbox: VecDeque::new(),
+            inbox: mailbox.inbox,
+            readable: VecDeque::new(),
             has_inbox_ended: false,
-            is_cut_off: false,
+            fullest_inbox: 0,
         }
     }
 
-    pub(super) fn is_outbox_full(&self) -> bool {
-        self.outbox.len() >= self.server.outbox_capacity
+    pub(super) fn has_dropped_outbox(&self) -> bool {
+        self.outbox.is_none()
+    }
+
+    fn is_outbox_full(&self) -> bool {
+        self.outbox.as_ref().is_some_and(Sender::is_full)
+    }
+
+    /// Updates `readable` after a turn of the relay. A channel does not show its contents, so this
+    /// takes all messages out, and puts them back through `sender`, unless the inbox was closed.
+    pub(super) fn inspect_inbox(&mut self, sender: Option<Sender<Envelope>>) {
+        // A real closure also reads during the turn. If the relay took a message out, the closure
+        // could get the next one.
+        assert!(self.inbox.len() >= self.readable.len(), "the relay makes a gap in the inbox");
+        let Some(sender) = sender.filter(|_| self.inbox.len() > self.readable.len()) else {
+            return;
+        };
+        self.readable.clear();
+        for envelope in self.inbox.iter().take(self.inbox.len()) {
+            self.readable.push_back(Message::of(&envelope));
+            sender.send(envelope).unwrap();
+        }
+        self.fullest_inbox = self.fullest_inbox.max(self.readable.len());
     }
 
     /// Returns whether the closure has made progress.
@@ -132,7 +180,7 @@ impl<'a> Closure<'a> {
         }
 
         if has_sent_all && !keeps_outbox && (self.server.style != Style::Forward || !is_reading) {
-            self.has_dropped_outbox = true;
+            self.outbox = None;
         }
         let prefers_sending = match self.server.style {
             Style::SendFirst => true,
@@ -163,20 +211,23 @@ impl<'a> Closure<'a> {
         if self.read_at.is_some_and(|read_at| now < read_at + self.server.read_time) {
             return;
         }
-        if let Some(message) = self.inbox.pop_front() {
-            self.read.push(message);
+        if let Ok(envelope) = self.inbox.try_recv() {
+            self.readable.pop_front();
+            self.read.push(Message::of(&envelope));
             self.read_at = Some(now);
             self.steps += 1;
         }
     }
 
     fn send(&mut self, now: Duration) {
-        if self.is_cut_off {
-            self.fail(now);
-        } else if !self.is_outbox_full() {
-            self.outbox.push_back(self.messages[self.submitted]);
-            self.submitted += 1;
-            self.steps += 1;
+        let outbox = self.outbox.as_ref().unwrap();
+        match outbox.try_send(self.messages[self.submitted].to_envelope()) {
+            Ok(()) => {
+                self.submitted += 1;
+                self.steps += 1;
+            }
+            Err(TrySendError::Full(_)) => {}
+            Err(TrySendError::Disconnected(_)) => self.fail(now),
         }
     }
 
@@ -186,7 +237,7 @@ impl<'a> Closure<'a> {
     }
 
     fn drop_outbox_in_error(&mut self) {
-        self.has_failed_with_outbox = !self.has_dropped_outbox;
-        self.has_dropped_outbox = true;
+        self.has_failed_with_outbox = !self.has_dropped_outbox();
+        self.outbox = None;
     }
 }

@@ -2,40 +2,38 @@
 //!
 //! Each stream keeps its order, and survives outages. Streams and events overtake each other. A new
 //! process may get again what its predecessor has got, and a process that ends loses what it has
-//! not delivered.
+//! not delivered. A message for a full stream blocks its outbox.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::time::Duration;
 
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use fastrand::Rng;
 
+use crate::event::{Event, ReturnReason};
 use crate::id::{Incarnation, Pid};
-use crate::job::LINGER;
-use crate::job::sim::closure::Message;
-use crate::job::sim::scenario::{Scenario, index, up_to};
+use crate::job::sim::endpoint::{LinkReport, ServerEnds, SimulatedEndpoint, diagnosis};
+use crate::job::sim::scenario::{Fault, Scenario, includes, index, up_to};
 use crate::job::status::{Control, Status};
+use crate::job::{LINGER, wire};
+use crate::message::Envelope;
+use crate::server::Mailbox;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_GRACE: Duration = Duration::from_millis(500);
 const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Clone, Debug)]
-pub(super) enum Packet {
-    Message(Message),
-    /// A control message, and the process that has sent it.
-    Control(Incarnation, Control),
-}
+/// The indexes of the two streams to each peer.
+const MAILBOX: usize = 0;
+const STATUSES: usize = 1;
 
-#[derive(Debug)]
-pub(super) enum Event {
-    Up(Pid, Incarnation),
-    Away(Pid),
-    /// The peer has been refusing connections for this long.
-    Refusals(Pid, Duration),
-    Left(Pid),
-    TooLarge,
-    /// A status for the peer has returned, because it is too large by this many bytes.
-    Oversized(Pid, Status, usize),
+#[derive(Clone)]
+enum Packet {
+    Envelope(Envelope),
+    /// Takes the place of an envelope that was returned to this process.
+    Gap(Incarnation),
 }
 
 pub(super) struct Network<'a> {
@@ -44,10 +42,21 @@ pub(super) struct Network<'a> {
     servers: Vec<Option<Server>>,
 }
 
-pub(super) struct Server {
+struct Server {
+    pid: Pid,
     incarnation: Incarnation,
-    pub(super) inbox: VecDeque<(Pid, Packet)>,
-    pub(super) events: VecDeque<Event>,
+    outbox: Receiver<Envelope>,
+    /// The envelope that was taken from the outbox, and blocks it.
+    deferred: Option<Envelope>,
+    /// Stands for the outboxes to all single peers, which never block each other.
+    status_outbox: Receiver<Envelope>,
+    inbox: Sender<Envelope>,
+    event_sender: Sender<Event>,
+    /// The events that the relay cannot see yet.
+    events: VecDeque<Event>,
+    links: Rc<RefCell<Vec<LinkReport>>>,
+    /// Whether the closure's next message to a peer counts as too large.
+    returns_next_message: bool,
     /// The streams of messages and of statuses to each peer.
     streams: Vec<[Stream; 2]>,
     detectors: Vec<Detector>,
@@ -59,6 +68,8 @@ pub(super) struct Server {
 struct Stream {
     /// The packets, and when they arrive at the earliest.
     queue: VecDeque<(Duration, Packet)>,
+    /// When a slow link will have transmitted the packets. Until then, the stream is full.
+    busy_until: Duration,
     /// A delivered packet whose acknowledgement is missing, and who has got it.
     unacknowledged: Option<(Incarnation, Packet)>,
 }
@@ -85,19 +96,44 @@ impl<'a> Network<'a> {
         self.servers[index(pid)].is_some()
     }
 
-    pub(super) fn server(&mut self, pid: Pid) -> &mut Server {
+    fn server(&mut self, pid: Pid) -> &mut Server {
         self.servers[index(pid)].as_mut().unwrap()
     }
 
-    pub(super) fn start(&mut self, pid: Pid, incarnation: Incarnation) {
+    pub(super) fn start(
+        &mut self,
+        pid: Pid,
+        incarnation: Incarnation,
+        fault: Option<Fault>,
+        random: &mut Rng,
+    ) -> ServerEnds {
+        let (outbox_sender, outbox) = bounded(self.scenario.server(pid).outbox_capacity);
+        let (status_sender, status_outbox) = unbounded();
+        let (inbox, inbox_receiver) = unbounded();
+        let (event_sender, events) = unbounded();
+        let links = Rc::new(RefCell::new(vec![LinkReport::default(); self.servers.len()]));
         self.servers[index(pid)] = Some(Server {
+            pid,
             incarnation,
-            inbox: VecDeque::new(),
+            outbox,
+            deferred: None,
+            status_outbox,
+            inbox,
+            event_sender,
             events: VecDeque::new(),
+            links: Rc::clone(&links),
+            returns_next_message: fault == Some(Fault::TooLarge),
             streams: self.scenario.pids().map(|_| Default::default()).collect(),
             detectors: self.scenario.pids().map(|_| Detector::default()).collect(),
             stops_at: None,
         });
+        let random = RefCell::new(random.fork());
+        let peers = self.scenario.pids().filter(|&peer| peer != pid);
+        ServerEnds {
+            endpoint: SimulatedEndpoint { pid, incarnation, events, links, random },
+            mailbox: Mailbox { outbox: outbox_sender, inbox: inbox_receiver },
+            status_outboxes: peers.map(|peer| (peer, status_sender.clone())).collect(),
+        }
     }
 
     pub(super) fn kill(&mut self, pid: Pid) {
@@ -108,22 +144,10 @@ impl<'a> Network<'a> {
         self.server(pid).stops_at = Some(now + LINGER);
     }
 
-    pub(super) fn send(
-        &mut self,
-        from: Pid,
-        to: Pid,
-        packet: Packet,
-        now: Duration,
-        random: &mut Rng,
-    ) {
-        let arrival = now + up_to(self.scenario.latency, random);
-        let is_ahead = match packet {
-            Packet::Message(_) => false,
-            Packet::Control(_, Control::Status(_)) => true,
-            Packet::Control(_, Control::Credit(_)) => random.bool(),
-        };
-        let stream = usize::from(is_ahead);
-        self.server(from).streams[index(to)][stream].queue.push_back((arrival, packet));
+    /// Lets a server take envelopes from its outboxes. Returns whether it has taken any.
+    pub(super) fn take_envelopes(&mut self, pid: Pid, now: Duration, random: &mut Rng) -> bool {
+        let scenario = self.scenario;
+        self.server(pid).take_envelopes(scenario, now, random)
     }
 
     /// Advances by `step`, to the time `now`.
@@ -136,6 +160,9 @@ impl<'a> Network<'a> {
                 continue;
             }
             let Some(mut server) = self.servers[index(pid)].take() else { continue };
+            if server.deferred.is_some() {
+                server.take_envelopes(self.scenario, now, random);
+            }
             let is_flushed = server.streams.iter().flatten().all(|stream| stream.queue.is_empty());
             let stops = server.stops_at.is_some_and(|limit| is_flushed || now >= limit);
             for peer in self.scenario.pids().filter(|&peer| peer != pid) {
@@ -143,6 +170,8 @@ impl<'a> Network<'a> {
                 let is_cut_back = self.outage(peer, pid, now).is_some();
                 let refuses = outage.unwrap_or(!self.is_listening(peer));
                 server.watch(peer, refuses, now);
+                let is_busy = now < server.streams[index(peer)][MAILBOX].busy_until;
+                server.links.borrow_mut()[index(peer)].is_busy = is_busy;
 
                 // Connections take their time.
                 let Some(other) = &mut self.servers[index(peer)] else { continue };
@@ -159,11 +188,18 @@ impl<'a> Network<'a> {
                 }
                 if stops && server.streams[index(peer)].iter().all(|it| it.queue.is_empty()) {
                     other.detectors[index(pid)].has_left = true;
-                    other.events.push_back(Event::Left(pid));
+                    let incarnation = server.incarnation;
+                    other.events.push_back(Event::Left { peer: pid, incarnation, finished: false });
                 }
             }
             if !stops {
                 self.servers[index(pid)] = Some(server);
+            }
+        }
+        for server in self.servers.iter_mut().flatten() {
+            // Events may arrive just after the relay has looked for them.
+            while !server.events.is_empty() && random.u8(..4) > 0 {
+                server.emit_event();
             }
         }
     }
@@ -177,6 +213,88 @@ impl<'a> Network<'a> {
 }
 
 impl Server {
+    fn take_envelopes(&mut self, scenario: &Scenario, now: Duration, random: &mut Rng) -> bool {
+        let mut has_taken = false;
+        while let Ok(envelope) = self.status_outbox.try_recv() {
+            self.send(envelope, STATUSES, scenario, now, random);
+            has_taken = true;
+        }
+        while let Some(envelope) = self.deferred.take().or_else(|| self.outbox.try_recv().ok()) {
+            let mut peers = scenario.pids().filter(|&peer| includes(self.pid, envelope.to, peer));
+            let is_blocked = peers.any(|peer| now < self.streams[index(peer)][MAILBOX].busy_until);
+            if is_blocked && self.stops_at.is_none() {
+                self.deferred = Some(envelope);
+                break;
+            }
+            self.send(envelope, MAILBOX, scenario, now, random);
+            has_taken = true;
+        }
+        has_taken
+    }
+
+    fn send(
+        &mut self,
+        mut envelope: Envelope,
+        stream: usize,
+        scenario: &Scenario,
+        now: Duration,
+        random: &mut Rng,
+    ) {
+        envelope.from = self.pid;
+        envelope.incarnation = self.incarnation;
+        for peer in scenario.pids().filter(|&peer| includes(envelope.from, envelope.to, peer)) {
+            let packet = self.pack(peer, envelope.clone(), scenario);
+            let stream = &mut self.streams[index(peer)][stream];
+            stream.busy_until = stream.busy_until.max(now);
+            if !wire::is_control(&envelope) {
+                stream.busy_until += scenario.transmission_time(self.pid, peer, envelope.msg.len());
+            }
+            let arrival = stream.busy_until + up_to(scenario.latency, random);
+            stream.queue.push_back((arrival, packet));
+        }
+    }
+
+    /// Makes a packet of an envelope, or returns the envelope to the relay if it is too large.
+    fn pack(&mut self, peer: Pid, envelope: Envelope, scenario: &Scenario) -> Packet {
+        let excess = if wire::is_control(&envelope) {
+            excess_of_reason(&envelope, scenario.max_reason)
+        } else if self.returns_next_message {
+            self.returns_next_message = false;
+            1
+        } else {
+            0
+        };
+        if excess == 0 {
+            return Packet::Envelope(envelope);
+        }
+        let limit = envelope.msg.len().saturating_sub(excess) as u32;
+        let reason = ReturnReason::TooLarge { limit };
+        self.events.push_back(Event::Returned { peer, envelope, reason });
+        Packet::Gap(self.incarnation)
+    }
+
+    fn receive(&mut self, peer: Pid, packet: Packet) {
+        match packet {
+            Packet::Envelope(envelope) => {
+                // A server that runs no job has no relay.
+                let _ = self.inbox.send(envelope);
+            }
+            Packet::Gap(incarnation) => {
+                self.events.push_back(Event::Missed { peer, incarnation, count: 1 });
+                // The messages after a gap never overtake its event.
+                while !self.events.is_empty() {
+                    self.emit_event();
+                }
+            }
+        }
+    }
+
+    fn emit_event(&mut self) {
+        let event = self.events.pop_front().unwrap();
+        // A server that runs no job has no relay.
+        let _ = self.event_sender.send(event);
+    }
+
     /// A server does not count the time for which it is suspended.
     fn skip(&mut self, pause: Duration) {
         self.stops_at = self.stops_at.map(|time| time + pause);
@@ -192,31 +310,33 @@ impl Server {
         if detector.process != Some(process) {
             *detector =
                 Detector { process: Some(process), confirmed_at: now, ..Detector::default() };
+            self.links.borrow_mut()[index(peer)].refused_for = None;
         }
         detector.heard_at = now;
         if !detector.is_up && now < detector.confirmed_at + PEER_TIMEOUT {
             detector.is_up = true;
-            self.events.push_back(Event::Up(peer, process));
+            self.events.push_back(Event::Up { peer, incarnation: process });
         }
     }
 
     fn watch(&mut self, peer: Pid, refuses: bool, now: Duration) {
         let detector = &mut self.detectors[index(peer)];
-        if detector.process.is_none() || detector.has_left {
-            return;
-        }
+        let Some(incarnation) = detector.process.filter(|_| !detector.has_left) else { return };
         let has_crashed = refuses && now >= detector.heard_at + RECONNECT_GRACE;
         let is_silent = now >= detector.heard_at.min(detector.confirmed_at) + PEER_TIMEOUT;
         if detector.is_up && (has_crashed || is_silent) {
             detector.is_up = false;
-            self.events.push_back(Event::Away(peer));
+            let diagnosis = diagnosis(peer, None);
+            self.events.push_back(Event::Down { peer, incarnation, diagnosis });
         }
+        let link = &mut self.links.borrow_mut()[index(peer)];
         if !refuses {
+            link.refused_for = None;
             detector.refuses_since = None;
         } else if now >= detector.refused_at + RECONNECT_INTERVAL {
             detector.refused_at = now;
             let since = *detector.refuses_since.get_or_insert(now);
-            self.events.push_back(Event::Refusals(peer, now - since));
+            link.refused_for = Some(now - since);
         }
     }
 }
@@ -224,12 +344,26 @@ impl Server {
 impl Stream {
     fn deliver(&mut self, from: Pid, to: &mut Server, now: Duration, random: &mut Rng) {
         if let Some((_, packet)) = self.unacknowledged.take_if(|(at, _)| *at != to.incarnation) {
-            to.inbox.push_back((from, packet));
+            to.receive(from, packet);
         }
         while self.queue.front().is_some_and(|&(arrival, _)| arrival <= now) {
             let (_, packet) = self.queue.pop_front().unwrap();
             self.unacknowledged = (random.u8(..4) == 0).then(|| (to.incarnation, packet.clone()));
-            to.inbox.push_back((from, packet));
+            to.receive(from, packet);
         }
+    }
+}
+
+/// Returns by how many bytes the reason of a failure in a control message exceeds `limit`.
+fn excess_of_reason(control: &Envelope, limit: usize) -> usize {
+    // Decoding is slow, so skip it where possible.
+    if control.msg.len() <= limit {
+        return 0;
+    }
+    match wire::decode_control(control) {
+        Some(Control::Status(Status { outcome: Some(Err(failure)), .. })) => {
+            failure.reason_len().saturating_sub(limit)
+        }
+        _ => 0,
     }
 }

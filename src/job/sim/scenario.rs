@@ -16,6 +16,8 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the operating system may keep a relay from running.
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
+pub(super) const LARGEST_MESSAGE: usize = WINDOW as usize * 2;
+
 /// All servers start within this time.
 const LATEST_START: Duration = Duration::from_secs(3);
 
@@ -30,6 +32,7 @@ pub(super) struct Scenario {
     pub(super) retries: u32,
     pub(super) has_run_ids: bool,
     pub(super) latency: Duration,
+    pub(super) slow_link: Option<SlowLink>,
     pub(super) outages: Vec<Outage>,
     /// Each kills a process at some time. It restarts shortly afterwards.
     pub(super) kills: Vec<(Pid, Duration)>,
@@ -114,7 +117,7 @@ impl Fault {
             Self::Error(..) => "disk full",
             Self::Crash(_) => "is gone",
             Self::Misaddressed(_) => "sent a message to server",
-            Self::TooLarge => "too large",
+            Self::TooLarge => "larger than the limit",
             Self::NeverReads => "unread",
             Self::Miscounts => "disconnected channel",
             Self::KeepsOutbox => "outlives",
@@ -127,6 +130,14 @@ impl Fault {
     pub(super) fn is_absence(self) -> bool {
         matches!(self, Self::NeverStarts | Self::RunsNoJob)
     }
+}
+
+/// All other links have unlimited bandwidth.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlowLink {
+    from: Pid,
+    to: Pid,
+    bytes_per_second: u32,
 }
 
 /// Nothing gets from one server to another.
@@ -150,6 +161,11 @@ impl Scenario {
         let servers = pids(total).map(|pid| Server::draw(pid, &graph, random)).collect();
         let mut scenario = Self::without_faults(servers, random);
         scenario.rounds = random.u32(1..=3);
+        if random.u8(..4) == 0 {
+            let from = scenario.any_pid(random);
+            let to = scenario.any_pid(random);
+            scenario.slow_link = Some(SlowLink { from, to, bytes_per_second: 50 << 20 });
+        }
         match random.u8(..6) {
             0 => scenario.add_harmless_outages(random),
             1 => scenario.add_harmless_suspension(random),
@@ -191,6 +207,54 @@ impl Scenario {
         Self { expectation, ..Self::without_faults(servers, random) }
     }
 
+    /// Draws a source that fails when a slow reader has most of its 200 messages still to read.
+    pub(super) fn draw_failure_behind_backlog(random: &mut Rng) -> Self {
+        let mut scenario = Self::burst(200, random);
+        let fault = Fault::Error(u32::MAX, LONGEST_PAUSE * 5);
+        scenario.servers[0].faults.push(Some(fault));
+        scenario.servers[1].speed = 1;
+        scenario.servers[1].read_time = Duration::from_secs(1);
+        scenario.expectation = Expectation::Blame(Pid::new(0), fault);
+        scenario
+    }
+
+    /// Draws a reader that keeps up with a burst of messages.
+    pub(super) fn draw_fast_reader(random: &mut Rng) -> Self {
+        Self::burst(500, random)
+    }
+
+    /// Returns a source that sends `count` small messages at once, and their reader.
+    fn burst(count: usize, random: &mut Rng) -> Self {
+        let [source, reader] = [0, 1].map(Pid::new);
+        let mut servers = vec![
+            Server::plain(Vec::new(), Style::SendFirst, vec![(reader.into(), 100); count]),
+            Server::plain(vec![source], Style::SendFirst, Vec::new()),
+        ];
+        for server in &mut servers {
+            server.outbox_capacity = count;
+            server.speed = count;
+        }
+        Self::without_faults(servers, random)
+    }
+
+    /// Draws a server that receives ten windows over a fast link. Meanwhile, it sends five windows
+    /// over a slow link, which takes 80 s. It may broadcast those, so that they use both links.
+    pub(super) fn draw_fast_flow_beside_slow_one(random: &mut Rng) -> Self {
+        let [source, middle, sink] = [0, 1, 2].map(Pid::new);
+        let windows = |count: usize, to| vec![(to, WINDOW as usize / 8); count * 8];
+        let onwards = if random.bool() { sink.into() } else { Recipient::Broadcast };
+        let mut servers = vec![
+            Server::plain(vec![middle], Style::Threads, windows(10, middle.into())),
+            Server::plain(vec![source], Style::Threads, windows(5, onwards)),
+            Server::plain(vec![middle], Style::Threads, Vec::new()),
+        ];
+        for server in &mut servers {
+            server.outbox_capacity = 100;
+        }
+        let slow_link = Some(SlowLink { from: middle, to: sink, bytes_per_second: 256 << 10 });
+        Self { slow_link, ..Self::without_faults(servers, random) }
+    }
+
     fn without_faults(servers: Vec<Server>, random: &mut Rng) -> Self {
         Self {
             expectation: Expectation::Success,
@@ -199,6 +263,7 @@ impl Scenario {
             retries: 0,
             has_run_ids: random.bool(),
             latency: Duration::from_millis([1, 30, 300][random.usize(..3)]),
+            slow_link: None,
             outages: Vec::new(),
             kills: Vec::new(),
             suspensions: Vec::new(),
@@ -220,6 +285,16 @@ impl Scenario {
 
     pub(super) fn is_suspended(&self, pid: Pid, now: Duration) -> bool {
         self.suspensions.iter().any(|(server, during)| *server == pid && during.contains(&now))
+    }
+
+    /// Returns for how long a message of `size` bytes occupies a link.
+    pub(super) fn transmission_time(&self, from: Pid, to: Pid, size: usize) -> Duration {
+        match self.slow_link {
+            Some(link) if link.from == from && link.to == to => {
+                Duration::from_secs(size as u64) / link.bytes_per_second
+            }
+            _ => Duration::ZERO,
+        }
     }
 
     /// Returns how many messages a server gets if all goes well.
@@ -368,7 +443,7 @@ impl Server {
         if all().all(|other| other == pid || is_reader(&other)) {
             recipients.push(Recipient::Broadcast);
         }
-        let largest = [100, WINDOW as usize / 2, WINDOW as usize * 2][random.usize(..3)];
+        let largest = [100, WINDOW as usize / 2, LARGEST_MESSAGE][random.usize(..3)];
         let mut messages = Vec::new();
         for _ in 0..random.u8(..30) {
             if let Some(&recipient) = random.choice(&recipients) {

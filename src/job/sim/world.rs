@@ -10,7 +10,7 @@ use harness::seeds::is_traced;
 use crate::id::{Incarnation, IncarnationNumber, Pid};
 use crate::job::credits::{WINDOW, weight};
 use crate::job::protocol::SENT_DELAY;
-use crate::job::sim::closure::{Message, State};
+use crate::job::sim::closure::{Closure, Message, State};
 use crate::job::sim::network::Network;
 use crate::job::sim::process::Process;
 use crate::job::sim::scenario::{
@@ -106,7 +106,8 @@ impl<'a> World<'a> {
         let fault = self.scenario.server(pid).faults.get(supervisor.starts).copied().flatten();
         if fault == Some(Fault::RunsNoJob) {
             // No process of a job has this incarnation.
-            self.network.start(pid, incarnation(u64::from(u32::MAX - pid.as_u32())));
+            let incarnation = incarnation(u64::from(u32::MAX - pid.as_u32()));
+            self.network.start(pid, incarnation, fault, &mut self.random);
         }
         if fault.is_some_and(Fault::is_absence) {
             supervisor.starts_at = None;
@@ -117,9 +118,8 @@ impl<'a> World<'a> {
         supervisor.current = Some(self.processes.len());
         let incarnation = incarnation(self.processes.len() as u64 + 1);
         trace(self.now, format_args!("server {pid} starts as {incarnation:?}, with {fault:?}"));
-        self.network.start(pid, incarnation);
-        let round = supervisor.round;
-        self.processes.push(Process::new(self.scenario, pid, incarnation, round, fault, self.now));
+        let ends = self.network.start(pid, incarnation, fault, &mut self.random);
+        self.processes.push(Process::new(self.scenario, ends, supervisor.round, fault, self.now));
     }
 
     fn kill(&mut self, pid: Pid) {
@@ -142,7 +142,7 @@ impl<'a> World<'a> {
 
         let process = &mut self.processes[current];
         let had_begun = process.has_called_closure;
-        let had_inbox_ended = process.closure.has_inbox_ended;
+        let had_inbox_ended = process.protocol().has_inbox_ended();
         let has_worked = had_begun && process.closure.run(self.now, &mut self.random);
         if process.closure.state == State::Crashed {
             self.kill(pid);
@@ -151,25 +151,28 @@ impl<'a> World<'a> {
             }
             return true;
         }
-        let has_relayed =
-            self.processes[current].turn(&mut self.network, self.now, &mut self.random);
+        let has_relayed = self.processes[current].step(self.now, &mut self.random);
+        let has_sent = self.network.take_envelopes(pid, self.now, &mut self.random);
 
         let process = &self.processes[current];
         if process.has_called_closure && !had_begun {
-            trace(self.now, format_args!("server {pid} begins with {:?}", process.view));
+            trace(self.now, format_args!("server {pid} begins with {:?}", process.view()));
             self.check_beginning(process);
         }
-        if process.protocol.is_running() {
+        if process.protocol().is_running() {
             self.largest_backlog = self.largest_backlog.max(self.check_inbox_size(process));
-            if process.closure.has_inbox_ended && !had_inbox_ended {
+            let has_inbox_ended = process.protocol().has_inbox_ended();
+            if has_inbox_ended && !had_inbox_ended {
                 self.check_inbox_end(process);
             }
+            let may_be_closed = has_inbox_ended || process.protocol().discards_inbox();
+            assert!(!process.closure.has_inbox_ended || may_be_closed, "the inbox ends early");
         }
         if let Some(result) = process.result.clone() {
             self.check_end(process);
             self.conclude(pid, result);
         }
-        has_worked || has_relayed
+        has_worked || has_relayed || has_sent
     }
 
     /// Ends a process, and plans the next round or a retry.
@@ -190,9 +193,14 @@ impl<'a> World<'a> {
         supervisor.results.push(result);
     }
 
+    /// Returns the closure of a server's last process.
+    pub(super) fn closure(&self, pid: Pid) -> &Closure<'a> {
+        &self.processes.iter().rfind(|process| process.pid == pid).unwrap().closure
+    }
+
     /// Returns the process of a server in the run of another process.
     fn partner(&self, process: &Process<'_>, server: Pid) -> &Process<'a> {
-        let number = process.view[&server].number().unwrap().to_wire();
+        let number = process.view()[&server].number().unwrap().to_wire();
         &self.processes[number as usize - 1]
     }
 
@@ -207,9 +215,10 @@ impl<'a> World<'a> {
 
     /// Only a deadlock lets an inbox grow. Returns the largest backlog of one source.
     fn check_inbox_size(&self, process: &Process<'_>) -> u64 {
+        let inbox = process.unread();
         let mut largest = 0;
         for source in self.scenario.pids() {
-            let unread = process.closure.inbox.iter().filter(|message| message.from == source);
+            let unread = inbox.iter().filter(|message| message.from == source);
             let all_but_newest: u64 = unread.rev().skip(1).map(|it| weight(it.size)).sum();
             let may_grow = || self.were_deadlocked(process, source);
             assert!(all_but_newest < WINDOW || may_grow(), "server {source} exceeds its credit");
@@ -235,9 +244,10 @@ impl<'a> World<'a> {
     fn check_inbox_end(&self, process: &Process<'_>) {
         for &source in &self.scenario.server(process.pid).sources {
             let source = self.partner(process, source);
-            assert!(source.closure.has_dropped_outbox, "the inbox ends early");
-            if source.closure.state == State::Succeeded && !process.protocol.discards_inbox() {
-                let arrived = process.closure.read.iter().chain(&process.closure.inbox);
+            assert!(source.closure.has_dropped_outbox(), "the inbox ends early");
+            if source.closure.state == State::Succeeded && !process.protocol().discards_inbox() {
+                let unread = process.unread();
+                let arrived = process.closure.read.iter().chain(&unread);
                 assert_eq!(from(source, arrived), meant_for(process, source));
             }
             let is_slow = matches!(source.fault, Some(Fault::Error(_, time)) if time >= SENT_DELAY);
@@ -251,23 +261,22 @@ impl<'a> World<'a> {
         for server in self.scenario.pids().filter(|_| process.has_called_closure) {
             let source = self.partner(process, server);
             let read = from(source, &process.closure.read);
-            let has_gap = source.fault == Some(Fault::TooLarge);
-            assert!(has_gap || meant_for(process, source).starts_with(&read));
-            assert!(read.is_empty() || source.view == process.view, "two runs mix");
+            assert!(meant_for(process, source).starts_with(&read), "the closure reads past a gap");
+            assert!(read.is_empty() || source.view() == process.view(), "two runs mix");
         }
         self.check_origin_of_outcome(process);
         if matches!(self.scenario.expectation, Expectation::Blame(_, fault) if fault.is_absence()) {
             assert!(self.now - process.started_at < TIMEOUT * 3 / 2, "the timeout counts twice");
         }
         // Promise 2: a failure ends the channels.
-        assert!(process.closure.has_inbox_ended && process.closure.is_cut_off);
+        assert!(process.closure.has_inbox_ended && process.relay.is_outbox_closed());
         if process.result != Some(Ok(())) {
             return;
         }
         // Promise 1: every closure has succeeded, and has read every message that it wants.
         for server in self.scenario.pids() {
             let reader = self.partner(process, server);
-            assert_eq!(reader.view, process.view);
+            assert_eq!(reader.view(), process.view());
             assert_eq!(reader.closure.state, State::Succeeded);
             // The closure has read without gaps, so the number says whether it has read all.
             let all = self.scenario.messages_for(server);
@@ -285,7 +294,7 @@ impl<'a> World<'a> {
         if failure.to_string().contains("disk full") {
             let is_origin = |other: &Process<'_>| {
                 other.closure.state == State::Failed
-                    && other.view[&process.pid] == process.view[&process.pid]
+                    && other.view()[&process.pid] == process.view()[&process.pid]
             };
             assert!(self.processes.iter().any(is_origin), "{failure} in another run");
         }

@@ -1,0 +1,91 @@
+//! The relay's end of the closure's inbox.
+
+use std::collections::VecDeque;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+
+use crate::message::Envelope;
+
+/// How many messages the channel holds until the closure shows that it needs more.
+const INITIAL_PREFETCH: usize = 16;
+
+/// The messages that the closure has not read yet. Flow control (`credits.rs`) limits their size.
+///
+/// When the job fails, a slow closure should not have to work through all of them. But the relay
+/// must never take messages back out of the channel, because the closure could read one in between,
+/// and would see a gap. So the channel gets only enough messages to keep the closure busy. The
+/// others wait in a queue, which can be discarded as a whole.
+pub(super) struct Inbox {
+    /// `None` once the inbox is closed.
+    sender: Option<Sender<Envelope>>,
+    /// Counts the messages in the channel, even after the closure has dropped its own receiver.
+    receiver: Receiver<Envelope>,
+    /// The messages that follow those in the channel.
+    queue: VecDeque<Envelope>,
+    /// How many messages the channel may hold.
+    prefetch: usize,
+    /// Whether the last refill has left messages in the queue.
+    is_withholding: bool,
+}
+
+impl Inbox {
+    /// Returns an empty inbox, and the receiver for the closure.
+    pub(super) fn new() -> (Self, Receiver<Envelope>) {
+        let (sender, receiver) = unbounded();
+        let inbox = Self {
+            sender: Some(sender),
+            receiver: receiver.clone(),
+            queue: VecDeque::new(),
+            prefetch: INITIAL_PREFETCH,
+            is_withholding: false,
+        };
+        (inbox, receiver)
+    }
+
+    pub(super) fn unread(&self) -> usize {
+        self.receiver.len() + self.queue.len()
+    }
+
+    /// Returns whether messages wait for a [refill](Self::refill).
+    pub(super) fn is_withholding(&self) -> bool {
+        self.is_withholding
+    }
+
+    pub(super) fn push(&mut self, envelope: Envelope) {
+        self.queue.push_back(envelope);
+    }
+
+    /// Moves messages from the queue to the channel. If the closure has run out of messages while
+    /// more were waiting, the channel holds twice as many from now on.
+    pub(super) fn refill(&mut self) {
+        let Some(sender) = &self.sender else { return };
+        if self.is_withholding && sender.is_empty() {
+            self.prefetch *= 2;
+        }
+        let space = self.prefetch - sender.len();
+        let count = space.min(self.queue.len());
+        for envelope in self.queue.drain(..count) {
+            // This cannot fail, because `self.receiver` keeps the channel connected.
+            let _ = sender.send(envelope);
+        }
+        self.is_withholding = !self.queue.is_empty();
+    }
+
+    /// Drops the queue, and ends the inbox after the messages that are already in the channel.
+    pub(super) fn close(&mut self) {
+        self.sender = None;
+        self.queue.clear();
+        self.is_withholding = false;
+    }
+}
+
+#[cfg(test)]
+impl Inbox {
+    pub(super) fn sender(&self) -> Option<&Sender<Envelope>> {
+        self.sender.as_ref()
+    }
+
+    pub(super) fn queue(&self) -> &VecDeque<Envelope> {
+        &self.queue
+    }
+}

@@ -1,0 +1,27 @@
+//! Test-only access to the relay, for the checks of the simulation.
+
+use crossbeam_channel::Sender;
+
+use super::Relay;
+use crate::job::protocol::Protocol;
+use crate::message::Envelope;
+
+impl<S> Relay<S> {
+    pub(in crate::job) fn protocol(&self) -> &Protocol {
+        &self.protocol
+    }
+
+    /// Returns the sender of the closure's inbox, unless that is closed.
+    pub(in crate::job) fn inbox_sender(&self) -> Option<&Sender<Envelope>> {
+        self.inbox.sender()
+    }
+
+    /// Returns the received messages that the closure cannot read yet.
+    pub(in crate::job) fn withheld(&self) -> impl Iterator<Item = &Envelope> {
+        self.inbox.queue().iter()
+    }
+
+    pub(in crate::job) fn is_outbox_closed(&self) -> bool {
+        self.outbox.is_none()
+    }
+}

@@ -1,0 +1,71 @@
+//! Notices credits that are stuck in the server's outbox.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::id::Pid;
+use crate::message::Envelope;
+
+/// The outbox counts as blocked once a credit has waited in it for this long.
+const PATIENCE: Duration = Duration::from_millis(10);
+
+/// The credits that wait in the outbox of the server's mailbox.
+///
+/// Credits share that outbox with the application's messages, because a link with a second busy
+/// outbox uses smaller frames, which halves the throughput of large messages. But a message to one
+/// slow peer blocks the whole outbox, including the credits for all other peers. The relay then
+/// repeats those credits through the peers' own outboxes.
+#[derive(Default)]
+pub(super) struct QueuedCredits {
+    /// How many envelopes have ever entered the outbox. This is the position of the newest.
+    entered: u64,
+    /// The position of each credit and the time at which it has entered, oldest first.
+    entries: VecDeque<(u64, Duration)>,
+    /// The newest credit for each peer, unless it was repeated.
+    newest: BTreeMap<Pid, QueuedCredit>,
+}
+
+struct QueuedCredit {
+    position: u64,
+    credit: Envelope,
+}
+
+impl QueuedCredits {
+    /// Records that a message of the application has entered the outbox.
+    pub(super) fn handle_message(&mut self) {
+        self.entered += 1;
+    }
+
+    /// Records that a credit has entered the outbox.
+    pub(super) fn handle_credit(&mut self, peer: Pid, credit: Envelope, now: Duration) {
+        self.entered += 1;
+        self.entries.push_back((self.entered, now));
+        self.newest.insert(peer, QueuedCredit { position: self.entered, credit });
+    }
+
+    /// Records that only `remaining` envelopes are left in the outbox.
+    pub(super) fn handle_progress(&mut self, remaining: usize) {
+        let taken = self.entered - remaining as u64;
+        let count = self.entries.partition_point(|&(position, _)| position <= taken);
+        self.entries.drain(..count);
+        self.newest.retain(|_, queued| queued.position > taken);
+    }
+
+    pub(super) fn handle_repeated(&mut self, peer: Pid) {
+        self.newest.remove(&peer);
+    }
+
+    /// Returns whether any credit may still have to be repeated.
+    pub(super) fn are_pending(&self) -> bool {
+        !self.newest.is_empty()
+    }
+
+    /// Returns the credits that wait in a blocked outbox, each with its recipient.
+    pub(super) fn blocked(&self, now: Duration) -> Vec<(Pid, Envelope)> {
+        let is_blocked = self.entries.front().is_some_and(|&(_, since)| now - since >= PATIENCE);
+        if !is_blocked {
+            return Vec::new();
+        }
+        self.newest.iter().map(|(&peer, queued)| (peer, queued.credit.clone())).collect()
+    }
+}
