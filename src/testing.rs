@@ -145,6 +145,7 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::id::Pid;
 use crate::server::{Builder, Mailbox, Server, StartError};
+use crate::time::Time;
 use crate::transport::memory::driver::Driver;
 use crate::transport::memory::network::{self, Faults, Route};
 
@@ -198,12 +199,12 @@ impl Network {
 
     /// Cuts the link between two servers in both directions, until it is [healed](Self::heal).
     pub fn cut(&self, a: Pid, b: Pid) {
-        self.change(&both_ways(a, b), |faults| faults.cut_until = Duration::MAX);
+        self.change(&both_ways(a, b), |faults| faults.cut_until = Time::NEVER);
     }
 
     /// Cuts the link from one server to another, but not the way back.
     pub fn cut_one_way(&self, from: Pid, to: Pid) {
-        self.change(&[Route { from, to }], |faults| faults.cut_until = Duration::MAX);
+        self.change(&[Route { from, to }], |faults| faults.cut_until = Time::NEVER);
     }
 
     /// Breaks the connections between two servers in both directions. About half of the frames in

@@ -39,6 +39,7 @@ use crate::link::frame::Frame;
 use crate::link::wire::DecodeError;
 use crate::rejection::Rejection;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 
 /// The handles that a transport returns once it listens on a server's url. The server's threads
 /// send and receive through them.
@@ -68,11 +69,11 @@ pub(crate) trait Outlet: Send {
     fn connect(&mut self, timeouts: Timeouts);
 
     /// Returns the next change in the state of the connection, if there is one.
-    fn poll(&mut self, now: Duration) -> Option<ConnectionEvent>;
+    fn poll(&mut self, now: Time) -> Option<ConnectionEvent>;
 
     /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the connection
     /// needs attention earlier, the transport wakes the output thread.
-    fn poll_timeout(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Time> {
         None
     }
 

@@ -17,6 +17,7 @@ use super::{Cause, Condition, Diagnosis, Mistake};
 use crate::id::{IncarnationNumber, Pid};
 use crate::rejection::Rejection;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 
 /// For how long diagnoses mention a rejected frame that cannot be traced to a particular peer.
 const UNTRACED_LIFETIME: Duration = Duration::from_secs(60);
@@ -36,10 +37,10 @@ pub(crate) struct Contact {
     /// In which way the peer is unavailable, or `None` while it is available.
     pub(crate) condition: Option<Condition>,
     /// When the last frame of the peer arrived.
-    pub(crate) heard_at: Duration,
+    pub(crate) heard_at: Time,
     /// The latest time at which the peer is known to have received a frame from this server. It is
     /// also reset to the current time when the peer comes up.
-    pub(crate) confirmed_at: Duration,
+    pub(crate) confirmed_at: Time,
 }
 
 /// A series of frames from one process that this server has rejected.
@@ -48,21 +49,21 @@ pub(crate) struct RejectedFrames {
     reason: Rejection,
     /// The process that sent the rejected frames, or `None` if they cannot be decoded.
     sender: Option<IncarnationNumber>,
-    first_at: Duration,
-    last_at: Duration,
+    first_at: Time,
+    last_at: Time,
 }
 
 /// What this server has observed since the peer's url or TLS keys last changed.
 #[derive(Debug, Default)]
 struct Findings {
     /// When this server began to connect to the peer with the current url and TLS keys.
-    since: Duration,
+    since: Time,
     attempt: Option<Attempt>,
     /// The latest series of rejected frames that claimed to come from the peer.
     rejected: Option<RejectedFrames>,
     /// When this server last received a frame that it had itself sent to the peer. This happens if
     /// the peer's url leads back to this server.
-    looped_at: Option<Duration>,
+    looped_at: Option<Time>,
     /// A misconfigured peer often exits, and connections to its url are then refused. This field
     /// keeps the mistake that was diagnosed before the refusals began.
     last_mistake: Option<Mistake>,
@@ -75,18 +76,18 @@ struct Attempt {
     /// For how long the peer has been refusing every connection. `None` if the peer did not refuse
     /// this attempt to connect.
     refused_for: Option<Duration>,
-    at: Duration,
+    at: Time,
     /// When the attempt before this one ended.
     ///
     /// A misconfigured peer repeats its mistake, such as a wrong cluster name, on each new
     /// connection. If it has not done so since this time, it has probably been corrected, and the
     /// diagnosis no longer names the mistake.
-    previous_at: Duration,
+    previous_at: Time,
 }
 
 impl RejectedFrames {
     /// Returns a series that consists of one frame.
-    pub(crate) fn new(reason: Rejection, sender: Option<IncarnationNumber>, now: Duration) -> Self {
+    pub(crate) fn new(reason: Rejection, sender: Option<IncarnationNumber>, now: Time) -> Self {
         Self { reason, sender, first_at: now, last_at: now }
     }
 
@@ -106,8 +107,8 @@ impl Clues {
     pub(crate) fn new() -> Self {
         let contact = Contact {
             condition: Some(Condition::NeverAnswered),
-            heard_at: Duration::ZERO,
-            confirmed_at: Duration::ZERO,
+            heard_at: Time::START,
+            confirmed_at: Time::START,
         };
         Self { url: Arc::default(), contact, findings: Findings::default() }
     }
@@ -118,7 +119,7 @@ impl Clues {
 
     /// Forgets the attempts to connect and the rejected frames, because this server uses a new url
     /// or new TLS keys for the peer from now on.
-    pub(crate) fn start_over(&mut self, now: Duration) {
+    pub(crate) fn start_over(&mut self, now: Time) {
         self.findings = Findings { since: now, ..Findings::default() };
     }
 
@@ -134,7 +135,7 @@ impl Clues {
         &mut self,
         result: Result<(), ConnectionFailure>,
         refused_for: Option<Duration>,
-        now: Duration,
+        now: Time,
     ) {
         // A misconfigured peer first accepts connections, and this server diagnoses the mistake.
         // The peer soon exits, so further connections are refused. Keep the mistake in that case,
@@ -150,7 +151,7 @@ impl Clues {
     }
 
     /// Records that a frame that this server sent to the peer has arrived at this server itself.
-    pub(crate) fn note_loop(&mut self, now: Duration) {
+    pub(crate) fn note_loop(&mut self, now: Time) {
         self.findings.looped_at = Some(now);
     }
 
@@ -173,7 +174,7 @@ impl Clues {
         peer: Pid,
         condition: Condition,
         untraced: Option<RejectedFrames>,
-        now: Duration,
+        now: Time,
     ) -> Diagnosis {
         let cause = self.cause(condition);
         // Rejected frames from an unknown sender could come from this peer in two cases:
@@ -193,9 +194,9 @@ impl Clues {
 
     /// Returns the time at which the peer's current absence began: when the link last worked, or
     /// when the peer's url or keys changed, whichever is later.
-    fn absent_since(&self, condition: Condition) -> Duration {
+    fn absent_since(&self, condition: Condition) -> Time {
         let worked_at = match condition {
-            Condition::NeverAnswered => Duration::ZERO,
+            Condition::NeverAnswered => Time::START,
             _ if condition.is_unconfirmed() => self.contact.confirmed_at,
             _ => self.contact.heard_at,
         };

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::time::Time;
+
 /// The most that the clock advances between two readings. The job's relay thread reads it at least
 /// ten times a second, so a longer gap means that the process was suspended.
 pub(super) const LONGEST_STEP: Duration = Duration::from_millis(500);
@@ -11,17 +13,18 @@ pub(super) const LONGEST_STEP: Duration = Duration::from_millis(500);
 #[derive(Debug, Default)]
 pub(super) struct Clock {
     /// The real time of the last reading.
-    read_at: Duration,
-    now: Duration,
+    read_at: Time,
+    now: Time,
 }
 
 impl Clock {
     /// Advances the clock and returns its time, given `elapsed`, the real time since the start.
     ///
     /// Each call advances it by at most `LONGEST_STEP`, however long this server was suspended.
-    pub(super) fn read(&mut self, elapsed: Duration) -> Duration {
-        let step = elapsed.saturating_sub(self.read_at);
-        self.read_at = elapsed;
+    pub(super) fn read(&mut self, elapsed: Duration) -> Time {
+        let real_time = Time::after_start(elapsed);
+        let step = real_time - self.read_at;
+        self.read_at = real_time;
         self.now += step.min(LONGEST_STEP);
         self.now
     }

@@ -14,6 +14,7 @@ use crate::job::error::Failure;
 use crate::job::roster::Roster;
 use crate::job::status::{Control, Manifest, Outcome, Stage, Status};
 use crate::message::Recipient;
+use crate::time::Time;
 
 /// How long a server waits before it tells its peers that the application has dropped its outbox.
 /// There is no delay once the closure passed to `Job::run` has returned `Ok`.
@@ -73,10 +74,10 @@ pub(super) struct Protocol {
     credits: Credits,
     stage: Stage,
     /// The job's success or failure, as this server first learned it, and the time at which it did.
-    outcome: Option<(Outcome, Duration)>,
+    outcome: Option<(Outcome, Time)>,
     /// When this server began to delay its own end, in order to hear from the remaining servers of
     /// a job that is already over. After [`CATCH_UP_TIME`], this server ends without them.
-    lagging_since: Option<Duration>,
+    lagging_since: Option<Time>,
     /// The peers to which this server must still send a `Status`, the control message that reports
     /// its progress in the job.
     due: BTreeSet<Pid>,
@@ -88,16 +89,16 @@ pub(super) struct Protocol {
     /// How many bytes of error text fit into the control message that reports a failure to a peer.
     max_reason: usize,
     closure: Closure,
-    outbox_ended_at: Option<Duration>,
+    outbox_ended_at: Option<Time>,
     /// The time at which the application's closure last read a message.
-    read_at: Option<Duration>,
+    read_at: Option<Time>,
     /// The servers whose flow control keeps this server from sending. The list is empty unless this
     /// server suspects a deadlock. The peers receive the list in [`Status::waits_for`], and look
     /// for servers that wait for each other in a cycle.
     waits_for: Vec<Pid>,
     /// The time since which the inbox has been empty, used to warn about a long wait for messages.
     /// An arriving message resets it to `None`.
-    starved_since: Option<Duration>,
+    starved_since: Option<Time>,
     has_warned: bool,
 }
 
@@ -111,7 +112,7 @@ enum Closure {
     /// may be that a sending server failed, and therefore dropped its outbox early.
     OutOfMessages {
         failure: Failure,
-        since: Duration,
+        since: Time,
     },
 }
 
@@ -174,7 +175,7 @@ impl Protocol {
 
     /// Records that a peer cannot be reached. If the job later fails for that reason, its error
     /// message includes `cause`.
-    pub(super) fn handle_away(&mut self, peer: Pid, cause: String, now: Duration) {
+    pub(super) fn handle_away(&mut self, peer: Pid, cause: String, now: Time) {
         self.roster.handle_away(peer, cause, now);
     }
 
@@ -245,11 +246,11 @@ impl Protocol {
     }
 
     /// Records that the outbox is dropped, and that all its messages were sent.
-    pub(super) fn handle_outbox_end(&mut self, now: Duration) {
+    pub(super) fn handle_outbox_end(&mut self, now: Time) {
         self.outbox_ended_at.get_or_insert(now);
     }
 
-    pub(super) fn handle_return(&mut self, result: Return, now: Duration) {
+    pub(super) fn handle_return(&mut self, result: Return, now: Time) {
         match result {
             Return::Success => self.closure = Closure::Succeeded,
             // The application got a `RecvError`, and its inbox has ended. A source may have failed
@@ -261,11 +262,11 @@ impl Protocol {
         }
     }
 
-    pub(super) fn fail(&mut self, failure: Failure, now: Duration) {
+    pub(super) fn fail(&mut self, failure: Failure, now: Time) {
         self.end(Err(failure), now);
     }
 
-    fn end(&mut self, outcome: Outcome, now: Duration) {
+    fn end(&mut self, outcome: Outcome, now: Time) {
         if self.outcome.is_none() {
             self.outcome = Some((outcome, now));
             self.roster.finalize();
@@ -279,7 +280,7 @@ impl Protocol {
 
     /// Moves the job forward, based on what the `handle_*` methods have recorded and on any
     /// timeouts that have expired.
-    pub(super) fn advance(&mut self, channels: Channels, now: Duration) {
+    pub(super) fn advance(&mut self, channels: Channels, now: Time) {
         if self.outcome.is_none() {
             self.adopt_outcome(now);
         }
@@ -291,7 +292,7 @@ impl Protocol {
         }
     }
 
-    fn adopt_outcome(&mut self, now: Duration) {
+    fn adopt_outcome(&mut self, now: Time) {
         let Some((outcome, view)) = self.roster.announced_outcome() else {
             self.lagging_since = None;
             return;
@@ -307,8 +308,8 @@ impl Protocol {
         }
     }
 
-    fn meet(&mut self, now: Duration) {
-        let is_overdue = now >= self.settings.timeout;
+    fn meet(&mut self, now: Time) {
+        let is_overdue = now.since_start() >= self.settings.timeout;
         if let Some(mismatch) = self.roster.mismatch(&self.settings.manifest) {
             // A peer has a different server list or run id. Fail only once every peer has come up,
             // or the timeout has expired. Otherwise this server could exit before a late peer
@@ -340,7 +341,7 @@ impl Protocol {
         self.announce();
     }
 
-    fn work(&mut self, channels: Channels, now: Duration) {
+    fn work(&mut self, channels: Channels, now: Time) {
         let unread = if self.discards_inbox() { 0 } else { channels.unread };
         if self.credits.handle_reading(unread) {
             self.read_at = Some(now);
@@ -384,7 +385,7 @@ impl Protocol {
     /// - The application is not reading its inbox.
     /// - This server in turn blocks a sender, because too many of that sender's messages are
     ///   unread.
-    fn note_waiting(&mut self, channels: Channels, now: Duration) {
+    fn note_waiting(&mut self, channels: Channels, now: Time) {
         let is_reading = self.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);
         let is_stuck = channels.is_outbox_full && !is_reading;
         let waits_for = match channels.waiting_for {
@@ -425,7 +426,7 @@ impl Protocol {
     /// is `None` until all servers upstream have succeeded, or `BLAME_TIME` is over. Checking only
     /// the direct sources is not enough: a forwarding server can succeed although its own source
     /// has failed.
-    fn unexplained_failure(&self, now: Duration) -> Option<Failure> {
+    fn unexplained_failure(&self, now: Time) -> Option<Failure> {
         let Closure::OutOfMessages { failure, since } = &self.closure else { return None };
         let upstream = self.roster.follow(&self.settings.sources, |status| &status.sources);
         let mut peers = upstream.into_iter().filter(|&server| server != self.pid);
@@ -463,7 +464,7 @@ impl Protocol {
     }
 
     /// Returns the time at which to tell the peers that no more messages will come (`Stage::Sent`).
-    fn sent_at(&self) -> Option<Duration> {
+    fn sent_at(&self) -> Option<Time> {
         let ended_at = self.outbox_ended_at?;
         match self.closure {
             Closure::Running => Some(ended_at + SENT_DELAY),
@@ -528,12 +529,12 @@ impl Protocol {
 
     /// Returns the job's success or failure once this server can stop: no peer still needs to hear
     /// that outcome, or the timeout for telling them has passed.
-    pub(super) fn poll_exit(&self, now: Duration) -> Option<Outcome> {
+    pub(super) fn poll_exit(&self, now: Time) -> Option<Outcome> {
         let (outcome, since) = self.outcome.as_ref()?;
         let timeout = self.settings.timeout;
         // Wait for each peer to confirm the outcome. A peer that has sent no `Status` message
         // within `timeout` of this server's start is not running a job, so do not wait for it.
-        let may_repeat = |peer| now < timeout || self.roster.status(peer).is_some();
+        let may_repeat = |peer| now.since_start() < timeout || self.roster.status(peer).is_some();
         let is_needed = !self.due.is_empty() || self.roster.uninformed(outcome).any(may_repeat);
         (!is_needed || now - *since >= timeout).then(|| outcome.clone())
     }
@@ -566,7 +567,7 @@ impl Protocol {
         peer: Pid,
         status: &Status,
         excess: usize,
-        now: Duration,
+        now: Time,
     ) {
         match &status.outcome {
             Some(Err(failure)) if failure.reason_len() > 0 => {
@@ -598,7 +599,7 @@ impl Protocol {
 
     /// Returns a warning, once, if the inbox has been empty for the job's timeout. That is not an
     /// error, because the sources may still be computing.
-    pub(super) fn poll_warning(&mut self, now: Duration) -> Option<String> {
+    pub(super) fn poll_warning(&mut self, now: Time) -> Option<String> {
         let is_starved = now - self.starved_since? >= self.settings.timeout;
         let may_wait = self.closure == Closure::Running && !self.has_inbox_ended();
         if !is_starved || !may_wait || self.has_warned {
@@ -616,7 +617,7 @@ impl Protocol {
 
     /// Returns the time at which to call [`advance`](Self::advance) again, unless input comes
     /// first.
-    pub(super) fn poll_timeout(&self, now: Duration) -> Duration {
+    pub(super) fn poll_timeout(&self, now: Time) -> Time {
         let is_watching = self.is_running() && self.credits.awaits_reading();
         let tick = now + if is_watching { SHORT_TICK } else { TICK };
         match self.sent_at() {

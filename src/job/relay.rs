@@ -29,6 +29,7 @@ use crate::job::wire;
 use crate::message::{Envelope, Recipient};
 use crate::server::{Mailbox, Server};
 use crate::spawn::spawn;
+use crate::time::Time;
 use crate::trace::{Scope, warn_loudly};
 
 /// How many messages one iteration of the relay's loop sends at most, so that a closure that keeps
@@ -188,7 +189,7 @@ impl<S: Endpoint> Relay<S> {
 
     /// Runs one iteration of the relay's loop: forwards messages in both directions, and advances
     /// the protocol. Returns how many envelopes it has received or sent.
-    pub(super) fn turn(&mut self, wakeup: Option<Wakeup>, now: Duration) -> usize {
+    pub(super) fn turn(&mut self, wakeup: Option<Wakeup>, now: Time) -> usize {
         if let Some(wakeup) = wakeup {
             self.handle_wakeup(wakeup, now);
         }
@@ -211,7 +212,7 @@ impl<S: Endpoint> Relay<S> {
         received + sent
     }
 
-    fn handle_wakeup(&mut self, wakeup: Wakeup, now: Duration) {
+    fn handle_wakeup(&mut self, wakeup: Wakeup, now: Time) {
         match wakeup {
             Wakeup::Event(event) => self.handle_event(&event, now),
             Wakeup::Envelope(envelope) => {
@@ -237,7 +238,7 @@ impl<S: Endpoint> Relay<S> {
     ///
     /// - With fewer, it could see `Left` without the peer's last status, which may report success.
     /// - With more, it could pass on a message that follows a gap, before `Missed` reports the gap.
-    fn handle_events(&mut self, now: Duration) -> usize {
+    fn handle_events(&mut self, now: Time) -> usize {
         loop {
             let arrived = self.network.inbox.len();
             let Ok(event) = self.server.events().try_recv() else { return arrived };
@@ -245,7 +246,7 @@ impl<S: Endpoint> Relay<S> {
         }
     }
 
-    fn handle_event(&mut self, event: &Event, now: Duration) {
+    fn handle_event(&mut self, event: &Event, now: Time) {
         match *event {
             Event::Up { peer, incarnation, .. } => self.protocol.handle_up(peer, incarnation),
             Event::Down { peer, .. } | Event::OneWay { peer, .. } => {
@@ -260,13 +261,7 @@ impl<S: Endpoint> Relay<S> {
         }
     }
 
-    fn handle_returned(
-        &mut self,
-        peer: Pid,
-        envelope: &Envelope,
-        reason: ReturnReason,
-        now: Duration,
-    ) {
+    fn handle_returned(&mut self, peer: Pid, envelope: &Envelope, reason: ReturnReason, now: Time) {
         match (reason, wire::decode_control(envelope)) {
             (ReturnReason::TooLarge { limit, .. }, Some(Control::Status(status))) => {
                 let excess = envelope.msg.len().saturating_sub(limit as usize);
@@ -278,7 +273,7 @@ impl<S: Endpoint> Relay<S> {
 
     /// Asks the `Server` again why each unreachable peer is unreachable. It emits only one event
     /// when a peer goes away, but may learn more about the cause later.
-    fn update_causes(&mut self, now: Duration) {
+    fn update_causes(&mut self, now: Time) {
         for peer in self.protocol.away() {
             let Some(diagnosis) = self.server.diagnose(peer) else { continue };
             self.protocol.handle_away(peer, diagnosis.to_string(), now);
@@ -288,7 +283,7 @@ impl<S: Endpoint> Relay<S> {
         }
     }
 
-    fn handle_result(&mut self, result: Return, now: Duration) {
+    fn handle_result(&mut self, result: Return, now: Time) {
         self.result = None;
         if matches!(result, Return::Success) {
             self.close_outbox(now);
@@ -299,7 +294,7 @@ impl<S: Endpoint> Relay<S> {
     /// Closes the outbox after the job's closure has returned, and fails the job if a thread still
     /// holds a sender. Only an empty channel reveals whether all its senders are gone, so this
     /// first moves the remaining messages to `self.backlog`.
-    fn close_outbox(&mut self, now: Duration) {
+    fn close_outbox(&mut self, now: Time) {
         let Some(outbox) = self.outbox.take() else { return };
         // Take only the messages that are there now. Otherwise a thread that keeps sending could
         // keep this loop running forever.
@@ -312,7 +307,7 @@ impl<S: Endpoint> Relay<S> {
         }
     }
 
-    fn fail(&mut self, reason: String, now: Duration) {
+    fn fail(&mut self, reason: String, now: Time) {
         self.protocol.fail(Failure::new(self.server.pid(), reason), now);
     }
 
@@ -330,7 +325,7 @@ impl<S: Endpoint> Relay<S> {
     }
 
     /// Sends up to `BATCH` of the application's messages. Returns how many were sent.
-    fn send_messages(&mut self, now: Duration) -> usize {
+    fn send_messages(&mut self, now: Time) -> usize {
         let mut sent = 0;
         while sent < BATCH {
             let Some(envelope) = self.next_message() else { break };
@@ -385,7 +380,7 @@ impl<S: Endpoint> Relay<S> {
         Recipient::Peer(self.server.pid())
     }
 
-    fn send_controls(&mut self, now: Duration) {
+    fn send_controls(&mut self, now: Time) {
         for (peer, control) in self.protocol.poll_controls() {
             let envelope = match wire::encode_control(peer, &control) {
                 Ok(envelope) => envelope,
@@ -408,7 +403,7 @@ impl<S: Endpoint> Relay<S> {
     }
 
     /// Repeats the credits that wait behind messages to another peer: see [`QueuedCredits`].
-    fn repeat_blocked_credits(&mut self, now: Duration) {
+    fn repeat_blocked_credits(&mut self, now: Time) {
         self.queued_credits.handle_progress(self.network.outbox.len());
         for (peer, credit) in self.queued_credits.blocked(now) {
             // If another peer keeps blocking the outbox, this link will soon run out of messages.
@@ -451,7 +446,7 @@ impl<S: Endpoint> Relay<S> {
     }
 
     /// Returns the time of the next turn, unless a channel becomes ready first.
-    pub(super) fn poll_timeout(&self, now: Duration) -> Duration {
+    pub(super) fn poll_timeout(&self, now: Time) -> Time {
         let due = self.protocol.poll_timeout(now);
         let is_watching = self.inbox.is_withholding() || self.queued_credits.are_pending();
         if is_watching { due.min(now + SHORT_TICK) } else { due }

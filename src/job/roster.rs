@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::id::{Incarnation, Pid};
 use crate::job::error::Failure;
 use crate::job::status::{Manifest, Outcome, Stage, Status, View};
+use crate::time::Time;
 
 /// How long a peer's port must refuse connections before the peer counts as crashed. One refusal is
 /// not enough, because a firewall could be rejecting connections to a running peer for a moment.
@@ -44,7 +45,7 @@ enum Attendance {
     /// The peer has not been heard from yet, is down, or does not receive this server's frames.
     Away {
         cause: String,
-        since: Duration,
+        since: Time,
     },
     /// The peer's process has left, crashed or been replaced, and will not come back.
     Gone {
@@ -57,7 +58,7 @@ impl Roster {
         let mut peers = BTreeMap::new();
         for &peer in servers.iter().filter(|&&server| server != pid) {
             let cause = format!("peer {peer} has not been heard yet");
-            let attendance = Attendance::Away { cause, since: Duration::ZERO };
+            let attendance = Attendance::Away { cause, since: Time::START };
             peers.insert(peer, Peer { attendance, status: None });
         }
         Self { pid, view: View::from([(pid, incarnation)]), is_final: false, peers }
@@ -107,7 +108,7 @@ impl Roster {
         is_new
     }
 
-    pub(super) fn handle_away(&mut self, pid: Pid, new_cause: String, now: Duration) {
+    pub(super) fn handle_away(&mut self, pid: Pid, new_cause: String, now: Time) {
         let Some(Peer { attendance, .. }) = self.peers.get_mut(&pid) else { return };
         match attendance {
             Attendance::Up => {
@@ -253,7 +254,7 @@ impl Roster {
 
     /// Returns a failure if a peer has left, crashed or restarted, or has been unreachable for
     /// `timeout`.
-    pub(super) fn loss(&self, now: Duration, timeout: Duration) -> Option<Failure> {
+    pub(super) fn loss(&self, now: Time, timeout: Duration) -> Option<Failure> {
         self.peers.iter().find_map(|(&pid, peer)| match &peer.attendance {
             Attendance::Gone { cause } => Some(Failure::new(pid, format!("is gone: {cause}"))),
             Attendance::Away { cause, since } if now - *since >= timeout => {

@@ -77,8 +77,8 @@ fn a_fast_reader_gets_its_backlog_in_growing_portions() {
 fn credit_does_not_wait_behind_messages_to_a_slow_peer() {
     run_seeds(seed_count(500) / 50, |seed| {
         simulate(seed, Scenario::draw_fast_flow_beside_slow_one, |world| {
-            let fast = world.closure(Pid::new(1)).read_at.unwrap();
-            let slow = world.closure(Pid::new(2)).read_at.unwrap();
+            let fast = world.closure(Pid::new(1)).read_at.unwrap().since_start();
+            let slow = world.closure(Pid::new(2)).read_at.unwrap().since_start();
             assert!(fast < slow / 2, "the fast flow takes {fast:?}, and the slow one {slow:?}");
         });
     });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::id::IncarnationNumber;
 use crate::link::frame::{Acknowledgement, Phase};
+use crate::time::Time;
 
 /// A report about one peer, which the input thread sends to the output thread. Only the input
 /// thread sees the peer's frames, so the output thread needs this report to know whether the peer
@@ -24,10 +25,10 @@ pub(crate) struct PeerStatus {
     /// Whether the peer is up, but has received no frame from this server for the peer timeout.
     pub(crate) is_one_way: bool,
     /// The time at which the last frame from the peer arrived.
-    pub(crate) heard_at: Duration,
+    pub(crate) heard_at: Time,
     /// When the peer last received a frame from this server, as far as this server knows. The time
     /// is reset when the peer comes up, so that the link does not look one-way at once.
-    pub(crate) confirmed_at: Duration,
+    pub(crate) confirmed_at: Time,
     /// The last acknowledgement from the peer.
     pub(crate) received_ack: Acknowledgement,
     /// The acknowledgement to send to the peer. Its field `silence`, the time since the peer's last
@@ -45,7 +46,7 @@ pub(crate) struct PeerStatus {
 
 impl PeerStatus {
     /// Returns what this server assumes about a peer before the first frame from that peer arrives.
-    pub(crate) fn awaited(now: Duration) -> Self {
+    pub(crate) fn awaited(now: Time) -> Self {
         Self {
             incarnation: None,
             presence: Presence::Awaited,

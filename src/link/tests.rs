@@ -1,11 +1,10 @@
 //! Tests both halves of two servers together. The tests of endings show each frame.
 
-use std::time::Duration;
-
 use super::frame::{Frame, InboxState, Kind, Phase, StreamId};
 use super::{Ends, Incoming, Limits, Outgoing};
 use crate::stats::PeerState;
-use crate::tests::fixtures::{OWN, PEER, at, ends, process, single};
+use crate::tests::fixtures::{OWN, PEER, at, ends, ms, process, single};
+use crate::time::Time;
 
 /// The two halves of one server, without threads.
 struct Server {
@@ -22,7 +21,7 @@ impl Server {
     }
 
     /// Does what the two threads do in a turn, and returns the next frame to send.
-    fn turn(&mut self, now: Duration) -> Option<Frame> {
+    fn turn(&mut self, now: Time) -> Option<Frame> {
         while let Some(stream) = self.incoming.next_stream() {
             self.incoming.pop(stream, now);
         }
@@ -37,7 +36,7 @@ impl Server {
 struct Pair {
     a: Server,
     b: Server,
-    now: Duration,
+    now: Time,
 }
 
 impl Pair {
@@ -54,7 +53,7 @@ impl Pair {
     fn exchange(&mut self) -> Vec<String> {
         let mut transcript = Vec::new();
         for _ in 0..100 {
-            self.now += at(1);
+            self.now += ms(1);
             while let Some(frame) = self.a.turn(self.now) {
                 transcript.push(describe(self.a.name, &frame));
                 self.b.incoming.handle_frame(frame, self.now).unwrap();
@@ -146,7 +145,7 @@ fn the_sending_half_learns_when_the_peer_stops_hearing_it_and_when_that_ends() {
     let mut pair = Pair::connected();
     // B's frames arrive, and A's are lost.
     for _second in 0..7 {
-        pair.now += at(1_000);
+        pair.now += ms(1_000);
         while let Some(frame) = pair.b.turn(pair.now) {
             pair.a.incoming.handle_frame(frame, pair.now).unwrap();
         }
@@ -154,7 +153,7 @@ fn the_sending_half_learns_when_the_peer_stops_hearing_it_and_when_that_ends() {
     }
     assert_eq!(pair.a.outgoing.stats(pair.now).state, PeerState::OneWay);
 
-    pair.now += at(1_000);
+    pair.now += ms(1_000);
     pair.exchange();
     assert_eq!(pair.a.outgoing.stats(pair.now).state, PeerState::Up);
 }

@@ -21,6 +21,7 @@ use crate::server::{Asker, Monitor};
 use crate::threads::clock::{Clock, TimeSource};
 use crate::threads::feedback::Feedback;
 use crate::threads::shared::{ServerOptions, Shared};
+use crate::time::Time;
 use crate::transport::Outlet;
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet};
 
@@ -44,25 +45,29 @@ impl Limits {
 
 /// A clock that moves only when it is set. Its clones show the same time.
 #[derive(Clone, Debug)]
-pub(crate) struct VirtualClock(Arc<Mutex<Duration>>);
+pub(crate) struct VirtualClock(Arc<Mutex<Time>>);
 
 impl VirtualClock {
-    pub(crate) fn new(now: Duration) -> Self {
+    pub(crate) fn new(now: Time) -> Self {
         Self(Arc::new(Mutex::new(now)))
     }
 
-    pub(crate) fn set(&self, now: Duration) {
+    pub(crate) fn set(&self, now: Time) {
         *self.0.lock().unwrap() = now;
     }
 }
 
 impl TimeSource for VirtualClock {
-    fn now(&self) -> Duration {
+    fn now(&self) -> Time {
         *self.0.lock().unwrap()
     }
 }
 
-pub(crate) const fn at(millis: u64) -> Duration {
+pub(crate) const fn at(millis: u64) -> Time {
+    Time::after_start(ms(millis))
+}
+
+pub(crate) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
@@ -127,7 +132,7 @@ pub(crate) fn options() -> ServerOptions {
         outbox_capacity: 4,
         inbox_capacity: 10,
         idle_timeout: None,
-        linger: at(3_000),
+        linger: ms(3_000),
     }
 }
 
@@ -136,7 +141,7 @@ pub(crate) fn options() -> ServerOptions {
 pub(crate) fn assemble(
     options: ServerOptions,
     feedback: (Sender<Feedback>, Receiver<Feedback>),
-    now: Duration,
+    now: Time,
 ) -> (ServerParts, Departures, Arrivals) {
     let (outlet, departures) = MemoryOutlet::new();
     let (inlet, waker, arrivals) = MemoryInlet::new();

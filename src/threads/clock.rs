@@ -4,12 +4,11 @@ use std::fmt::Debug;
 use std::panic::RefUnwindSafe;
 use std::time::{Duration, Instant};
 
+use crate::time::Time;
+
 /// A duration that stands for "no limit". It is longer than any server runs, but unlike
 /// `Duration::MAX`, it can be added to a time without overflow.
 pub(crate) const FOREVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
-
-/// A time that the clock never reaches.
-pub(crate) const NEVER: Duration = Duration::MAX;
 
 /// Measures the time since the server started.
 #[derive(Clone, Copy, Debug)]
@@ -20,19 +19,19 @@ impl Clock {
         Self(Instant::now())
     }
 
-    pub(crate) fn now(self) -> Duration {
-        self.0.elapsed()
+    pub(crate) fn now(self) -> Time {
+        Time::after_start(self.0.elapsed())
     }
 }
 
 /// The server's clock, for the code that the application's threads call, and that therefore does
 /// not get the time as an argument. The simulation provides a virtual one.
 pub(crate) trait TimeSource: Debug + Send + Sync + RefUnwindSafe {
-    fn now(&self) -> Duration;
+    fn now(&self) -> Time;
 }
 
 impl TimeSource for Clock {
-    fn now(&self) -> Duration {
+    fn now(&self) -> Time {
         Self::now(*self)
     }
 }

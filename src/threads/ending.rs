@@ -17,7 +17,8 @@ use crate::link::Outgoing;
 use crate::link::frame::Phase;
 use crate::message::Envelope;
 use crate::report::EndCause;
-use crate::threads::clock::{FOREVER, NEVER};
+use crate::threads::clock::FOREVER;
+use crate::time::Time;
 
 /// The minimum timeout for a peer to confirm this server's last acknowledgement. A longer
 /// `Builder::linger` extends the timeout.
@@ -46,14 +47,14 @@ impl Stop {
 /// its inbox. The protocol has no state for it: to the peers, the inbox is merely full.
 pub(super) struct Drain {
     /// When the server shuts down by itself, or `None` once that is no longer necessary.
-    pub(super) times_out_at: Option<Duration>,
+    pub(super) times_out_at: Option<Time>,
     /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
     /// the peers that this server has finished.
     _placeholder: Sender<Envelope>,
 }
 
 impl Drain {
-    pub(super) fn start(timeout: Duration, placeholder: Sender<Envelope>, now: Duration) -> Self {
+    pub(super) fn start(timeout: Duration, placeholder: Sender<Envelope>, now: Time) -> Self {
         Self { times_out_at: Some(now + timeout.min(FOREVER)), _placeholder: placeholder }
     }
 
@@ -101,7 +102,7 @@ impl Ending {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Absence {
     linger: Duration,
-    since: Option<Duration>,
+    since: Option<Time>,
 }
 
 impl Absence {
@@ -109,7 +110,7 @@ impl Absence {
         Self { linger, since: None }
     }
 
-    pub(super) fn note_away(&mut self, now: Duration) {
+    pub(super) fn note_away(&mut self, now: Time) {
         self.since.get_or_insert(now);
     }
 
@@ -124,9 +125,9 @@ impl Absence {
     }
 
     /// Returns the time at which this server will stop waiting for an unavailable peer to come
-    /// back, or [`NEVER`] if the peer is available.
-    pub(super) fn lost_at(&self) -> Duration {
-        self.since.map_or(NEVER, |since| since + self.linger)
+    /// back, or [`Time::NEVER`] if the peer is available.
+    pub(super) fn lost_at(&self) -> Time {
+        self.since.map_or(Time::NEVER, |since| since + self.linger)
     }
 }
 
@@ -137,7 +138,7 @@ pub(super) struct InboxEnd {
     idle_timeout: Option<Duration>,
     /// The time from which `idle_timeout` counts: when the last outbox was dropped and emptied, or
     /// when a message last arrived after that. `None` while an outbox remains.
-    idle_since: Option<Duration>,
+    idle_since: Option<Time>,
 }
 
 impl InboxEnd {
@@ -147,7 +148,7 @@ impl InboxEnd {
 
     /// Starts or restarts the timer that ends the inbox if no message arrives for `idle_timeout`.
     /// Call this once all outboxes are dropped and empty, and after that whenever messages arrive.
-    pub(super) fn start(&mut self, now: Duration) {
+    pub(super) fn start(&mut self, now: Time) {
         self.idle_since = Some(now);
     }
 
@@ -165,9 +166,10 @@ impl InboxEnd {
     /// application has dropped all outboxes, because only then can the inbox end automatically.
     ///
     /// `alone_at` is the time at which this server stops expecting messages from any peer.
-    pub(super) fn due(&self, alone_at: Duration) -> Option<(Duration, EndCause)> {
+    pub(super) fn due(&self, alone_at: Time) -> Option<(Time, EndCause)> {
         let idle_since = self.idle_since?;
-        let idle_at = self.idle_timeout.map_or(NEVER, |timeout| idle_since.saturating_add(timeout));
+        let idle_at =
+            self.idle_timeout.map_or(Time::NEVER, |timeout| idle_since.saturating_add(timeout));
         if alone_at <= idle_at {
             Some((alone_at, EndCause::PeersLeft))
         } else {
@@ -186,10 +188,10 @@ pub(super) struct Countdown {
     pub(super) phase: Phase,
     pub(super) follows_drain: bool,
     linger: Duration,
-    began_at: Duration,
+    began_at: Time,
     /// When the output thread learned that this server's inbox is closed. The timeout described at
     /// `MIN_CONFIRMATION_TIME` counts from this moment.
-    inbox_closed_at: Option<Duration>,
+    inbox_closed_at: Option<Time>,
 }
 
 /// What a [`Countdown`] needs to know about one peer.
@@ -213,13 +215,13 @@ enum Patience {
 }
 
 impl Countdown {
-    pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Duration) -> Self {
+    pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Time) -> Self {
         Self { ending, phase, follows_drain: false, linger, began_at: now, inbox_closed_at: None }
     }
 
     /// Changes how the server ends, for example because the application calls `shutdown` after it
     /// has dropped its outboxes. The time limits of the new `ending` count from `now`.
-    pub(super) fn switch_to(&mut self, ending: Ending, now: Duration) {
+    pub(super) fn switch_to(&mut self, ending: Ending, now: Time) {
         self.ending = ending;
         self.began_at = now;
     }
@@ -235,10 +237,10 @@ impl Countdown {
     pub(super) fn poll_end<'a>(
         &mut self,
         peers: impl Iterator<Item = AwaitedPeer<'a>>,
-        now: Duration,
-    ) -> Duration {
+        now: Time,
+    ) -> Time {
         let closed_at = *self.inbox_closed_at.get_or_insert(now);
-        let mut end = Duration::ZERO;
+        let mut end = Time::START;
         for peer in peers {
             end = end.max(self.gives_up_at(peer));
             if peer.link.lacks_confirmation_of_last_ack() {
@@ -248,7 +250,7 @@ impl Countdown {
         end
     }
 
-    fn gives_up_at(&self, peer: AwaitedPeer<'_>) -> Duration {
+    fn gives_up_at(&self, peer: AwaitedPeer<'_>) -> Time {
         let patience = if peer.link.has_unacknowledged() {
             self.patience_for_messages(peer.link)
         } else {
@@ -260,7 +262,7 @@ impl Countdown {
             Patience::UntilLost => lost_at,
             Patience::UntilStuck => lost_at.min(progressed_at + self.linger),
             Patience::Linger => lost_at.min(self.began_at + self.linger),
-            Patience::None => Duration::ZERO,
+            Patience::None => Time::START,
         }
     }
 

@@ -16,6 +16,8 @@ use std::time::Duration;
 
 use self::run_delay::{OF_THIS_THREAD, RunDelay};
 
+use crate::time::Time;
+
 /// Detects when a thread runs later than planned, because the process was stopped or the machine
 /// was busy. Cassandra calls this a local pause.
 ///
@@ -26,7 +28,7 @@ use self::run_delay::{OF_THIS_THREAD, RunDelay};
 pub(crate) struct PauseDetector {
     /// The time at which the thread planned to run again, or `None` if it sleeps without a
     /// deadline.
-    due: Option<Duration>,
+    due: Option<Time>,
     /// How late the thread may wake up without being considered paused.
     tolerance: Duration,
     /// The total time for which the thread should have run but did not.
@@ -45,27 +47,27 @@ pub(crate) struct PauseDetector {
 const MIN_LOST: Duration = Duration::from_millis(50);
 
 impl PauseDetector {
-    pub(crate) fn new(tolerance: Duration, now: Duration) -> Self {
+    pub(crate) fn new(tolerance: Duration, now: Time) -> Self {
         Self { due: Some(now), tolerance, lost: Duration::ZERO, run_delay: None }
     }
 
     /// Makes the detector use the operating system's scheduling statistics in addition to the
     /// clock. The statistics are kept per thread, so this method must be called on the thread that
     /// the detector watches.
-    pub(crate) fn watch_this_thread(&mut self, now: Duration) {
+    pub(crate) fn watch_this_thread(&mut self, now: Time) {
         self.run_delay = RunDelay::open(Path::new(OF_THIS_THREAD), now);
     }
 
     /// Records the time at which the thread plans to wake up. `None` means that the thread sleeps
     /// without a deadline.
-    pub(crate) fn sleep(&mut self, until: Option<Duration>) {
+    pub(crate) fn sleep(&mut self, until: Option<Time>) {
         self.due = until;
     }
 
     /// Records that the thread is running again, and compares `now` with the wake-up time that was
     /// passed to `sleep`. Returns the delay if it is long enough to count as a pause.
-    pub(crate) fn wake(&mut self, now: Duration) -> Option<Duration> {
-        let pause = now.saturating_sub(self.due.unwrap_or(now));
+    pub(crate) fn wake(&mut self, now: Time) -> Option<Duration> {
+        let pause = now.duration_since(self.due.unwrap_or(now));
         self.due = Some(now);
         let waited = match &mut self.run_delay {
             Some(delay) => delay.growth(now),
@@ -90,26 +92,26 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::tests::fixtures::at;
+    use crate::tests::fixtures::{at, ms};
 
     #[test]
     fn a_thread_without_a_deadline_does_not_pause() {
-        let mut detector = PauseDetector::new(at(1_000), at(0));
+        let mut detector = PauseDetector::new(ms(1_000), at(0));
         detector.sleep(None);
         assert_eq!(detector.wake(at(100_000)), None);
-        assert_eq!(detector.lost(), at(0));
+        assert_eq!(detector.lost(), ms(0));
     }
 
     #[test]
     fn tolerated_pauses_add_up() {
-        let mut detector = PauseDetector::new(at(1_000), at(0));
+        let mut detector = PauseDetector::new(ms(1_000), at(0));
         for now in [90, 110, 300] {
             assert_eq!(detector.wake(at(now)), None);
         }
-        assert_eq!(detector.lost(), at(90 + 190), "20 ms do not count");
+        assert_eq!(detector.lost(), ms(90 + 190), "20 ms do not count");
         detector.sleep(Some(at(500)));
         assert_eq!(detector.wake(at(400)), None, "it was not late");
-        assert_eq!(detector.lost(), at(280), "it was not late");
+        assert_eq!(detector.lost(), ms(280), "it was not late");
     }
 
     #[test]
@@ -118,25 +120,25 @@ mod tests {
         let file = folder.path().join("schedstat");
         let write =
             |waited: Duration| fs::write(&file, format!("7 {} 3\n", waited.as_nanos())).unwrap();
-        write(at(1_000));
-        let mut detector = PauseDetector::new(at(1_000), at(0));
+        write(ms(1_000));
+        let mut detector = PauseDetector::new(ms(1_000), at(0));
         detector.run_delay = RunDelay::open(&file, at(0));
         let mut wakes = |now, waited| {
             detector.sleep(Some(at(10_000)));
-            write(at(waited));
+            write(ms(waited));
             assert_eq!(detector.wake(at(now)), None);
             detector.lost()
         };
-        assert_eq!(wakes(100, 1_090), at(90));
-        assert_eq!(wakes(101, 1_200), at(90), "the file was read just now");
-        assert_eq!(wakes(300, 1_200), at(200));
-        assert_eq!(wakes(400, 1_250), at(200), "50 ms do not count");
+        assert_eq!(wakes(100, 1_090), ms(90));
+        assert_eq!(wakes(101, 1_200), ms(90), "the file was read just now");
+        assert_eq!(wakes(300, 1_200), ms(200));
+        assert_eq!(wakes(400, 1_250), ms(200), "50 ms do not count");
     }
 
     #[test]
     #[cfg(target_os = "linux")]
     fn linux_reports_how_long_a_thread_has_waited() {
-        let mut detector = PauseDetector::new(at(1_000), at(0));
+        let mut detector = PauseDetector::new(ms(1_000), at(0));
         detector.watch_this_thread(at(0));
         assert!(detector.run_delay.is_some());
     }

@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, Index, IndexMut};
-use std::time::Duration;
 
 use crate::id::Pid;
-use crate::threads::clock::NEVER;
+use crate::time::Time;
 
 /// The state that the input thread or the output thread keeps for one peer.
 pub(crate) trait Peer {
@@ -18,7 +17,7 @@ pub(crate) trait Peer {
     /// Restores `link`, the protocol state of a peer that was removed from the configuration and is
     /// now added again. A fresh state would restart the sequence numbers, but the peer may still be
     /// running and expect them to continue.
-    fn revive(&mut self, link: Self::Link, now: Duration);
+    fn revive(&mut self, link: Self::Link, now: Time);
 }
 
 /// All peers, in the order they were added.
@@ -34,7 +33,7 @@ pub(crate) struct Peers<P: Peer> {
     /// For each peer, the time at which the thread next has work to do for it. Every loop iteration
     /// scans all these times, so they are stored in a compact vector of their own rather than
     /// inside the peers.
-    due: Vec<Duration>,
+    due: Vec<Time>,
     /// The index of each peer, sorted by pid.
     indices: Vec<(Pid, usize)>,
     /// The links of removed peers, kept in case they are added again.
@@ -43,7 +42,7 @@ pub(crate) struct Peers<P: Peer> {
 
 impl<P: Peer> Peers<P> {
     pub(crate) fn new(peers: Vec<P>) -> Self {
-        let due = vec![Duration::ZERO; peers.len()];
+        let due = vec![Time::START; peers.len()];
         let mut peers = Self { peers, due, indices: Vec::new(), former: BTreeMap::new() };
         peers.index_peers();
         peers
@@ -75,17 +74,17 @@ impl<P: Peer> Peers<P> {
     }
 
     pub(crate) fn make_due(&mut self) {
-        self.due.fill(Duration::ZERO);
+        self.due.fill(Time::START);
     }
 
     /// Adds a peer. If the same peer was removed earlier, its old link is resumed.
-    pub(crate) fn add(&mut self, mut peer: P, now: Duration) -> &mut P {
+    pub(crate) fn add(&mut self, mut peer: P, now: Time) -> &mut P {
         if let Some(link) = self.former.remove(&peer.pid()) {
             peer.revive(link, now);
         }
         let at = self.peers.len();
         self.peers.push(peer);
-        self.due.push(Duration::ZERO);
+        self.due.push(Time::START);
         self.index_peers();
         &mut self.peers[at]
     }
@@ -108,17 +107,17 @@ impl<P: Peer> Peers<P> {
         self.former.contains_key(&pid)
     }
 
-    pub(crate) fn due(&self, now: Duration) -> impl Iterator<Item = &P> {
-        let is_due = move |(_, due): &(&P, &Duration)| **due <= now;
+    pub(crate) fn due(&self, now: Time) -> impl Iterator<Item = &P> {
+        let is_due = move |(_, due): &(&P, &Time)| **due <= now;
         self.peers.iter().zip(&self.due).filter(is_due).map(|(peer, _)| peer)
     }
 
-    pub(crate) fn is_due(&self, at: usize, now: Duration) -> bool {
+    pub(crate) fn is_due(&self, at: usize, now: Time) -> bool {
         self.due[at] <= now
     }
 
     /// Calls the closure `serve` for each peer that might have pending work or an expired timer.
-    pub(crate) fn each_due(&mut self, now: Duration, mut serve: impl FnMut(&mut P)) {
+    pub(crate) fn each_due(&mut self, now: Time, mut serve: impl FnMut(&mut P)) {
         for (peer, due) in self.peers.iter_mut().zip(&self.due) {
             if *due <= now {
                 serve(peer);
@@ -129,21 +128,17 @@ impl<P: Peer> Peers<P> {
     /// Calls the closure `serve` for each peer that might have pending work or an expired timer.
     /// The closure returns the time at which it must be called again for that peer, or `None` if
     /// the peer has no timer running.
-    pub(crate) fn serve(
-        &mut self,
-        now: Duration,
-        mut serve: impl FnMut(&mut P) -> Option<Duration>,
-    ) {
+    pub(crate) fn serve(&mut self, now: Time, mut serve: impl FnMut(&mut P) -> Option<Time>) {
         for (peer, due) in self.peers.iter_mut().zip(&mut self.due) {
             if *due <= now {
-                *due = serve(peer).unwrap_or(NEVER);
+                *due = serve(peer).unwrap_or(Time::NEVER);
             }
         }
     }
 
     /// Returns the earliest time after `now` at which a timer of any peer expires.
-    pub(crate) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
-        self.due.iter().copied().filter(|due| *due > now && *due < NEVER).min()
+    pub(crate) fn poll_timeout(&self, now: Time) -> Option<Time> {
+        self.due.iter().copied().filter(|due| *due > now && *due < Time::NEVER).min()
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = P> {
@@ -169,7 +164,7 @@ impl<P: Peer> Index<usize> for Peers<P> {
 
 impl<P: Peer> IndexMut<usize> for Peers<P> {
     fn index_mut(&mut self, at: usize) -> &mut P {
-        self.due[at] = Duration::ZERO;
+        self.due[at] = Time::START;
         &mut self.peers[at]
     }
 }

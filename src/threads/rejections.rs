@@ -8,6 +8,7 @@ use crate::event::Event;
 use crate::rejection::Rejection;
 use crate::threads::counters::Counters;
 use crate::threads::events::EventSink;
+use crate::time::Time;
 use crate::trace::{self, log};
 
 /// The time between the first and the second report of a recurring rejection. Each later interval
@@ -43,7 +44,7 @@ struct Recent {
     /// How many of these rejections have not been reported yet.
     count: u64,
     /// The earliest time at which these rejections are reported to the application again.
-    due: Duration,
+    due: Time,
     /// The minimum time between the last `Rejected` event and the next one. It doubles with each
     /// event while the rejections continue, up to `MAX_INTERVAL`.
     interval: Duration,
@@ -80,7 +81,7 @@ impl RejectionReporter {
                 reason,
                 address,
                 count: 1,
-                due: Duration::ZERO,
+                due: Time::START,
                 interval: Duration::ZERO,
             });
         }
@@ -89,7 +90,7 @@ impl RejectionReporter {
 
     /// Emits a `Rejected` event for each reason and address that has unreported rejections, unless
     /// its previous event is too recent.
-    pub(crate) fn report(&mut self, now: Duration) {
+    pub(crate) fn report(&mut self, now: Time) {
         for recent in &mut self.recent {
             if recent.count > 0 && now >= recent.due {
                 let Recent { reason, address, .. } = *recent;
@@ -109,7 +110,7 @@ impl RejectionReporter {
     }
 
     /// Returns the time at which the next `Rejected` event must be emitted.
-    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.recent.iter().filter(|recent| recent.count > 0).map(|recent| recent.due).min()
     }
 }
@@ -118,7 +119,7 @@ impl Recent {
     /// While rejections continue, the time between `Rejected` events doubles. Returns whether the
     /// last event is recent enough to keep doubling. That holds for twice the current `interval`.
     /// For example, with an interval of 4 s, the doubling starts over after 8 s without an event.
-    fn continues(&self, now: Duration) -> bool {
+    fn continues(&self, now: Time) -> bool {
         now < self.due + self.interval
     }
 }
@@ -153,8 +154,8 @@ mod tests {
         };
         assert_eq!(rejections.poll_timeout(), None);
         rejections.note(rejection(1), None);
-        assert_eq!(rejections.poll_timeout(), Some(Duration::ZERO));
-        rejections.report(Duration::ZERO);
+        assert_eq!(rejections.poll_timeout(), Some(Time::START));
+        rejections.report(Time::START);
         assert_eq!(reported(), [(rejection(1), 1)]);
         // Rejection 1 was just reported, so its next report must wait for `INTERVAL`. Rejections
         // 2 to 16 are new, and are reported at once. 17 and 18 exceed `MAX_RECENT`, so they are
@@ -162,19 +163,19 @@ mod tests {
         for number in (1..=18).chain(1..=18) {
             rejections.note(rejection(number), None);
         }
-        rejections.report(INTERVAL / 2);
+        rejections.report(Time::START + INTERVAL / 2);
         let mut expected: Vec<_> = (2..=16).map(|number| (rejection(number), 2)).collect();
         expected.push((Rejection::Others, 4));
         assert_eq!(reported(), expected);
-        assert_eq!(rejections.poll_timeout(), Some(INTERVAL));
-        rejections.report(INTERVAL);
+        assert_eq!(rejections.poll_timeout(), Some(Time::START + INTERVAL));
+        rejections.report(Time::START + INTERVAL);
         assert_eq!(reported(), [(rejection(1), 2)]);
         assert_eq!(rejections.poll_timeout(), None);
-        assert_eq!(rejections.counters.snapshot(Duration::ZERO).rejections.total(), 37);
+        assert_eq!(rejections.counters.snapshot(Time::START).rejections.total(), 37);
         // Old reasons make room for new ones.
-        rejections.report(INTERVAL * 10);
+        rejections.report(Time::START + INTERVAL * 10);
         rejections.note(rejection(20), None);
-        rejections.report(INTERVAL * 10);
+        rejections.report(Time::START + INTERVAL * 10);
         assert_eq!(reported(), [(rejection(20), 1)]);
     }
 
@@ -184,18 +185,18 @@ mod tests {
         let mut reported = Vec::new();
         for second in 0..400 {
             rejections.note(rejection(1), None);
-            rejections.report(Duration::from_secs(second));
+            rejections.report(Time::START + Duration::from_secs(second));
             reported.extend(events.try_iter().map(|_| second));
         }
         assert_eq!(reported, [0, 1, 3, 7, 15, 31, 63, 127, 191, 255, 319, 383]);
         // Another reason is reported at once.
         rejections.note(rejection(2), None);
-        rejections.report(Duration::from_secs(401));
+        rejections.report(Time::START + Duration::from_secs(401));
         assert_eq!(events.try_iter().count(), 1);
-        assert_eq!(rejections.poll_timeout(), Some(Duration::from_secs(447)));
-        rejections.report(Duration::from_secs(447));
+        assert_eq!(rejections.poll_timeout(), Some(Time::START + Duration::from_secs(447)));
+        rejections.report(Time::START + Duration::from_secs(447));
         rejections.note(rejection(1), None);
-        rejections.report(Duration::from_secs(447 + 129));
+        rejections.report(Time::START + Duration::from_secs(447 + 129));
         assert_eq!(events.try_iter().count(), 2);
         assert_eq!(rejections.poll_timeout(), None);
     }
@@ -207,7 +208,7 @@ mod tests {
         for address in addresses {
             rejections.note(rejection(1), address);
         }
-        rejections.report(Duration::ZERO);
+        rejections.report(Time::START);
         assert_eq!(events.len(), 2);
     }
 }

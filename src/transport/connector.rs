@@ -8,6 +8,7 @@ use crate::key::Keyring;
 use crate::link::Limits;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
 /// The initial backoff between two connection attempts, before jitter is applied. Each failure
@@ -55,7 +56,7 @@ pub(crate) struct Connector {
     /// attempts indicates that the peer has crashed. Refused attempts alone do not.
     was_closed: bool,
     /// The time of the first refusal in an unbroken series of refused attempts.
-    refuses_since: Option<Duration>,
+    refuses_since: Option<Time>,
     /// The state of the random number generator that adds jitter to the backoff.
     random: u64,
 }
@@ -65,14 +66,14 @@ enum State {
     Waiting {
         /// When the last attempt to connect began. If the peer shows a sign of life after this
         /// time, the next attempt starts at once, without waiting for `until`.
-        tried: Duration,
-        until: Duration,
+        tried: Time,
+        until: Time,
     },
     Trying {
-        since: Duration,
+        since: Time,
     },
     Connected {
-        since: Duration,
+        since: Time,
     },
 }
 
@@ -80,7 +81,7 @@ impl Connector {
     /// Creates a connector that makes its first attempt as soon as it is [polled](Self::poll).
     /// `seed` determines the jitter of the backoff, which keeps servers that fail at the same time
     /// from retrying in lockstep.
-    pub(crate) fn new(outlet: Box<dyn Outlet>, limits: &Limits, seed: u64, now: Duration) -> Self {
+    pub(crate) fn new(outlet: Box<dyn Outlet>, limits: &Limits, seed: u64, now: Time) -> Self {
         let silence_timeout = (limits.heartbeat * 3).max(limits.peer_timeout * 3 / 5);
         Self {
             silence_timeout: silence_timeout.max(outlet.repair_time()),
@@ -107,11 +108,7 @@ impl Connector {
     /// `confirmed_at` is the peer's last sign of life: the time at which it last received a frame
     /// from this server, or came up. A new sign of life cuts the backoff short, and a connection
     /// that goes too long without one fails.
-    pub(crate) fn poll(
-        &mut self,
-        confirmed_at: Duration,
-        now: Duration,
-    ) -> Option<ConnectionEvent> {
+    pub(crate) fn poll(&mut self, confirmed_at: Time, now: Time) -> Option<ConnectionEvent> {
         match self.state {
             State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
             // The peer has shown a sign of life since the last attempt began, so try again at once.
@@ -146,7 +143,7 @@ impl Connector {
             (ConnectionEvent::Made, state) => {
                 if let State::Trying { since } = state {
                     let longest = self.silence_timeout * (1 << MAX_DOUBLINGS);
-                    self.setup_time = now.saturating_sub(since).min(longest);
+                    self.setup_time = now.duration_since(since).min(longest);
                 }
                 self.was_closed = false;
                 self.refuses_since = None;
@@ -175,13 +172,13 @@ impl Connector {
 
     /// Skips the backoff, so that the next `poll` starts a new connection attempt. Does nothing if
     /// there already is a connection.
-    pub(crate) fn retry_at_once(&mut self, now: Duration) {
+    pub(crate) fn retry_at_once(&mut self, now: Time) {
         if !self.is_connected() {
             self.reset(now);
         }
     }
 
-    fn connect(&mut self, timeouts: Timeouts, now: Duration) {
+    fn connect(&mut self, timeouts: Timeouts, now: Time) {
         // The peer counts as crashed only if it refuses every attempt to connect for a while. If
         // the new attempt replaces one that is still running, that one was not refused, so start
         // over.
@@ -194,12 +191,7 @@ impl Connector {
 
     /// Records a failure, schedules the next attempt, and returns the event to report. The backoff
     /// is measured from `since`, the time at which the failed attempt or connection began.
-    fn fail(
-        &mut self,
-        cause: ConnectionFailure,
-        since: Duration,
-        now: Duration,
-    ) -> ConnectionEvent {
+    fn fail(&mut self, cause: ConnectionFailure, since: Time, now: Time) -> ConnectionEvent {
         if cause == ConnectionFailure::Unanswered {
             self.timeouts = self.timeouts.doubled();
         }
@@ -240,14 +232,14 @@ impl Connector {
 
     /// Returns the time at which the connection times out and must be replaced. `since` is when it
     /// was established, and `confirmed_at` is when frames were last known to reach the peer.
-    fn silent_at(&self, since: Duration, confirmed_at: Duration) -> Duration {
+    fn silent_at(&self, since: Time, confirmed_at: Time) -> Time {
         confirmed_at.max(since + self.setup_time)
             + self.silence_timeout * (1 << self.silent.min(MAX_DOUBLINGS))
     }
 
     /// Returns how long the peer has been refusing connections without interruption.
-    pub(crate) fn refuses_for(&self, now: Duration) -> Option<Duration> {
-        Some(now.saturating_sub(self.refuses_since?))
+    pub(crate) fn refuses_for(&self, now: Time) -> Option<Duration> {
+        Some(now.duration_since(self.refuses_since?))
     }
 
     /// Returns whether the most recent connection was closed from the peer's side. A crash closes
@@ -258,7 +250,7 @@ impl Connector {
     }
 
     /// Returns the time at which the caller must call [`poll`](Self::poll) again, at the latest.
-    pub(crate) fn poll_timeout(&self, confirmed_at: Duration) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self, confirmed_at: Time) -> Option<Time> {
         let due = match self.state {
             State::Waiting { until, .. } => Some(until),
             State::Trying { .. } => None,
@@ -274,19 +266,19 @@ impl Connector {
 
     /// Closes the connection to the peer's old url, and switches to `outlet`, which sends to its
     /// new url. The next poll connects.
-    pub(crate) fn reroute(&mut self, outlet: Box<dyn Outlet>, now: Duration) {
+    pub(crate) fn reroute(&mut self, outlet: Box<dyn Outlet>, now: Time) {
         let previous = std::mem::replace(&mut self.outlet, outlet);
         previous.close(Duration::ZERO);
         self.reset(now);
     }
 
-    pub(crate) fn handle_keys(&mut self, keys: &Arc<Keyring>, now: Duration) {
+    pub(crate) fn handle_keys(&mut self, keys: &Arc<Keyring>, now: Time) {
         if self.outlet.handle_keys(keys) {
             self.reset(now);
         }
     }
 
-    fn reset(&mut self, now: Duration) {
+    fn reset(&mut self, now: Time) {
         self.failures = 0;
         self.silent = 0;
         self.timeouts = Timeouts::SHORTEST;
@@ -298,7 +290,7 @@ impl Connector {
     /// Records that this server's own process was suspended for `pause`. The start time of the
     /// current attempt or connection is moved forward by that amount, so that the pause does not
     /// count as silence of the peer.
-    pub(crate) fn handle_pause(&mut self, pause: Duration, now: Duration) {
+    pub(crate) fn handle_pause(&mut self, pause: Duration, now: Time) {
         let (State::Waiting { tried: since, .. }
         | State::Trying { since }
         | State::Connected { since }) = &mut self.state;
@@ -319,7 +311,7 @@ impl Connector {
 #[cfg(test)]
 impl Connector {
     /// Lets a test treat the peer as connected since `since`, without a connection attempt.
-    pub(crate) fn assume_connected(&mut self, since: Duration) {
+    pub(crate) fn assume_connected(&mut self, since: Time) {
         self.state = State::Connected { since };
     }
 }

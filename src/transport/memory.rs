@@ -18,6 +18,7 @@ use crossbeam_channel::{Receiver, Select, Sender, bounded, unbounded};
 
 use crate::link::frame::Frame;
 use crate::link::wire;
+use crate::time::Time;
 use crate::transport::{ConnectionEvent, Inlet, Outlet, Received, Timeouts, Waker};
 
 /// What a server passes to the simulated network: a frame, or a request to connect.
@@ -111,7 +112,7 @@ impl Outlet for MemoryOutlet {
         let _ = (self.send)(Sent::Connect);
     }
 
-    fn poll(&mut self, _now: Duration) -> Option<ConnectionEvent> {
+    fn poll(&mut self, _now: Time) -> Option<ConnectionEvent> {
         self.events.try_recv().ok()
     }
 

@@ -96,6 +96,7 @@ mod tests {
     use super::*;
     use crate::stats::ConnectionFailure;
     use crate::tests::fixtures::PEER;
+    use crate::time::Time;
     use crate::transport::net::{Candidate, Opener};
     use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 
@@ -116,7 +117,7 @@ mod tests {
     fn result(url: &str) -> Option<ConnectionEvent> {
         let (mut outlet, notified) = connect(url);
         notified.recv_timeout(BOUND).unwrap();
-        outlet.poll(Duration::ZERO)
+        outlet.poll(Time::START)
     }
 
     #[test]
@@ -127,11 +128,11 @@ mod tests {
             ZmqInlet::bind(Arc::default(), PEER, &url, &ZmqWaker::new().unwrap(), 1_000).unwrap();
         let (mut outlet, notified) = connect(&url);
         notified.recv_timeout(BOUND).unwrap();
-        assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Made));
-        assert_eq!(outlet.poll(Duration::ZERO), None);
+        assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
+        assert_eq!(outlet.poll(Time::START), None);
         drop(inlet);
         let started = Instant::now();
-        while outlet.poll(started.elapsed()) != Some(ConnectionEvent::Lost) {
+        while outlet.poll(Time::after_start(started.elapsed())) != Some(ConnectionEvent::Lost) {
             assert!(started.elapsed() < BOUND, "the connection is lost");
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::id::Pid;
 use crate::message::Envelope;
+use crate::time::Time;
 
 /// The outbox counts as blocked once a credit has waited in it for this long.
 const PATIENCE: Duration = Duration::from_millis(10);
@@ -20,7 +21,7 @@ pub(super) struct QueuedCredits {
     /// How many envelopes have ever entered the outbox. This is the position of the newest.
     entered: u64,
     /// The position of each credit and the time at which it has entered, oldest first.
-    entries: VecDeque<(u64, Duration)>,
+    entries: VecDeque<(u64, Time)>,
     /// The newest credit for each peer, unless it was repeated.
     newest: BTreeMap<Pid, QueuedCredit>,
 }
@@ -37,7 +38,7 @@ impl QueuedCredits {
     }
 
     /// Records that a credit has entered the outbox.
-    pub(super) fn handle_credit(&mut self, peer: Pid, credit: Envelope, now: Duration) {
+    pub(super) fn handle_credit(&mut self, peer: Pid, credit: Envelope, now: Time) {
         self.entered += 1;
         self.entries.push_back((self.entered, now));
         self.newest.insert(peer, QueuedCredit { position: self.entered, credit });
@@ -61,7 +62,7 @@ impl QueuedCredits {
     }
 
     /// Returns the credits that wait in a blocked outbox, each with its recipient.
-    pub(super) fn blocked(&self, now: Duration) -> Vec<(Pid, Envelope)> {
+    pub(super) fn blocked(&self, now: Time) -> Vec<(Pid, Envelope)> {
         let is_blocked = self.entries.front().is_some_and(|&(_, since)| now - since >= PATIENCE);
         if !is_blocked {
             return Vec::new();

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, TrySendError};
@@ -12,6 +11,7 @@ use crate::id::{Incarnation, Pid};
 use crate::job::sim::scenario::{Fault, LARGEST_MESSAGE, Reading, Scenario, Server, Style};
 use crate::message::{Envelope, Recipient};
 use crate::server::Mailbox;
+use crate::time::Time;
 
 /// All messages are slices of this, so their size costs nothing.
 static CONTENT: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; LARGEST_MESSAGE]);
@@ -47,7 +47,7 @@ impl Message {
 pub(super) enum State {
     Running,
     /// It has dropped its channels, and returns an error at this time.
-    Failing(Duration),
+    Failing(Time),
     Failed,
     /// It has failed with a `RecvError`.
     OutOfMessages,
@@ -68,7 +68,7 @@ pub(super) struct Closure<'a> {
     expected: usize,
     pub(super) read: Vec<Message>,
     /// When it has last read a message.
-    pub(super) read_at: Option<Duration>,
+    pub(super) read_at: Option<Time>,
 
     outbox: Option<Sender<Envelope>>,
     /// Whether it was an error that dropped the outbox.
@@ -141,7 +141,7 @@ impl<'a> Closure<'a> {
     }
 
     /// Returns whether the closure has made progress.
-    pub(super) fn run(&mut self, now: Duration, random: &mut Rng) -> bool {
+    pub(super) fn run(&mut self, now: Time, random: &mut Rng) -> bool {
         let before = self.steps;
         for _ in 0..random.usize(1..=self.server.speed) {
             match self.state {
@@ -153,7 +153,7 @@ impl<'a> Closure<'a> {
         self.steps > before
     }
 
-    fn step(&mut self, now: Duration, random: &mut Rng) {
+    fn step(&mut self, now: Time, random: &mut Rng) {
         let has_read_all = self.has_inbox_ended && self.inbox.is_empty();
         let wanted = self.wanted();
         let wants_more = wanted.is_none_or(|wanted| self.read.len() < wanted);
@@ -207,7 +207,7 @@ impl<'a> Closure<'a> {
         }
     }
 
-    fn receive(&mut self, now: Duration) {
+    fn receive(&mut self, now: Time) {
         if self.read_at.is_some_and(|read_at| now < read_at + self.server.read_time) {
             return;
         }
@@ -219,7 +219,7 @@ impl<'a> Closure<'a> {
         }
     }
 
-    fn send(&mut self, now: Duration) {
+    fn send(&mut self, now: Time) {
         let outbox = self.outbox.as_ref().unwrap();
         match outbox.try_send(self.messages[self.submitted].to_envelope()) {
             Ok(()) => {
@@ -231,7 +231,7 @@ impl<'a> Closure<'a> {
         }
     }
 
-    fn fail(&mut self, returns_at: Duration) {
+    fn fail(&mut self, returns_at: Time) {
         self.drop_outbox_in_error();
         self.state = State::Failing(returns_at);
     }

@@ -16,6 +16,7 @@ use crate::job::sim::scenario::index;
 use crate::message::Envelope;
 use crate::server::Mailbox;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 
 /// The parts of a server that its relay owns.
 pub(super) struct ServerEnds {
@@ -71,7 +72,7 @@ impl Endpoint for SimulatedEndpoint {
 pub(super) fn diagnosis(peer: Pid, refused_for: Option<Duration>) -> Diagnosis {
     let mut clues = Clues::new();
     if refused_for.is_some() {
-        clues.note_attempt(Err(ConnectionFailure::Refused), refused_for, Duration::ZERO);
+        clues.note_attempt(Err(ConnectionFailure::Refused), refused_for, Time::START);
     }
-    clues.diagnose(peer, Condition::Down, None, Duration::ZERO)
+    clues.diagnose(peer, Condition::Down, None, Time::START)
 }

@@ -20,6 +20,7 @@ use crate::job::status::{Control, Status};
 use crate::job::{LINGER, wire};
 use crate::message::Envelope;
 use crate::server::Mailbox;
+use crate::time::Time;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 const RECONNECT_GRACE: Duration = Duration::from_millis(500);
@@ -61,15 +62,15 @@ struct Server {
     streams: Vec<[Stream; 2]>,
     detectors: Vec<Detector>,
     /// The end of the linger time, once the server shuts down.
-    stops_at: Option<Duration>,
+    stops_at: Option<Time>,
 }
 
 #[derive(Default)]
 struct Stream {
     /// The packets, and when they arrive at the earliest.
-    queue: VecDeque<(Duration, Packet)>,
+    queue: VecDeque<(Time, Packet)>,
     /// When a slow link will have transmitted the packets. Until then, the stream is full.
-    busy_until: Duration,
+    busy_until: Time,
     /// A delivered packet whose acknowledgement is missing, and who has got it.
     unacknowledged: Option<(Incarnation, Packet)>,
 }
@@ -80,11 +81,11 @@ struct Detector {
     process: Option<Incarnation>,
     is_up: bool,
     has_left: bool,
-    heard_at: Duration,
+    heard_at: Time,
     /// When the peer last heard this server.
-    confirmed_at: Duration,
-    refused_at: Duration,
-    refuses_since: Option<Duration>,
+    confirmed_at: Time,
+    refused_at: Time,
+    refuses_since: Option<Time>,
 }
 
 impl<'a> Network<'a> {
@@ -140,18 +141,18 @@ impl<'a> Network<'a> {
         self.servers[index(pid)] = None;
     }
 
-    pub(super) fn shut_down(&mut self, pid: Pid, now: Duration) {
+    pub(super) fn shut_down(&mut self, pid: Pid, now: Time) {
         self.server(pid).stops_at = Some(now + LINGER);
     }
 
     /// Lets a server take envelopes from its outboxes. Returns whether it has taken any.
-    pub(super) fn take_envelopes(&mut self, pid: Pid, now: Duration, random: &mut Rng) -> bool {
+    pub(super) fn take_envelopes(&mut self, pid: Pid, now: Time, random: &mut Rng) -> bool {
         let scenario = self.scenario;
         self.server(pid).take_envelopes(scenario, now, random)
     }
 
     /// Advances by `step`, to the time `now`.
-    pub(super) fn step(&mut self, step: Duration, now: Duration, random: &mut Rng) {
+    pub(super) fn step(&mut self, step: Duration, now: Time, random: &mut Rng) {
         for pid in self.scenario.pids() {
             if self.scenario.is_suspended(pid, now) {
                 if let Some(server) = &mut self.servers[index(pid)] {
@@ -205,7 +206,7 @@ impl<'a> Network<'a> {
     }
 
     /// If there is an outage, returns whether it refuses connections.
-    fn outage(&self, from: Pid, to: Pid, now: Duration) -> Option<bool> {
+    fn outage(&self, from: Pid, to: Pid, now: Time) -> Option<bool> {
         let mut outages = self.scenario.outages.iter();
         let outage = outages.find(|it| it.from == from && it.to == to && it.during.contains(&now));
         outage.map(|outage| outage.refuses)
@@ -213,7 +214,7 @@ impl<'a> Network<'a> {
 }
 
 impl Server {
-    fn take_envelopes(&mut self, scenario: &Scenario, now: Duration, random: &mut Rng) -> bool {
+    fn take_envelopes(&mut self, scenario: &Scenario, now: Time, random: &mut Rng) -> bool {
         let mut has_taken = false;
         while let Ok(envelope) = self.status_outbox.try_recv() {
             self.send(envelope, STATUSES, scenario, now, random);
@@ -237,7 +238,7 @@ impl Server {
         mut envelope: Envelope,
         stream: usize,
         scenario: &Scenario,
-        now: Duration,
+        now: Time,
         random: &mut Rng,
     ) {
         envelope.from = self.pid;
@@ -305,7 +306,7 @@ impl Server {
         }
     }
 
-    fn hear(&mut self, peer: Pid, process: Incarnation, now: Duration) {
+    fn hear(&mut self, peer: Pid, process: Incarnation, now: Time) {
         let detector = &mut self.detectors[index(peer)];
         if detector.process != Some(process) {
             *detector =
@@ -319,7 +320,7 @@ impl Server {
         }
     }
 
-    fn watch(&mut self, peer: Pid, refuses: bool, now: Duration) {
+    fn watch(&mut self, peer: Pid, refuses: bool, now: Time) {
         let detector = &mut self.detectors[index(peer)];
         let Some(incarnation) = detector.process.filter(|_| !detector.has_left) else { return };
         let has_crashed = refuses && now >= detector.heard_at + RECONNECT_GRACE;
@@ -342,7 +343,7 @@ impl Server {
 }
 
 impl Stream {
-    fn deliver(&mut self, from: Pid, to: &mut Server, now: Duration, random: &mut Rng) {
+    fn deliver(&mut self, from: Pid, to: &mut Server, now: Time, random: &mut Rng) {
         if let Some((_, packet)) = self.unacknowledged.take_if(|(at, _)| *at != to.incarnation) {
             to.receive(from, packet);
         }

@@ -17,18 +17,19 @@ use crate::job::sim::scenario::{
     Fault, LONGEST_PAUSE, Reading, Scenario, TIMEOUT, includes, up_to,
 };
 use crate::job::status::{Manifest, Outcome, View};
+use crate::time::Time;
 
 pub(super) struct Process<'a> {
     scenario: &'a Scenario,
     pub(super) pid: Pid,
     pub(super) manifest: Manifest,
     pub(super) fault: Option<Fault>,
-    pub(super) started_at: Duration,
+    pub(super) started_at: Time,
     clock: Clock,
-    paused_until: Duration,
+    paused_until: Time,
     pub(super) relay: Relay<SimulatedEndpoint>,
     /// When the relay's wait times out.
-    wakes_at: Duration,
+    wakes_at: Time,
     beginning: Receiver<()>,
     result_sender: Sender<Return>,
     pub(super) closure: Closure<'a>,
@@ -48,7 +49,7 @@ impl<'a> Process<'a> {
         server_ends: ServerEnds,
         round: u32,
         fault: Option<Fault>,
-        now: Duration,
+        now: Time,
     ) -> Self {
         let ServerEnds { endpoint, mailbox, status_outboxes } = server_ends;
         let SimulatedEndpoint { pid, incarnation, .. } = endpoint;
@@ -102,7 +103,7 @@ impl<'a> Process<'a> {
     }
 
     /// Gives the relay a turn, if its thread would wake up. Returns whether a channel has woken it.
-    pub(super) fn step(&mut self, now: Duration, random: &mut Rng) -> bool {
+    pub(super) fn step(&mut self, now: Time, random: &mut Rng) -> bool {
         if !self.has_returned {
             self.report_result();
         }
@@ -144,7 +145,7 @@ impl<'a> Process<'a> {
         self.result_sender.send(result).unwrap();
     }
 
-    fn note_waiting(&mut self, now: Duration) {
+    fn note_waiting(&mut self, now: Time) {
         let channels = self.relay.channels();
         let Some(to) = channels.waiting_for else { return };
         let is_reading = self.closure.read_at.is_some_and(|read_at| now - read_at < STUCK_TIME);

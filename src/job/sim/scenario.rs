@@ -10,6 +10,7 @@ use crate::job::credits::WINDOW;
 use crate::job::protocol::{BLAME_TIME, SENT_DELAY};
 use crate::job::roster::REFUSAL_TIMEOUT;
 use crate::message::Recipient;
+use crate::time::Time;
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -35,9 +36,9 @@ pub(super) struct Scenario {
     pub(super) slow_link: Option<SlowLink>,
     pub(super) outages: Vec<Outage>,
     /// Each kills a process at some time. It restarts shortly afterwards.
-    pub(super) kills: Vec<(Pid, Duration)>,
+    pub(super) kills: Vec<(Pid, Time)>,
     /// Each stops all threads of a server for some time, and delays its next start.
-    pub(super) suspensions: Vec<(Pid, Range<Duration>)>,
+    pub(super) suspensions: Vec<(Pid, Range<Time>)>,
     /// How many bytes `max_message` leaves for the reason of a failure.
     pub(super) max_reason: usize,
 }
@@ -54,7 +55,7 @@ pub(super) enum Expectation {
 
 #[derive(Debug)]
 pub(super) struct Server {
-    pub(super) starts_at: Duration,
+    pub(super) starts_at: Time,
     pub(super) sources: Vec<Pid>,
     pub(super) style: Style,
     pub(super) reading: Reading,
@@ -145,7 +146,7 @@ pub(super) struct SlowLink {
 pub(super) struct Outage {
     pub(super) from: Pid,
     pub(super) to: Pid,
-    pub(super) during: Range<Duration>,
+    pub(super) during: Range<Time>,
     /// Whether a firewall refuses connections, instead of dropping their packets.
     pub(super) refuses: bool,
 }
@@ -283,7 +284,7 @@ impl Scenario {
         Pid::new(random.u32(..self.servers.len() as u32))
     }
 
-    pub(super) fn is_suspended(&self, pid: Pid, now: Duration) -> bool {
+    pub(super) fn is_suspended(&self, pid: Pid, now: Time) -> bool {
         self.suspensions.iter().any(|(server, during)| *server == pid && during.contains(&now))
     }
 
@@ -311,14 +312,17 @@ impl Scenario {
         // No job can begin before the last server starts.
         let last_start = self.servers.iter().map(|server| server.starts_at).max().unwrap();
         for _ in 0..random.u8(..3) {
-            self.kills.push((self.any_pid(random), up_to(last_start, random)));
+            self.kills.push((
+                self.any_pid(random),
+                Time::START + up_to(last_start.since_start(), random),
+            ));
         }
     }
 
     /// Suspends one server for less than the timeout, or all of them for any time.
     fn add_harmless_suspension(&mut self, random: &mut Rng) {
         self.add_harmless_kills(random);
-        let start = up_to(LATEST_START * 2, random);
+        let start = Time::START + up_to(LATEST_START * 2, random);
         if random.bool() {
             let during = start..start + up_to(TIMEOUT / 2, random);
             self.suspensions.push((self.any_pid(random), during));
@@ -334,7 +338,7 @@ impl Scenario {
 
     fn add_harmless_outages(&mut self, random: &mut Rng) {
         self.add_harmless_kills(random);
-        let start = up_to(LATEST_START * 2, random);
+        let start = Time::START + up_to(LATEST_START * 2, random);
         let refuses = random.bool();
         let longest = if refuses { REFUSAL_TIMEOUT - LONGEST_PAUSE } else { TIMEOUT / 2 };
         for _ in 0..random.u8(..8) {
@@ -360,7 +364,7 @@ impl Scenario {
         self.max_reason = random.usize(..300);
         let period = LATEST_START * random.u32(1..8);
         if random.bool() {
-            let start = up_to(period, random);
+            let start = Time::START + up_to(period, random);
             let during = start..start + up_to(TIMEOUT * 2, random);
             self.suspensions.push((self.any_pid(random), during));
         }
@@ -370,17 +374,17 @@ impl Scenario {
             self.servers[index(pid)].faults.push(fault);
         }
         for _ in 0..random.u8(..4) {
-            self.kills.push((self.any_pid(random), up_to(period, random)));
+            self.kills.push((self.any_pid(random), Time::START + up_to(period, random)));
         }
         for _ in 0..random.u8(..4) {
-            let start = up_to(period, random);
+            let start = Time::START + up_to(period, random);
             let is_permanent = random.u8(..4) == 0;
-            let end = if is_permanent { Duration::MAX } else { start + up_to(TIMEOUT * 3, random) };
+            let end = if is_permanent { Time::NEVER } else { start + up_to(TIMEOUT * 3, random) };
             self.add_outage(start..end, random.bool(), random);
         }
     }
 
-    fn add_outage(&mut self, during: Range<Duration>, refuses: bool, random: &mut Rng) {
+    fn add_outage(&mut self, during: Range<Time>, refuses: bool, random: &mut Rng) {
         let from = self.any_pid(random);
         let to = self.any_pid(random);
         if random.bool() {
@@ -424,7 +428,7 @@ impl Scenario {
 impl Server {
     fn plain(sources: Vec<Pid>, style: Style, messages: Vec<(Recipient, usize)>) -> Self {
         Self {
-            starts_at: Duration::ZERO,
+            starts_at: Time::START,
             sources,
             style,
             reading: Reading::ToTheEnd,
@@ -463,7 +467,7 @@ impl Server {
             _ => Reading::ToTheEnd,
         };
         Self {
-            starts_at: up_to(LATEST_START, random),
+            starts_at: Time::START + up_to(LATEST_START, random),
             sources,
             style,
             reading,

@@ -17,6 +17,7 @@ use crate::job::sim::scenario::{
     Expectation, Fault, Reading, Scenario, TIMEOUT, includes, index, up_to,
 };
 use crate::job::status::Outcome;
+use crate::time::Time;
 
 /// No process runs longer. It may wait out the timeout to meet, in an outage, and to leave, and it
 /// may be suspended.
@@ -27,12 +28,12 @@ const LONGEST_RESTART: Duration = Duration::from_secs(1);
 pub(super) struct World<'a> {
     scenario: &'a Scenario,
     random: Rng,
-    now: Duration,
+    now: Time,
     network: Network<'a>,
     /// All processes that have ever run. Their incarnations count from 1.
     processes: Vec<Process<'a>>,
     supervisors: Vec<Supervisor>,
-    kills: Vec<(Pid, Duration)>,
+    kills: Vec<(Pid, Time)>,
     /// The most that any inbox has held from one source, without its newest message.
     pub(super) largest_backlog: u64,
 }
@@ -43,7 +44,7 @@ struct Supervisor {
     /// The index of the running process.
     current: Option<usize>,
     /// When the current process has started, or the next one will. `None` after the last.
-    starts_at: Option<Duration>,
+    starts_at: Option<Time>,
     starts: usize,
     round: u32,
     retries: u32,
@@ -52,7 +53,7 @@ struct Supervisor {
 
 impl<'a> World<'a> {
     pub(super) fn new(scenario: &'a Scenario, random: Rng) -> Self {
-        trace(Duration::ZERO, format_args!("{scenario:?}"));
+        trace(Time::START, format_args!("{scenario:?}"));
         let mut supervisors = Vec::new();
         for server in &scenario.servers {
             supervisors
@@ -61,7 +62,7 @@ impl<'a> World<'a> {
         Self {
             scenario,
             random,
-            now: Duration::ZERO,
+            now: Time::START,
             network: Network::new(scenario),
             processes: Vec::new(),
             supervisors,
@@ -340,7 +341,7 @@ fn meant_for(reader: &Process<'_>, source: &Process<'_>) -> Vec<Message> {
     all.filter(|message| includes(source.pid, message.to, reader.pid)).copied().collect()
 }
 
-fn trace(now: Duration, step: fmt::Arguments<'_>) {
+fn trace(now: Time, step: fmt::Arguments<'_>) {
     if is_traced() {
         eprintln!("{now:>12?} {step}");
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::id::IncarnationNumber;
 use crate::link::frame::Phase;
 use crate::link::{Limits, Presence};
+use crate::time::Time;
 
 /// Tracks the [`Presence`] of one peer, and queues the events for the application.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -18,9 +19,9 @@ pub(super) struct FailureDetector {
     presence: Presence,
     /// The arrival time of the last frame from the peer. Until the first frame arrives, this is the
     /// time at which this server began to wait for the peer.
-    heard_at: Duration,
+    heard_at: Time,
     /// The latest time at which the peer is known to have received a frame from this server.
-    confirmed_at: Duration,
+    confirmed_at: Time,
     /// Whether the application has been told that the link is one-way: this server's frames do not
     /// reach the peer.
     one_way: bool,
@@ -65,7 +66,7 @@ pub(crate) enum ProcessChange {
 }
 
 impl FailureDetector {
-    pub(super) fn new(limits: &Limits, now: Duration) -> Self {
+    pub(super) fn new(limits: &Limits, now: Time) -> Self {
         Self {
             heartbeat: limits.heartbeat,
             peer_timeout: limits.peer_timeout,
@@ -84,16 +85,16 @@ impl FailureDetector {
         self.presence
     }
 
-    pub(super) fn heard_at(&self) -> Duration {
+    pub(super) fn heard_at(&self) -> Time {
         self.heard_at
     }
 
-    pub(super) fn confirmed_at(&self) -> Duration {
+    pub(super) fn confirmed_at(&self) -> Time {
         self.confirmed_at
     }
 
     /// Returns whether no frame has arrived from the peer for a whole peer timeout.
-    pub(super) fn is_silent(&self, now: Duration) -> bool {
+    pub(super) fn is_silent(&self, now: Time) -> bool {
         now >= self.heard_at + self.peer_timeout
     }
 
@@ -120,7 +121,7 @@ impl FailureDetector {
     }
 
     /// Records the arrival of a frame from the peer's current process.
-    pub(super) fn handle_frame(&mut self, now: Duration) -> Transition {
+    pub(super) fn handle_frame(&mut self, now: Time) -> Transition {
         self.heard_at = now;
         match self.presence {
             Presence::Awaited | Presence::Down => self.mark_up(now),
@@ -133,7 +134,7 @@ impl FailureDetector {
         }
     }
 
-    pub(super) fn mark_up(&mut self, now: Duration) -> Transition {
+    pub(super) fn mark_up(&mut self, now: Time) -> Transition {
         self.presence = Presence::Up;
         self.report(ProcessChange::Up);
         self.confirmed_at = now;
@@ -169,7 +170,7 @@ impl FailureDetector {
 
     /// Records the peer's report that it last received a frame from this server `silence` ago. If
     /// the link was one-way and works in both directions again, the peer is reported as up.
-    pub(super) fn note_confirmation(&mut self, silence: Duration, now: Duration) -> Transition {
+    pub(super) fn note_confirmation(&mut self, silence: Duration, now: Time) -> Transition {
         self.confirmed_at = self.confirmed_at.max(now.saturating_sub(silence));
         if !self.is_one_way() || now >= self.confirmed_at + self.peer_timeout {
             return Transition::None;
@@ -184,7 +185,7 @@ impl FailureDetector {
         self.confirmed_at += pause;
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Duration) -> Transition {
+    pub(super) fn handle_timeout(&mut self, now: Time) -> Transition {
         let mut transition = Transition::None;
         if self.down_at().is_some_and(|due| now >= due) {
             transition = self.mark_down();
@@ -206,9 +207,9 @@ impl FailureDetector {
     ///
     /// A frame that arrived within `reconnect_grace / 2` of the first refusal does not count,
     /// because the peer may have sent it before the refusals began.
-    pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Duration) -> Transition {
+    pub(super) fn handle_refusal(&mut self, refused_for: Duration, now: Time) -> Transition {
         let grace = self.reconnect_grace;
-        let silence = now.saturating_sub(self.heard_at);
+        let silence = now.duration_since(self.heard_at);
         let was_silent = silence.saturating_add(grace / 2) >= refused_for;
         if self.presence.is_heard() && refused_for >= grace && was_silent {
             self.mark_down()
@@ -232,24 +233,24 @@ impl FailureDetector {
     }
 
     /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout).
-    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
         let deadlines = [self.down_at(), self.absent_at(), self.one_way_at()];
         deadlines.into_iter().flatten().min()
     }
 
     /// Returns the time at which the peer times out, unless another of its frames arrives first.
-    fn down_at(&self) -> Option<Duration> {
+    fn down_at(&self) -> Option<Time> {
         self.presence.is_heard().then(|| self.heard_at + self.peer_timeout)
     }
 
     /// Returns the time at which to report the peer as absent, if no frame has arrived from it yet.
-    fn absent_at(&self) -> Option<Duration> {
+    fn absent_at(&self) -> Option<Time> {
         let awaited = self.presence == Presence::Awaited && !self.absent;
         awaited.then(|| self.heard_at + self.peer_timeout)
     }
 
     /// Returns the time at which to report that this server's frames do not reach the peer.
-    fn one_way_at(&self) -> Option<Duration> {
+    fn one_way_at(&self) -> Option<Time> {
         let two_way = self.presence == Presence::Up && !self.one_way;
         // A link can fail in both directions at about the same time. The right event is then
         // `Down`, not `OneWay`. So require that the peer's frames kept arriving for two heartbeat
@@ -266,7 +267,7 @@ impl FailureDetector {
     }
 
     /// Restarts all timeouts when a removed peer is added again.
-    pub(super) fn revive(&mut self, now: Duration) {
+    pub(super) fn revive(&mut self, now: Time) {
         self.heard_at = now;
         self.confirmed_at = now;
         self.one_way = false;
@@ -276,7 +277,7 @@ impl FailureDetector {
     /// Sets all times to `now`, so that the model checker treats states that differ only in their
     /// times as equal.
     #[cfg(test)]
-    pub(super) fn reset_times(&mut self, now: Duration) {
+    pub(super) fn reset_times(&mut self, now: Time) {
         self.heard_at = now;
         self.confirmed_at = now;
     }

@@ -1,11 +1,10 @@
 //! Test-only access to the receiving half. The model checker uses it to inspect states and to
 //! compare them.
 
-use std::time::Duration;
-
 use super::Incoming;
 use crate::link::frame::{Header, Stamp, StreamId};
 use crate::link::{AckTiming, PeerStatus};
+use crate::time::Time;
 
 impl Incoming {
     /// Returns the peer's status as the input thread sees it, so that a test can compare it with
@@ -31,7 +30,7 @@ impl Incoming {
 
     /// Sets all times to `now`, so that the model checker treats states that differ only in their
     /// times as equal.
-    pub(crate) fn reset_times(&mut self, now: Duration) {
+    pub(crate) fn reset_times(&mut self, now: Time) {
         self.detector.reset_times(now);
         self.schedule.reset_times(now);
         if let Some(process) = &mut self.process {

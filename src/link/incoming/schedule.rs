@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::link::{AckTiming, next_tick};
+use crate::time::Time;
 
 /// How long the input thread may delay an acknowledgement that is not urgent. One report to the
 /// output thread then covers all frames of that period, so the output thread need not wake up for
@@ -18,18 +19,18 @@ pub(super) struct StatusSchedule {
     /// the peer, and the value says how soon to send that acknowledgement.
     pending: Option<AckTiming>,
     /// The arrival time of the peer's last frame, as last reported to the output thread.
-    reported_at: Duration,
+    reported_at: Time,
     /// Whether the output thread has been told that the peer's current process is up.
     announced: bool,
     /// The time at which to pass a delayed acknowledgement to the output thread, or `None` if none
     /// is being delayed.
-    acknowledge_at: Option<Duration>,
+    acknowledge_at: Option<Time>,
     /// Bytes that entered the inbox since the last acknowledgement.
     unacknowledged: usize,
 }
 
 impl StatusSchedule {
-    pub(super) fn new(now: Duration) -> Self {
+    pub(super) fn new(now: Time) -> Self {
         Self {
             pending: None,
             reported_at: now,
@@ -47,7 +48,7 @@ impl StatusSchedule {
         self.announced
     }
 
-    pub(super) fn reported_at(&self) -> Duration {
+    pub(super) fn reported_at(&self) -> Time {
         self.reported_at
     }
 
@@ -66,7 +67,7 @@ impl StatusSchedule {
 
     /// Starts a timer, unless it is already running. When it fires, within [`MAX_ACK_DELAY`], the
     /// output thread is asked to acknowledge the peer's frames.
-    pub(super) fn acknowledge_soon(&mut self, now: Duration) {
+    pub(super) fn acknowledge_soon(&mut self, now: Time) {
         self.acknowledge_at.get_or_insert_with(|| next_tick(now, MAX_ACK_DELAY));
     }
 
@@ -83,7 +84,7 @@ impl StatusSchedule {
         self.unacknowledged = 0;
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Duration) {
+    pub(super) fn handle_timeout(&mut self, now: Time) {
         if self.acknowledge_at.is_some_and(|due| now >= due) {
             self.acknowledge_at = None;
             self.request(AckTiming::Soon);
@@ -91,7 +92,7 @@ impl StatusSchedule {
     }
 
     /// Returns the time at which to call [`handle_timeout`](Self::handle_timeout).
-    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.acknowledge_at
     }
 
@@ -99,7 +100,7 @@ impl StatusSchedule {
     /// caller must then send the report, with the returned timing as `PeerStatus::ack_timing`.
     ///
     /// `heard_at` is when the peer's last frame arrived.
-    pub(super) fn poll(&mut self, heard_at: Duration) -> Option<AckTiming> {
+    pub(super) fn poll(&mut self, heard_at: Time) -> Option<AckTiming> {
         let ack_timing = self.pending.take()?;
         self.announced = true;
         self.reported_at = heard_at;
@@ -115,14 +116,14 @@ impl StatusSchedule {
         *self = Self::new(self.reported_at);
     }
 
-    pub(super) fn revive(&mut self, now: Duration) {
+    pub(super) fn revive(&mut self, now: Time) {
         self.reported_at = now;
     }
 
     /// Restarts the timers at `now` and clears the byte count, so that the model checker treats
     /// states that differ only in these as equal.
     #[cfg(test)]
-    pub(super) fn reset_times(&mut self, now: Duration) {
+    pub(super) fn reset_times(&mut self, now: Time) {
         self.reported_at = now;
         self.acknowledge_at = self.acknowledge_at.map(|_| now + MAX_ACK_DELAY);
         self.unacknowledged = 0;

@@ -10,7 +10,8 @@ use super::*;
 use crate::id::Pid;
 use crate::link::FRAME_OVERHEAD;
 use crate::link::frame::{Epoch, Position, Sequence};
-use crate::tests::fixtures::{at, ends, header, pack, pair, process, single};
+use crate::tests::fixtures::{at, ends, header, ms, pack, pair, process, single};
+use crate::time::Time;
 
 const PEER: u64 = 8;
 
@@ -68,7 +69,7 @@ impl Incoming {
         self.arrival(stream)
     }
 
-    fn pop_next(&mut self, now: Duration) {
+    fn pop_next(&mut self, now: Time) {
         if let Some(stream) = self.next_stream() {
             self.pop(stream, now);
         }
@@ -125,7 +126,7 @@ fn a_part_of_a_batch_is_acknowledged_soon_after_it_has_entered() {
     assert_eq!(incoming.take_missed(StreamId::MAILBOX), 0);
     incoming.set_entered(StreamId::MAILBOX, 1, at(1));
     assert_eq!(entered(&incoming), Some(1));
-    assert_eq!(incoming.poll_timeout(), Some(schedule::MAX_ACK_DELAY));
+    assert_eq!(incoming.poll_timeout(), Some(at(0) + schedule::MAX_ACK_DELAY));
     incoming.close();
     assert_eq!(entered(&incoming), Some(1));
 }
@@ -142,7 +143,7 @@ fn only_an_urgent_acknowledgement_is_reported_at_once() {
     let mut incoming = connected();
     assert_eq!(incoming.receive(acknowledging(1, false), 1), None);
     assert_eq!(incoming.receive(acknowledging(2, false), 2), None);
-    incoming.handle_timeout(schedule::MAX_ACK_DELAY);
+    incoming.handle_timeout(at(0) + schedule::MAX_ACK_DELAY);
     let status = incoming.poll_status().unwrap();
     assert_eq!(status.ack_timing, AckTiming::Soon);
     assert_eq!(status.received_ack, acknowledging(2, false).header.acknowledgement);
@@ -312,7 +313,7 @@ fn with_silence(silence: Option<u64>, sequence: u64) -> Frame {
     let mut frame = heartbeat(sequence);
     let ack = &mut frame.header.acknowledgement;
     ack.of = silence.and_then(|_| IncarnationNumber::from_wire(7));
-    ack.silence = silence.map_or(Silence::NEVER_HEARD, |millis| Silence::new(at(millis)));
+    ack.silence = silence.map_or(Silence::NEVER_HEARD, |millis| Silence::new(ms(millis)));
     frame
 }
 
@@ -360,7 +361,7 @@ fn peer_that_does_not_hear_this_server_is_reported_one_way() {
 fn pause_of_this_process_does_not_count_as_silence_of_the_peer() {
     let mut incoming = incoming(10_000);
     incoming.receive(with_silence(Some(0), 1), 0);
-    incoming.handle_pause(at(60_000));
+    incoming.handle_pause(ms(60_000));
     assert_eq!(incoming.poll_timeout(), Some(at(65_000)));
 }
 

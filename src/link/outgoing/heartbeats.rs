@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::reminder::ReminderTimer;
 use super::streams::Streams;
 use crate::link::frame::{Kind, STREAMS, StreamId};
+use crate::time::Time;
 
 /// For this long after sending a payload, a server expects to send another, and holds back its
 /// acknowledgement of the peer's frames so that both can share a frame. Servers that exchange
@@ -26,9 +27,9 @@ pub(super) struct Heartbeats {
     /// might time out between two heartbeats.
     interval: Duration,
     /// When the last frame of any kind was sent.
-    last_sent: Option<Duration>,
+    last_sent: Option<Time>,
     /// When the last frame with a payload was sent.
-    last_payload: Option<Duration>,
+    last_payload: Option<Time>,
     reminder: ReminderTimer,
     /// For each stream, whether to send a heartbeat that asks the peer to acknowledge that stream's
     /// frames.
@@ -51,24 +52,24 @@ impl Heartbeats {
     }
 
     /// Returns the time at which to send the next heartbeat. Sending any other frame postpones it.
-    pub(super) fn due(&self) -> Duration {
-        self.last_sent.map_or(Duration::ZERO, |sent| sent + self.interval)
+    pub(super) fn due(&self) -> Time {
+        self.last_sent.map_or(Time::START, |sent| sent + self.interval)
     }
 
     /// Returns the time until which this server holds back an acknowledgement, in the hope of
     /// sending it in the same frame as its next payload.
-    pub(super) fn ack_due(&self) -> Duration {
-        self.last_payload.map_or(Duration::ZERO, |sent| sent + PIGGYBACK_TIME)
+    pub(super) fn ack_due(&self) -> Time {
+        self.last_payload.map_or(Time::START, |sent| sent + PIGGYBACK_TIME)
     }
 
     /// Returns the time at which to send the next reminder (a request for an overdue
     /// acknowledgement). `timeout` is the wait before the first one, and each unanswered reminder
     /// doubles the wait.
-    pub(super) fn reminder_due(&self, timeout: Duration) -> Duration {
+    pub(super) fn reminder_due(&self, timeout: Duration) -> Time {
         self.reminder.due(timeout, self.interval)
     }
 
-    pub(super) fn handle_sent(&mut self, kind: Kind, now: Duration) {
+    pub(super) fn handle_sent(&mut self, kind: Kind, now: Time) {
         self.last_sent = Some(now);
         if kind != Kind::Heartbeat {
             self.last_payload = Some(now);
@@ -76,7 +77,7 @@ impl Heartbeats {
     }
 
     /// Restarts the timer that detects an overdue acknowledgement.
-    pub(super) fn handle_progress(&mut self, now: Duration) {
+    pub(super) fn handle_progress(&mut self, now: Time) {
         self.reminder.handle_progress(now);
     }
 
@@ -86,7 +87,7 @@ impl Heartbeats {
 
     /// Handles an overdue acknowledgement: every stream with unacknowledged frames will request
     /// one. The wait before the next such request doubles.
-    pub(super) fn remind(&mut self, streams: &Streams, now: Duration) {
+    pub(super) fn remind(&mut self, streams: &Streams, now: Time) {
         self.reminder.handle_reminder(now);
         self.request_acks(streams);
     }

@@ -1,17 +1,16 @@
 //! Test-only access to the sending half. The simulation and the model checker use it to inspect and
 //! compare states.
 
-use std::time::Duration;
-
 use super::Outgoing;
 use crate::id::IncarnationNumber;
 use crate::link::PeerStatus;
 use crate::link::frame::{InboxState, Kind, Payload, StreamId};
+use crate::time::Time;
 
 impl Outgoing {
     /// Sets all stored times to `now`, and clears counters and measurements, so that the model
     /// checker treats states that differ only in these as equal.
-    pub(crate) fn reset_times(&mut self, now: Duration) {
+    pub(crate) fn reset_times(&mut self, now: Time) {
         self.acknowledged.clear();
         self.peer.reset_times(now);
         self.streams.reset_times(now);

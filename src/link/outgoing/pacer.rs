@@ -7,6 +7,7 @@ use super::send_queue::Piece;
 use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
 use crate::link::{FRAME_OVERHEAD, Limits};
+use crate::time::Time;
 
 /// How long the congestion window stays reduced after an idle stream starts to send while another
 /// is busy. The streams share one connection, so a smaller window puts less of the busy stream's
@@ -21,11 +22,11 @@ pub(super) struct Pacer {
     /// When an idle stream starts to send while another is busy, the congestion window is reduced
     /// until this time. The streams share one connection, so a smaller window puts less of the busy
     /// stream's data ahead of the other stream's.
-    shared_until: Duration,
+    shared_until: Time,
     /// Bytes sent since the last frame that requested an acknowledgement.
     bytes_since_ack_request: usize,
     /// When the last frame that requested an acknowledgement was sent.
-    ack_requested_at: Duration,
+    ack_requested_at: Time,
 }
 
 /// The data that the pacer has chosen to send next. `Outgoing` adds the remaining header fields to
@@ -39,10 +40,10 @@ pub(super) struct Transmission {
 }
 
 impl Pacer {
-    pub(super) fn new(limits: &Limits, now: Duration) -> Self {
+    pub(super) fn new(limits: &Limits, now: Time) -> Self {
         Self {
             congestion: CongestionWindow::new(limits.frames, limits.window),
-            shared_until: Duration::ZERO,
+            shared_until: Time::START,
             bytes_since_ack_request: 0,
             ack_requested_at: now,
         }
@@ -57,7 +58,7 @@ impl Pacer {
         &mut self,
         streams: &mut Streams,
         limits: &Limits,
-        now: Duration,
+        now: Time,
     ) -> Option<Transmission> {
         self.congestion.set_shared(now < self.shared_until);
         let max_frame = self.congestion.max_frame();
@@ -99,13 +100,13 @@ impl Pacer {
     /// Reduces the congestion window until `now + SHARED_FOR`. Each stream to the peer has its own
     /// queue. Call this when a message enters an empty queue while another queue has a backlog. The
     /// new message then waits behind less data.
-    pub(super) fn handle_sharing(&mut self, now: Duration) {
+    pub(super) fn handle_sharing(&mut self, now: Time) {
         self.shared_until = now + SHARED_FOR;
     }
 
     /// Passes an acknowledgement to congestion control. `bytes` is the number of newly acknowledged
     /// bytes.
-    pub(super) fn handle_ack(&mut self, ack: &Acknowledgement, bytes: usize, now: Duration) {
+    pub(super) fn handle_ack(&mut self, ack: &Acknowledgement, bytes: usize, now: Time) {
         self.congestion.on_ack(ack, bytes, now);
     }
 
@@ -135,7 +136,7 @@ impl Pacer {
 
     /// Forgets all measurements, so that the model checker treats two states as equal if they
     /// differ only in timing.
-    pub(super) fn reset_times(&mut self, limits: &Limits, now: Duration) {
+    pub(super) fn reset_times(&mut self, limits: &Limits, now: Time) {
         *self = Self { shared_until: self.shared_until, ..Self::new(limits, now) };
     }
 }

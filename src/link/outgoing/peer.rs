@@ -7,6 +7,7 @@ use crate::id::IncarnationNumber;
 use crate::link::frame::{Acknowledgement, InboxState, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
 use crate::stats::PeerState;
+use crate::time::Time;
 
 /// The state of the peer, as the input thread last reported it to the output thread.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,7 +42,7 @@ pub(super) struct PeerChange {
 }
 
 impl PeerView {
-    pub(super) fn new(own: IncarnationNumber, limits: &Limits, now: Duration) -> Self {
+    pub(super) fn new(own: IncarnationNumber, limits: &Limits, now: Time) -> Self {
         Self {
             own,
             peer_timeout: limits.peer_timeout,
@@ -83,11 +84,11 @@ impl PeerView {
     }
 
     /// The latest time at which the connection to the peer was known to work.
-    pub(super) fn confirmed_at(&self) -> Duration {
+    pub(super) fn confirmed_at(&self) -> Time {
         self.status.confirmed_at
     }
 
-    pub(super) fn availability(&self, now: Duration) -> Availability {
+    pub(super) fn availability(&self, now: Time) -> Availability {
         let is_reachable = self.is_reachable(now);
         let is_two_way = is_reachable && self.is_heard();
         let is_awaited = is_reachable && self.status.presence == Presence::Awaited;
@@ -116,11 +117,11 @@ impl PeerView {
     ///
     /// A peer that has just come up is assumed to be reachable for one peer timeout, so that the
     /// application can send to it as soon as it sees `Event::Up`.
-    pub(super) fn is_reachable(&self, now: Duration) -> bool {
+    pub(super) fn is_reachable(&self, now: Time) -> bool {
         now < self.unreachable_at()
     }
 
-    pub(super) fn unreachable_at(&self) -> Duration {
+    pub(super) fn unreachable_at(&self) -> Time {
         self.confirmed_at() + self.peer_timeout
     }
 
@@ -166,9 +167,9 @@ impl PeerView {
     }
 
     /// The acknowledgement for a frame that is sent now.
-    pub(super) fn ack_to_send(&self, now: Duration) -> Acknowledgement {
+    pub(super) fn ack_to_send(&self, now: Time) -> Acknowledgement {
         let silence = match self.status.ack_to_send.of {
-            Some(_) => Silence::new(now.saturating_sub(self.status.heard_at)),
+            Some(_) => Silence::new(now.duration_since(self.status.heard_at)),
             None => Silence::NEVER_HEARD,
         };
         Acknowledgement { silence, ..self.status.ack_to_send }
@@ -181,7 +182,7 @@ impl PeerView {
     /// Erases details that the model checker must ignore when it compares two links. Sets all times
     /// to `now`, and reduces the peer's last acknowledgement to its `inbox` field.
     #[cfg(test)]
-    pub(super) fn reset_times(&mut self, now: Duration) {
+    pub(super) fn reset_times(&mut self, now: Time) {
         self.status.received_ack =
             Acknowledgement { of: Some(self.own), inbox: self.inbox(), ..Acknowledgement::NONE };
         self.status.came_up = false;

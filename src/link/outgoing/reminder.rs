@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::time::Time;
+
 /// The timer for overdue acknowledgements. It works like the probe timeout of QUIC (RFC 9002,
 /// §6.2).
 ///
@@ -14,18 +16,18 @@ pub(super) struct ReminderTimer {
     /// When the current wait for an acknowledgement began. The wait starts anew when the sender
     /// asks for the acknowledgement again, when new data is acknowledged, or when sending begins
     /// with nothing in flight.
-    since: Duration,
+    since: Time,
     /// How many times the sender has asked for the overdue acknowledgement. Each request doubles
     /// the wait before the next one.
     reminders: u32,
 }
 
 impl ReminderTimer {
-    pub(super) fn handle_progress(&mut self, now: Duration) {
+    pub(super) fn handle_progress(&mut self, now: Time) {
         *self = Self { since: now, reminders: 0 };
     }
 
-    pub(super) fn handle_reminder(&mut self, now: Duration) {
+    pub(super) fn handle_reminder(&mut self, now: Time) {
         self.since = now;
         self.reminders += 1;
     }
@@ -36,7 +38,7 @@ impl ReminderTimer {
 
     /// Returns the time at which to ask for the overdue acknowledgement. The wait starts at
     /// `timeout` and doubles with each request, up to `max_timeout`.
-    pub(super) fn due(&self, timeout: Duration, max_timeout: Duration) -> Duration {
+    pub(super) fn due(&self, timeout: Duration, max_timeout: Duration) -> Time {
         let doubled = timeout.saturating_mul(1_u32.checked_shl(self.reminders).unwrap_or(u32::MAX));
         self.since + doubled.min(max_timeout)
     }
@@ -45,7 +47,7 @@ impl ReminderTimer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fixtures::at;
+    use crate::tests::fixtures::{at, ms};
 
     #[test]
     fn reminders_never_stop_and_a_pause_postpones_them() {
@@ -53,7 +55,7 @@ mod tests {
         for _ in 0..40 {
             timer.handle_reminder(at(1_000));
         }
-        timer.handle_pause(at(7));
-        assert_eq!(timer.due(at(50), at(500)), at(1_507));
+        timer.handle_pause(ms(7));
+        assert_eq!(timer.due(ms(50), ms(500)), at(1_507));
     }
 }

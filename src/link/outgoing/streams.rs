@@ -1,7 +1,6 @@
 //! The streams of a link, and the order in which they send.
 
 use std::ops::{Index, IndexMut};
-use std::time::Duration;
 
 use super::counts::Counts;
 use super::send_queue::{Returned, SendQueue, Undelivered};
@@ -11,6 +10,7 @@ use crate::link::Limits;
 use crate::link::frame::{Acknowledgement, Payload, Position, StreamId};
 use crate::link::per_stream::PerStream;
 use crate::stats::PeerStats;
+use crate::time::Time;
 
 /// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame
 /// each.
@@ -111,7 +111,7 @@ impl Streams {
     pub(super) fn queue_markers(&mut self, window: usize) {
         for queue in self.queues.used_mut() {
             if queue.has_missed() && queue.fits(0, window) {
-                queue.push(Payload::MARKER, None, Duration::ZERO);
+                queue.push(Payload::MARKER, None, Time::START);
             }
         }
     }
@@ -231,7 +231,7 @@ impl Streams {
     }
 
     /// When the oldest unacknowledged envelope was pushed.
-    pub(super) fn oldest(&self) -> Option<Duration> {
+    pub(super) fn oldest(&self) -> Option<Time> {
         self.queues.used().filter_map(SendQueue::oldest).min()
     }
 
@@ -259,7 +259,7 @@ impl Streams {
     /// Resets timestamps and statistics, so that the model checker can compare states. The checker
     /// sends only on `StreamId::MAILBOX`, so the other queues need no reset.
     #[cfg(test)]
-    pub(super) fn reset_times(&mut self, now: Duration) {
+    pub(super) fn reset_times(&mut self, now: Time) {
         self.next_stream = StreamId::MAILBOX;
         self.queues[StreamId::MAILBOX].forget_history(now);
     }

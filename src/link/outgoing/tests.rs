@@ -11,7 +11,7 @@ use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::{Position, Progress, STREAMS, Sequence, Silence};
 use crate::link::{FRAME_OVERHEAD, FrameSizes, Presence};
 use crate::message::Delivery;
-use crate::tests::fixtures::{self, at, ends, pair};
+use crate::tests::fixtures::{self, at, ends, ms, pair};
 
 const OWN: u64 = 7;
 const PEER: u64 = 8;
@@ -49,7 +49,7 @@ fn ack(millis: u64, next: u64) -> PeerStatus {
     let received_ack = Acknowledgement {
         of: IncarnationNumber::from_wire(OWN),
         streams: acked(Position::start_of(Sequence::from_wire(next).unwrap())),
-        silence: Silence::new(at(0)),
+        silence: Silence::new(ms(0)),
         ..Acknowledgement::NONE
     };
     PeerStatus {
@@ -154,7 +154,7 @@ fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     sent(&mut outgoing, 4_400);
     assert_eq!(outgoing.poll_timeout(at(4_400)), Some(at(5_001)));
     // A pause of this process extends the timeout.
-    outgoing.handle_pause(at(60_000));
+    outgoing.handle_pause(ms(60_000));
     assert_eq!(outgoing.confirmed_at(), at(60_001));
     assert_eq!(verdict(&outgoing, MAILBOX, 65_000), Verdict::Wait);
 }

@@ -13,6 +13,7 @@ use crate::tests::model::server::Server;
 use crate::tests::model::threads::{Effects, Threads};
 use crate::threads::ending::{Ending, Stop};
 use crate::threads::output::Output;
+use crate::time::Time;
 
 /// A linger time that never runs out while the network works.
 const FOREVER: Duration = Duration::from_secs(1_000);
@@ -46,7 +47,7 @@ pub(super) fn recovers(servers: &[Interned<Server>; 2], audit: &Audit, scope: &S
 
 /// Two servers, and a network between them that delivers every frame immediately.
 struct Recovery {
-    now: Duration,
+    now: Time,
     servers: [Threads; 2],
     incarnations: [IncarnationNumber; 2],
     audit: Audit,

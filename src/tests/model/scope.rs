@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use crate::id::Pid;
 use crate::link::Limits;
+use crate::time::Time;
 
-pub(super) const NOW: Duration = Duration::from_secs(100);
+pub(super) const NOW: Time = Time::after_start(Duration::from_secs(100));
 pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
 pub(super) const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
 

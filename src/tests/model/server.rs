@@ -13,6 +13,7 @@ use crate::threads::ending::{Ending, Stop};
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output;
+use crate::time::Time;
 
 /// A server between two turns of its threads: their data, and the contents of the channels.
 /// Envelopes are represented by their ids. All times are [`NOW`].
@@ -81,7 +82,7 @@ impl Server {
     }
 
     /// Builds the threads of this server. They continue at `now`.
-    pub(super) fn resume(&self, scope: &Scope, now: Duration) -> Threads {
+    pub(super) fn resume(&self, scope: &Scope, now: Time) -> Threads {
         let envelope = |to: Side, id: &i64| Envelope::to(to.pid(), "some message").with_id(*id);
         let mut threads = Threads::new(self.side, self.incarnation, &self.feedback, scope, now);
         match (&mut threads.output, &self.output) {
@@ -105,7 +106,7 @@ impl Server {
         threads
     }
 
-    pub(super) fn turn(&mut self, turn: &Turn, scope: &Scope, now: Duration) -> Effects {
+    pub(super) fn turn(&mut self, turn: &Turn, scope: &Scope, now: Time) -> Effects {
         let threads = self.resume(scope, now);
         match turn {
             Turn::Output => self.turn_output(threads, now),
@@ -117,7 +118,7 @@ impl Server {
         }
     }
 
-    fn turn_output(&mut self, mut threads: Threads, now: Duration) -> Effects {
+    fn turn_output(&mut self, mut threads: Threads, now: Time) -> Effects {
         let mut effects = threads.turn_output(now);
         for frame in &mut effects.frames {
             reset_times(frame);
@@ -129,7 +130,7 @@ impl Server {
         effects
     }
 
-    fn turn_input(&mut self, mut threads: Threads, now: Duration) -> Effects {
+    fn turn_input(&mut self, mut threads: Threads, now: Time) -> Effects {
         let effects = threads.turn_input(now);
         self.input = threads.input.map(|input| input.snapshot(NOW));
         self.inbox.extend(&effects.delivered);

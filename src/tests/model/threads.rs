@@ -1,7 +1,5 @@
 //! Runs the turns of a server's threads, and collects their effects.
 
-use std::time::Duration;
-
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::event::Event;
@@ -17,6 +15,7 @@ use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
 use crate::threads::shared::ServerOptions;
+use crate::time::Time;
 use crate::transport::memory::{Arrivals, Departures, Sent};
 
 /// The threads of a server, and the channel ends that the application and the network hold.
@@ -32,7 +31,7 @@ pub(super) struct Threads {
     events: Receiver<Event>,
     departures: Departures,
     output_wait: output::Wait,
-    input_due: Option<Duration>,
+    input_due: Option<Time>,
     input_waits_for_capacity: bool,
 }
 
@@ -69,7 +68,7 @@ impl Threads {
         incarnation: IncarnationNumber,
         statuses: &[PeerStatus],
         scope: &Scope,
-        now: Duration,
+        now: Time,
     ) -> Self {
         let peer = side.other().pid();
         let (feedback_sender, feedback) = bounded(scope.feedback);
@@ -110,13 +109,13 @@ impl Threads {
     }
 
     /// When a thread runs even if nothing happens before.
-    pub(super) fn poll_timeout(&self) -> Option<Duration> {
+    pub(super) fn poll_timeout(&self) -> Option<Time> {
         let output_due = self.output.as_ref().map(|_| self.output_wait.until);
         [output_due, self.input_due].into_iter().flatten().min()
     }
 
     /// Whether the wait of the output thread timed out, or one of its channels is ready.
-    pub(super) fn is_output_due(&self, now: Duration) -> bool {
+    pub(super) fn is_output_due(&self, now: Time) -> bool {
         let Some(ending) = self.output.as_ref().map(Output::ending) else { return false };
         let outbox = ending.is_none() && self.outbox.as_ref().is_none_or(|it| !it.is_empty());
         let stop = !self.stop.is_empty();
@@ -124,7 +123,7 @@ impl Threads {
         now >= self.output_wait.until || self.output_wait.outbox && outbox || stop || feedback
     }
 
-    pub(super) fn is_input_due(&self, now: Duration) -> bool {
+    pub(super) fn is_input_due(&self, now: Time) -> bool {
         let Some(input) = &self.input else { return false };
         let has_capacity = !self.inbox.is_full() && input.has_capacity();
         let is_ready =
@@ -132,7 +131,7 @@ impl Threads {
         is_ready || self.input_due.is_some_and(|due| now >= due)
     }
 
-    pub(super) fn turn_output(&mut self, now: Duration) -> Effects {
+    pub(super) fn turn_output(&mut self, now: Time) -> Effects {
         let output = self.output.as_mut().expect("the output thread runs");
         let next = output.turn(now);
         let stats = output.link().stats(now);
@@ -163,7 +162,7 @@ impl Threads {
     }
 
     /// Runs a turn of the input thread, and empties the inbox.
-    pub(super) fn turn_input(&mut self, now: Duration) -> Effects {
+    pub(super) fn turn_input(&mut self, now: Time) -> Effects {
         let unread = self.inbox.len();
         self.arrivals.take_wake_up();
         match self.input.as_mut().expect("the input thread runs").turn(now).unwrap() {

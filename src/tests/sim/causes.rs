@@ -92,7 +92,7 @@ impl Trouble {
                 world.start(TWO);
             }
             Self::Suspended => {
-                let rest = world.process(TWO).paused_until.saturating_sub(world.now);
+                let rest = world.process(TWO).paused_until.duration_since(world.now);
                 world.run_for(rest);
             }
             Self::Partition | Self::Drops | Self::Rejects => world.network.heal(world.now),

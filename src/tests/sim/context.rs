@@ -1,16 +1,15 @@
 //! A process's view of the world.
 
-use std::time::Duration;
-
 use fastrand::Rng;
 
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::network::SimNetwork;
 use crate::tests::sim::plan::Plan;
+use crate::time::Time;
 
 /// The parts of the world that a process uses.
 pub(super) struct Context<'a> {
-    pub(super) now: Duration,
+    pub(super) now: Time,
     pub(super) healed: bool,
     pub(super) plan: &'a Plan,
     pub(super) rng: &'a mut Rng,

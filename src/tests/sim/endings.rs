@@ -3,7 +3,6 @@
 //! Each process checks for itself that it does not give up too early.
 
 use std::panic::RefUnwindSafe;
-use std::time::Duration;
 
 use fastrand::Rng;
 
@@ -14,6 +13,7 @@ use super::world::World;
 use crate::id::Pid;
 use crate::report::Loss;
 use crate::threads::ending::Ending;
+use crate::time::Time;
 use crate::transport::memory::network::Route;
 
 const ONE: Pid = Pid::new(1);
@@ -67,7 +67,7 @@ fn finish_waits_for_questions_and_or_return_only_until_the_peer_is_stuck() {
             let app = &mut world.process(ONE).app;
             if asks {
                 app.asking.final_questions.insert(TWO, 1);
-                app.busy_until = Duration::ZERO;
+                app.busy_until = Time::START;
             } else {
                 app.never_waits = true;
                 app.extra_writes = 3;

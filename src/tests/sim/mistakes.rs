@@ -1,12 +1,11 @@
 //! Mistakes in the configuration of a server, or in that of a stranger.
 
-use std::time::Duration;
-
 use crate::id::Pid;
 use crate::link::frame::{ClusterId, Frame, Header, Payload};
 use crate::tests::fixtures;
 use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::plan::{HEARTBEAT, NEVER};
+use crate::time::Time;
 
 /// A mistake that keeps a process from talking to any of its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,8 +27,8 @@ pub(super) enum Url {
 pub(super) struct Stranger {
     pub(super) victim: Pid,
     header: Header,
-    pub(super) due: Duration,
-    until: Duration,
+    pub(super) due: Time,
+    until: Time,
 }
 
 impl Stranger {
@@ -38,8 +37,8 @@ impl Stranger {
         id: ProcessId,
         [from, to]: [Pid; 2],
         victim: Pid,
-        now: Duration,
-        until: Duration,
+        now: Time,
+        until: Time,
     ) -> Self {
         let header = Header {
             cluster: ClusterId::new(Some("staging")),
@@ -52,7 +51,7 @@ impl Stranger {
     }
 
     /// Returns the next heartbeat, if it is due.
-    pub(super) fn poll_transmit(&mut self, now: Duration) -> Option<Frame> {
+    pub(super) fn poll_transmit(&mut self, now: Time) -> Option<Frame> {
         if now < self.due {
             return None;
         }

@@ -8,6 +8,7 @@ use crate::link::frame::{Frame, Header, Kind, Payload};
 use crate::tests::sim::mistakes::Mistake;
 use crate::tests::sim::plan::{Plan, RECONNECT_GRACE};
 use crate::tests::sim::runner::trace;
+use crate::time::Time;
 use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
 use crate::transport::memory::{Arrivals, Owner};
 
@@ -21,7 +22,7 @@ pub(super) struct SimNetwork {
     /// Whether a server or a stranger has ever had a wrong configuration.
     pub(super) has_had_mistakes: bool,
     /// When the last frame arrived.
-    arrivals: BTreeMap<Route, Duration>,
+    arrivals: BTreeMap<Route, Time>,
     /// The last period without a server at each address.
     outages: BTreeMap<Pid, Outage>,
     /// The servers that listen, each with the mistake in its configuration, if any.
@@ -39,9 +40,9 @@ pub(super) enum Answer {
 /// A period in which no server listens at an address.
 #[derive(Clone, Copy)]
 struct Outage {
-    since: Duration,
+    since: Time,
     /// `None` while it lasts.
-    until: Option<Duration>,
+    until: Option<Time>,
 }
 
 /// Counts the frames and the attempts to connect of all servers.
@@ -86,13 +87,13 @@ impl SimNetwork {
         self.network.add(Ends { route, address: route.to.to_string().into(), owner })
     }
 
-    pub(super) fn connect(&mut self, id: ConnectionId, now: Duration) {
+    pub(super) fn connect(&mut self, id: ConnectionId, now: Time) {
         self.traffic.attempts += 1;
         self.network.connect(id, now);
     }
 
     /// Returns what an attempt to connect would meet now.
-    pub(super) fn answer(&mut self, route: Route, now: Duration) -> Answer {
+    pub(super) fn answer(&mut self, route: Route, now: Time) -> Answer {
         let faults = &self.network.line(route).faults;
         match self.listeners.get(&route.to) {
             _ if faults.refuses => Answer::Refusal,
@@ -108,7 +109,7 @@ impl SimNetwork {
         pid: Pid,
         listener: Arrivals,
         mistake: Option<Mistake>,
-        now: Duration,
+        now: Time,
     ) {
         self.listeners.insert(pid, mistake);
         self.has_had_mistakes |= mistake.is_some();
@@ -122,13 +123,13 @@ impl SimNetwork {
         }
     }
 
-    pub(super) fn stop_listening(&mut self, pid: Pid, now: Duration) {
+    pub(super) fn stop_listening(&mut self, pid: Pid, now: Time) {
         self.listeners.remove(&pid);
         self.network.stop_listening(&pid.to_string());
         self.begin_outage(pid, now);
     }
 
-    fn begin_outage(&mut self, pid: Pid, now: Duration) {
+    fn begin_outage(&mut self, pid: Pid, now: Time) {
         let since = match self.outages.get(&pid) {
             Some(&Outage { since, until: None }) => since,
             // If a process listened for less than `RETRY`, its peers may not have noticed it.
@@ -138,7 +139,7 @@ impl SimNetwork {
         self.outages.insert(pid, Outage { since, until: None });
     }
 
-    pub(super) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Duration) {
+    pub(super) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Time) {
         match frame.payload.kind {
             Kind::Heartbeat => self.traffic.heartbeats += 1,
             _ => self.traffic.others += 1,
@@ -149,7 +150,7 @@ impl SimNetwork {
     }
 
     /// Delivers the next frame that arrives by now.
-    pub(super) fn deliver(&mut self, now: Duration) -> Option<Header> {
+    pub(super) fn deliver(&mut self, now: Time) -> Option<Header> {
         let header = self.network.deliver(now)?;
         let Header { from, to, position, epoch, .. } = header;
         trace(now, format_args!("delivered {from} to {to}: {position:?} {epoch:?}"));
@@ -157,7 +158,7 @@ impl SimNetwork {
         Some(header)
     }
 
-    pub(super) fn last_arrival(&self, route: Route) -> Option<Duration> {
+    pub(super) fn last_arrival(&self, route: Route) -> Option<Time> {
         self.arrivals.get(&route).copied()
     }
 
@@ -168,7 +169,7 @@ impl SimNetwork {
 
     /// Whether this address was without a listener for the grace period, now or in the last such
     /// period. A firewall has the same effect.
-    pub(super) fn is_refusing(&mut self, pid: Pid, now: Duration) -> bool {
+    pub(super) fn is_refusing(&mut self, pid: Pid, now: Time) -> bool {
         for from in (1..=self.servers).map(Pid::new) {
             if self.network.line(Route { from, to: pid }).faults.refuses {
                 return true;
@@ -178,11 +179,11 @@ impl SimNetwork {
         outage.is_some_and(|outage| outage.until.unwrap_or(now) - outage.since >= RECONNECT_GRACE)
     }
 
-    pub(super) fn cut(&mut self, route: Route, until: Duration) {
+    pub(super) fn cut(&mut self, route: Route, until: Time) {
         self.network.line(route).faults.cut_until = until;
     }
 
-    pub(super) fn heal(&mut self, now: Duration) {
+    pub(super) fn heal(&mut self, now: Time) {
         self.network.heal(now);
         for route in self.routes() {
             self.network.line(route).faults.delay = Duration::ZERO..Duration::from_millis(5);

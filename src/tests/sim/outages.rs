@@ -13,6 +13,7 @@ use super::world::World;
 use crate::id::Pid;
 use crate::link::OnOutage;
 use crate::threads::ending::Ending;
+use crate::time::Time;
 use crate::transport::memory::network::Route;
 
 const ONE: Pid = Pid::new(1);
@@ -42,7 +43,7 @@ fn connected(seed: u64) -> World {
 }
 
 /// Makes server 3 unavailable to server 1 until this time, in one of the possible ways.
-fn begin_outage(world: &mut World, until: Duration) {
+fn begin_outage(world: &mut World, until: Time) {
     let now = world.now;
     match world.rng.u32(..5) {
         0 => world.isolate(THREE, until),

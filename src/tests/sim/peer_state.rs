@@ -11,6 +11,7 @@ use crate::report::EndCause;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::Record;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT, RECONNECT_GRACE};
+use crate::time::Time;
 
 /// The state of each peer, and how long the process has been awake.
 pub(super) struct PeerStates {
@@ -19,7 +20,7 @@ pub(super) struct PeerStates {
     /// How long the process was awake since an envelope last entered the inbox.
     idle: Duration,
     /// When the input thread last ran.
-    ran_at: Duration,
+    ran_at: Time,
     /// How many times a peer went down.
     pub(super) downs: usize,
     /// How many of these times the peer had been silent for less than the peer timeout.
@@ -42,7 +43,7 @@ struct Peer {
     /// The process that the last event named.
     reported: Option<ProcessId>,
     /// The application's next envelope when the peer last came up, and the time.
-    came_up: Option<(Record, Duration)>,
+    came_up: Option<(Record, Time)>,
     up: bool,
     /// Whether the peer was removed for a while, in which case one of its processes may be known
     /// from before.
@@ -60,7 +61,7 @@ struct Peer {
     /// Whether the last frame said that the process has ended, or has removed this server.
     has_ended: bool,
     /// Since when the peer has been absent, down or stopped.
-    away_since: Option<Duration>,
+    away_since: Option<Time>,
 }
 
 /// The state of a peer.
@@ -93,7 +94,7 @@ impl Peer {
 }
 
 impl PeerStates {
-    pub(super) fn new(peers: &[Pid], idle_timeout: Option<Duration>, now: Duration) -> Self {
+    pub(super) fn new(peers: &[Pid], idle_timeout: Option<Duration>, now: Time) -> Self {
         let peers = peers.iter().map(|pid| (*pid, Peer::default())).collect();
         let idle = Duration::ZERO;
         Self { peers, idle_timeout, idle, ran_at: now, downs: 0, early_downs: 0, flows: 0 }
@@ -106,7 +107,7 @@ impl PeerStates {
     /// Records a turn of the input thread, which had planned to wait for `planned`. If it is more
     /// than a heartbeat interval late, the process was paused, and the delay does not count as
     /// silence of the peers.
-    pub(super) fn wake(&mut self, planned: Duration, now: Duration) {
+    pub(super) fn wake(&mut self, planned: Duration, now: Time) {
         let elapsed = now - self.ran_at;
         self.ran_at = now;
         self.idle += if elapsed > HEARTBEAT * 2 { HEARTBEAT } else { elapsed };
@@ -141,7 +142,7 @@ impl PeerStates {
     }
 
     /// Records which peers are away. Call this after the events of each turn.
-    pub(super) fn note_absences(&mut self, now: Duration) {
+    pub(super) fn note_absences(&mut self, now: Time) {
         for peer in self.peers.values_mut() {
             let is_away = match peer.state {
                 _ if peer.has_finished => false,
@@ -161,7 +162,7 @@ impl PeerStates {
     }
 
     /// Whether the peer has been absent, down or stopped for the linger time.
-    pub(super) fn is_lost(&self, pid: Pid, now: Duration) -> bool {
+    pub(super) fn is_lost(&self, pid: Pid, now: Time) -> bool {
         self.peers[&pid].away_since.is_some_and(|since| now >= since + LINGER)
     }
 
@@ -253,7 +254,7 @@ impl PeerStates {
     }
 
     /// If the event says that a peer came up, notes the first envelope that is sent afterwards.
-    pub(super) fn note_coming_up(&mut self, event: &Event, next: Record, now: Duration) {
+    pub(super) fn note_coming_up(&mut self, event: &Event, next: Record, now: Time) {
         let Event::Up { peer, .. } = *event else { return };
         let peer = self.peer(peer);
         // After `OneWay`, the last confirmation may already be almost a peer timeout old.
@@ -261,7 +262,7 @@ impl PeerStates {
     }
 
     /// Checks that an envelope did not return with `PeerDown` if it was sent in reaction to `Up`.
-    pub(super) fn check_is_not_just_up(&self, pid: Pid, record: Record, now: Duration) {
+    pub(super) fn check_is_not_just_up(&self, pid: Pid, record: Record, now: Time) {
         let peer = &self.peers[&pid];
         let Some((first, at)) = peer.came_up else { return };
         let is_just_up = peer.state == State::Up && now < at + PEER_TIMEOUT / 2;
@@ -362,7 +363,7 @@ impl PeerStates {
         id: ProcessId,
         cause: EndCause,
         members: impl Iterator<Item = Pid>,
-        now: Duration,
+        now: Time,
     ) {
         const SLACK: Duration = Duration::from_millis(100);
         if cause == EndCause::Idle {

@@ -7,6 +7,7 @@ use fastrand::Rng;
 use crate::id::Pid;
 use crate::link::{FrameSizes, Limits, OnOutage};
 use crate::tests::sim::faults::{FAULTS, Fault};
+use crate::time::Time;
 
 pub(super) const HEARTBEAT: Duration = Limits::TEST.heartbeat;
 pub(super) const PEER_TIMEOUT: Duration = Limits::TEST.peer_timeout;
@@ -16,7 +17,7 @@ pub(super) const RECONNECT_GRACE: Duration = Limits::TEST.reconnect_grace;
 pub(super) const LINGER: Duration = Duration::from_secs(5);
 
 /// "Never", in virtual time.
-pub(super) const NEVER: Duration = Duration::from_secs(1 << 30);
+pub(super) const NEVER: Time = Time::after_start(Duration::from_secs(1 << 30));
 
 /// The largest message that any server accepts, in bytes.
 const LARGEST: u32 = 3_000;

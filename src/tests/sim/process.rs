@@ -40,6 +40,7 @@ use crate::tests::sim::runner::capture_warnings;
 use crate::threads::ending::Ending;
 use crate::threads::shared::ServerOptions;
 use crate::threads::{input, output};
+use crate::time::Time;
 use crate::transport::memory::MemoryInlet;
 use crate::transport::memory::network::Route;
 
@@ -54,7 +55,7 @@ impl Process {
         mistake: Option<Mistake>,
         plan: &Plan,
         network: &mut SimNetwork,
-        now: Duration,
+        now: Time,
     ) -> Self {
         let peers: Vec<_> = plan.pids().filter(|peer| *peer != pid).collect();
         let (inlet, waker, arrivals) = MemoryInlet::new();
@@ -105,7 +106,7 @@ impl Process {
             arrivals,
             unread: VecDeque::new(),
             peer_states: PeerStates::new(&peers, plan.idle_timeout, now),
-            paused_until: Duration::ZERO,
+            paused_until: Time::START,
             started: now,
             ending_began_at: NEVER,
             end_by: None,
@@ -118,7 +119,7 @@ impl Process {
     }
 
     /// Returns when one of the threads wakes.
-    pub(super) fn poll_timeout(&self) -> Duration {
+    pub(super) fn poll_timeout(&self) -> Time {
         self.input.due.min(self.output.due).max(self.paused_until)
     }
 
@@ -204,7 +205,7 @@ impl Process {
         let now = world.now;
         let Some(input) = &mut self.input.logic else { return };
         let planned = match self.input.wait.take() {
-            Some(wait) => wait.timeout.unwrap_or(NEVER),
+            Some(wait) => wait.timeout.unwrap_or(NEVER - now),
             None => Duration::ZERO,
         };
         self.arrivals.take_wake_up();
@@ -252,7 +253,7 @@ impl Process {
     }
 
     /// Records that the input thread has read this many frames.
-    fn note_frames(&mut self, count: usize, now: Duration) {
+    fn note_frames(&mut self, count: usize, now: Time) {
         let headers: Vec<_> = self.unread.drain(..count).collect();
         for header in headers {
             // A late frame from before a restart or a removal does not show that the peer is alive.
@@ -311,8 +312,8 @@ impl Process {
     }
 
     /// Pauses the process. Its deadline for ending moves by the pause.
-    pub(super) fn pause(&mut self, until: Duration, now: Duration) {
-        let pause = until.saturating_sub(now.max(self.paused_until));
+    pub(super) fn pause(&mut self, until: Time, now: Time) {
+        let pause = until.duration_since(now.max(self.paused_until));
         self.paused_until = self.paused_until.max(until);
         self.end_by = self.end_by.map(|end_by| end_by + pause + HEARTBEAT);
         for link in &mut self.links {

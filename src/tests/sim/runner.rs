@@ -3,7 +3,6 @@
 
 use std::fmt;
 use std::sync::LazyLock;
-use std::time::Duration;
 
 pub(super) use harness::seeds::run_seeds;
 use harness::seeds::{is_traced, seed_count};
@@ -11,13 +10,15 @@ use tracing::{Dispatch, Level};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 
+use crate::time::Time;
+
 /// Returns how many seeds the main test runs.
 pub(super) fn seeds() -> u64 {
     seed_count(20)
 }
 
 /// Prints a step of the simulation if `SIMULATION_TRACE` is 1.
-pub(super) fn trace(now: Duration, step: fmt::Arguments<'_>) {
+pub(super) fn trace(now: Time, step: fmt::Arguments<'_>) {
     if is_traced() {
         eprintln!("{now:>12?} {step}");
     }

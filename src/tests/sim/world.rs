@@ -19,6 +19,7 @@ use crate::tests::sim::plan::{NEVER, Plan, pick, up_to};
 use crate::tests::sim::process::{Change, Process, Program};
 use crate::tests::sim::runner::trace;
 use crate::threads::ending::Ending;
+use crate::time::Time;
 use crate::transport::memory::network::Route;
 
 /// The longest time to deliver one frame after the last fault. A window may hold only one frame, so
@@ -29,7 +30,7 @@ const FRAME_TIME: Duration = Duration::from_millis(20);
 const FLOOD: Duration = Duration::from_millis(100);
 
 pub(super) struct World {
-    pub(super) now: Duration,
+    pub(super) now: Time,
     pub(super) rng: Rng,
     pub(super) plan: Plan,
     pub(super) network: SimNetwork,
@@ -42,14 +43,14 @@ pub(super) struct World {
     pub(super) mistakes: BTreeMap<Pid, Mistake>,
     strangers: Vec<Stranger>,
     /// When to start each server that is not running.
-    starts: Vec<(Pid, Duration)>,
+    starts: Vec<(Pid, Time)>,
     /// The servers that started at least once.
     started: BTreeSet<Pid>,
     /// The smallest incarnation so far.
     smallest_id: ProcessId,
     /// The largest incarnation so far.
     largest_id: ProcessId,
-    pub(super) next_fault: Duration,
+    pub(super) next_fault: Time,
     /// Whether the faults are over. From then on, the applications only read.
     healed: bool,
 }
@@ -66,11 +67,11 @@ impl World {
             } else {
                 Duration::ZERO
             };
-            let at = if plan.late_starts { late } else { Duration::ZERO };
+            let at = if plan.late_starts { Time::START + late } else { Time::START };
             starts.push((pid, at));
         }
         Self {
-            now: Duration::ZERO,
+            now: Time::START,
             starts,
             network: SimNetwork::new(rng.u64(..), &plan),
             rng,
@@ -83,7 +84,7 @@ impl World {
             started: BTreeSet::new(),
             smallest_id: 1_000,
             largest_id: 1_000,
-            next_fault: Duration::ZERO,
+            next_fault: Time::START,
             healed: false,
         }
     }
@@ -95,7 +96,7 @@ impl World {
     }
 
     /// Runs until `done` returns `true` or the time is over. Returns whether it was done.
-    fn run_until(&mut self, end: Duration, done: impl Fn(&Self) -> bool) -> bool {
+    fn run_until(&mut self, end: Time, done: impl Fn(&Self) -> bool) -> bool {
         let mut steps_now = 0;
         // The last action of the caller may have woken a thread.
         self.step();
@@ -120,14 +121,14 @@ impl World {
         assert!(is_done, "timed out {}", self.describe());
     }
 
-    fn poll_timeout(&self) -> Duration {
+    fn poll_timeout(&self) -> Time {
         let threads = self.processes.iter().map(Process::poll_timeout);
         let applications = self.processes.iter().map(Process::application_due);
         let starts = self.starts.iter().map(|(_, at)| *at);
         let arrival = self.network.network.poll_timeout().unwrap_or(NEVER);
         let strangers = self.strangers.iter().map(|stranger| stranger.due);
         let others = threads.chain(applications).chain(starts).chain(strangers);
-        others.fold(self.next_fault.min(arrival), Duration::min)
+        others.fold(self.next_fault.min(arrival), Time::min)
     }
 
     fn step(&mut self) {
@@ -160,7 +161,7 @@ impl World {
     }
 
     /// Starts a stranger that sends to the victim, with the pid of the peer or of the victim itself.
-    pub(super) fn start_stranger(&mut self, victim: Pid, peer: Pid, until: Duration) {
+    pub(super) fn start_stranger(&mut self, victim: Pid, peer: Pid, until: Time) {
         self.largest_id += 1;
         let pids = pick(&mut self.rng, &[[peer, victim], [peer, victim], [victim, peer]]);
         self.strangers.push(Stranger::new(self.largest_id, pids, victim, self.now, until));
@@ -213,7 +214,7 @@ impl World {
         }
     }
 
-    pub(super) fn isolate(&mut self, pid: Pid, until: Duration) {
+    pub(super) fn isolate(&mut self, pid: Pid, until: Time) {
         for other in self.plan.pids() {
             for route in both(pid, other) {
                 self.network.cut(route, until);
@@ -228,7 +229,7 @@ impl World {
         }
     }
 
-    fn inject_process_fault(&mut self, fault: Fault, pid: Pid, peer: Pid, until: Duration) {
+    fn inject_process_fault(&mut self, fault: Fault, pid: Pid, peer: Pid, until: Time) {
         let Some(at) = self.newest(pid) else { return };
         let process = &mut self.processes[at];
         match fault {
@@ -296,7 +297,7 @@ impl World {
     }
 
     /// Ends all processes of a server. It starts again at `start`, unless the faults are over.
-    pub(super) fn kill(&mut self, pid: Pid, start: Duration) {
+    pub(super) fn kill(&mut self, pid: Pid, start: Time) {
         for process in self.processes.iter_mut().filter(|process| process.pid == pid) {
             process.kill(&mut self.audit);
         }
@@ -308,7 +309,7 @@ impl World {
     }
 
     /// Makes a server that has ended or is about to end start again at this time, and no earlier.
-    pub(super) fn start_again_at(&mut self, pid: Pid, start: Duration) {
+    pub(super) fn start_again_at(&mut self, pid: Pid, start: Time) {
         self.starts.retain(|(starting, _)| *starting != pid);
         self.kill(pid, start);
     }

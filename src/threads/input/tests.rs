@@ -9,7 +9,7 @@ use super::*;
 use crate::event::Event;
 use crate::link::frame::{Frame, Header, Kind, Missed, Payload, Sequence, StreamId};
 use crate::message::{Delivery, Recipient, Role};
-use crate::tests::fixtures::{OWN, PEER, at, header, pack, process, single};
+use crate::tests::fixtures::{OWN, PEER, at, header, ms, pack, process, single};
 use bench::{Bench, Bounds, Call, HEARTBEAT, batch};
 
 #[test]
@@ -121,14 +121,14 @@ fn time_lost_to_a_full_inbox_and_to_late_turns_is_counted() {
     bench.put(1, batch(&["one", "two"]));
     bench.waits(0);
     bench.waits(2);
-    assert_eq!(counted(&bench, 2), (at(2), at(0)));
+    assert_eq!(counted(&bench, 2), (ms(2), ms(0)));
     bench.inbox.recv().unwrap();
     bench.waits(4);
     bench.waits(5);
-    assert_eq!(counted(&bench, 5), (at(4), at(0)));
+    assert_eq!(counted(&bench, 5), (ms(4), ms(0)));
     assert_eq!(bench.waits(14).timeout, Some(HEARTBEAT), "the acknowledgement was sent");
     bench.waits(14 + 1_500);
-    assert_eq!(counted(&bench, 1_514), (at(4), at(500)), "the turn was half a second late");
+    assert_eq!(counted(&bench, 1_514), (ms(4), ms(500)), "the turn was half a second late");
 }
 
 /// The channel itself is not full, so waiting for space in it would end at once.
@@ -178,7 +178,7 @@ fn stats_show_when_a_peer_was_last_heard() {
     assert_eq!(last_heard(&bench), None);
     bench.put(1, Payload::HEARTBEAT);
     bench.waits(5);
-    assert_eq!(last_heard(&bench), Some(at(7)));
+    assert_eq!(last_heard(&bench), Some(ms(7)));
 }
 
 #[test]

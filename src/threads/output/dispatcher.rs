@@ -1,7 +1,6 @@
 //! Passes envelopes on to the links of their receivers.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError};
 
@@ -24,6 +23,7 @@ use crate::threads::peers::{Peer, Peers};
 use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
+use crate::time::Time;
 use crate::transport::Outlet;
 
 /// Queues each outgoing envelope for its receivers, or returns it to the application. Owns the
@@ -100,7 +100,7 @@ impl Dispatcher {
         shared: &Shared,
         outlets: Vec<Box<dyn Outlet>>,
         feedback: Receiver<Feedback>,
-        now: Duration,
+        now: Time,
     ) -> Self {
         let options = &shared.options;
         let sender = |(peer, outlet): (&Pid, _)| PeerSender::new(shared, *peer, outlet, now);
@@ -175,7 +175,7 @@ impl Dispatcher {
 
     /// Applies a new configuration to the sending side: removes and adds peers, and switches to new
     /// urls and keys.
-    pub(super) fn handle_change(&mut self, change: &mut Change, now: Duration) {
+    pub(super) fn handle_change(&mut self, change: &mut Change, now: Time) {
         let peers = &mut self.peers;
         for pid in &change.removed {
             self.has_peer_change |= self.returns.events.admit_peer_change();
@@ -202,7 +202,7 @@ impl Dispatcher {
 
     /// For each peer that has pending work or an expired timer, connects to the peer if necessary,
     /// sends its frames, and reports its events.
-    pub(super) fn serve(&mut self, now: Duration, on_refusal: impl Fn(Refusal)) {
+    pub(super) fn serve(&mut self, now: Time, on_refusal: impl Fn(Refusal)) {
         self.peers.serve(now, |peer| {
             if let Some(refuses_for) = peer.connect(now, &mut self.rejections) {
                 on_refusal(Refusal { peer: peer.pid(), refuses_for });
@@ -228,7 +228,7 @@ impl Dispatcher {
     }
 
     /// Returns the time at which [`serve`](Self::serve) must be called again.
-    pub(super) fn poll_timeout(&self, now: Duration) -> Option<Duration> {
+    pub(super) fn poll_timeout(&self, now: Time) -> Option<Time> {
         // A connection can break while `serve` is sending, which leaves frames unsent. The peer
         // then still needs attention, so ask for another call of `serve` at once.
         let at_once = self.peers.due(now).next().map(|_| now);
@@ -237,7 +237,7 @@ impl Dispatcher {
     }
 
     /// Closes all connections, and returns a report of the undelivered messages.
-    pub(super) fn end(&mut self, now: Duration) -> OutputReport {
+    pub(super) fn end(&mut self, now: Time) -> OutputReport {
         let mut outcome = OutputReport::default();
         for sender in self.peers.take_all() {
             let peer = sender.pid();
@@ -263,7 +263,7 @@ impl Dispatcher {
         envelope: &Envelope,
         needed: Needed,
         stream: StreamId,
-        now: Duration,
+        now: Time,
     ) -> bool {
         let batch = self.packer.limit(Addressee::One(peer)) + FRAME_OVERHEAD;
         let peer = &self.peers[peer];
@@ -295,7 +295,7 @@ impl Dispatcher {
 
     /// Prepares for a new batch of envelopes. For each peer that `to` addresses, records how large
     /// the batch may be, and whether the peer's send queue for `stream` has that much space.
-    pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Duration) {
+    pub(super) fn measure_capacities(&mut self, to: Recipient, stream: StreamId, now: Time) {
         let indices = self.addressee(to).map(|peers| peers.indices(self.peers.len()));
         self.any_full = false;
         self.any_unavailable = false;
@@ -315,7 +315,7 @@ impl Dispatcher {
         &mut self,
         envelope: &Envelope,
         stream: StreamId,
-        now: Duration,
+        now: Time,
     ) -> Dispatched {
         let Some(addressee) = self.addressee(envelope.to) else {
             self.return_misaddressed(envelope.clone());
@@ -370,7 +370,7 @@ impl Dispatcher {
     /// The application may see `Event::Up` and send to that peer before the output thread has
     /// learned that the peer is up. Without this refresh, a full window would return that envelope
     /// to the sender, as during an outage.
-    fn refresh_capacities(&mut self, stream: StreamId, now: Duration) {
+    fn refresh_capacities(&mut self, stream: StreamId, now: Time) {
         if self.feedback.is_empty() {
             return;
         }
@@ -406,7 +406,7 @@ impl Dispatcher {
         envelope: &Envelope,
         addressee: Addressee,
         stream: StreamId,
-        now: Duration,
+        now: Time,
     ) -> Dispatched {
         let receivers = addressee.indices(self.peers.len());
         let blocks = |peer| self.blocks(peer, envelope, Needed::Single, stream, now);
@@ -455,7 +455,7 @@ impl Dispatcher {
         self.returns.hand_back(peer, envelope, reason);
     }
 
-    pub(super) fn flush(&mut self, stream: StreamId, now: Duration) {
+    pub(super) fn flush(&mut self, stream: StreamId, now: Time) {
         self.packer.flush(|at, payload| {
             // Reuse the capacity that was measured when the batch began. A send window that was
             // full then must still count as full. Otherwise this batch could take newly freed space

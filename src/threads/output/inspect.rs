@@ -1,8 +1,6 @@
 //! Test-only access to the output thread. The simulation inspects the thread's state, and the model
 //! checker saves and restores that state.
 
-use std::time::Duration;
-
 use super::{OutboxReceiver, Output, Wait};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::Outgoing;
@@ -10,6 +8,7 @@ use crate::link::wire::Envelopes;
 use crate::message::Envelope;
 use crate::threads::control::Control;
 use crate::threads::ending::{Countdown, Ending};
+use crate::time::Time;
 
 /// A copy of the output thread's state, for a server with exactly one peer. The model checker
 /// compares these copies to recognize states that it has already visited, and restores them to
@@ -77,7 +76,7 @@ impl Output {
     }
 
     /// Returns each envelope that blocks an outbox, once for each peer that it waits for.
-    pub(crate) fn blocked(&self, now: Duration) -> Vec<Blocked<'_>> {
+    pub(crate) fn blocked(&self, now: Time) -> Vec<Blocked<'_>> {
         let mut blocked = Vec::new();
         for outbox in self.intake.outboxes() {
             let Some(envelope) = outbox.first_deferred() else { continue };
@@ -92,7 +91,7 @@ impl Output {
 
     /// Returns a copy of the thread's state. All timestamps in the copy are set to `now`, so that
     /// states which differ only in their timing compare as equal.
-    pub(crate) fn snapshot(&self, now: Duration) -> Snapshot {
+    pub(crate) fn snapshot(&self, now: Time) -> Snapshot {
         assert!(!self.has_deferred(), "a snapshot cannot contain deferred envelopes");
         let mut link = self.link().clone();
         link.reset_times(now);
@@ -103,7 +102,7 @@ impl Output {
     ///
     /// `control` lists the `End` messages that were still on their way to the input thread. This
     /// method puts them back into the control channel.
-    pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Ending], now: Duration) {
+    pub(crate) fn resume(&mut self, snapshot: &Snapshot, control: &[Ending], now: Time) {
         let peer = &mut self.dispatcher.peers_mut()[0];
         peer.link = snapshot.link.clone();
         peer.connector.assume_connected(now);

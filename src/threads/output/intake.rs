@@ -1,7 +1,6 @@
 //! Takes envelopes from the outboxes, round-robin.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, never};
 
@@ -13,6 +12,7 @@ use crate::link::frame::StreamId;
 use crate::message::Envelope;
 use crate::threads::counters::Counters;
 use crate::threads::shared::Shared;
+use crate::time::Time;
 
 /// If one loop iteration takes at least this many envelopes from the outboxes, the application is
 /// assumed to be sending in bulk.
@@ -65,7 +65,7 @@ impl OutboxIntake {
 
     /// Moves up to one frame's worth of envelopes from each outbox to the peers' links. Removes the
     /// outboxes that were dropped and are empty.
-    pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
+    pub(super) fn take(&mut self, dispatcher: &mut Dispatcher, now: Time) {
         self.taken = Taken::default();
         self.add_new_outboxes();
         // The outbox that goes first gets the most of the free space, so rotate the order to be
@@ -90,7 +90,7 @@ impl OutboxIntake {
     }
 
     /// Returns whether the outboxes may have more envelopes that can be dispatched without waiting.
-    pub(super) fn may_have_more(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
+    pub(super) fn may_have_more(&self, dispatcher: &Dispatcher, now: Time) -> bool {
         let is_unblocked = |outbox: &OutboxReceiver| {
             outbox.has_deferred() && !outbox.is_still_blocked(dispatcher, now)
         };
@@ -171,7 +171,7 @@ impl OutboxIntake {
     /// Queues all remaining envelopes when the server begins to end, even if the send windows are
     /// full. Otherwise one slow or absent peer could hold up the messages for the others until it
     /// is too late to send them. Memory stays bounded, because the outboxes are already closed.
-    pub(super) fn queue_remaining(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
+    pub(super) fn queue_remaining(&mut self, dispatcher: &mut Dispatcher, now: Time) {
         dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {
             while outbox.has_deferred() {
@@ -184,7 +184,7 @@ impl OutboxIntake {
     }
 
     /// Returns whether the peer with this index blocks an outbox.
-    fn is_blocked_by(&self, peer: usize, dispatcher: &Dispatcher, now: Duration) -> bool {
+    fn is_blocked_by(&self, peer: usize, dispatcher: &Dispatcher, now: Time) -> bool {
         self.outboxes.iter().any(|outbox| outbox.is_blocked_by(peer, dispatcher, now))
     }
 
@@ -195,7 +195,7 @@ impl OutboxIntake {
     }
 
     /// Records for each peer whether it blocks an outbox.
-    pub(super) fn report_stalls(&mut self, dispatcher: &mut Dispatcher, now: Duration) {
+    pub(super) fn report_stalls(&mut self, dispatcher: &mut Dispatcher, now: Time) {
         let is_blocked = self.outboxes.iter().any(OutboxReceiver::is_blocked);
         if !is_blocked {
             if !self.any_stall {

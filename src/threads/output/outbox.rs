@@ -1,7 +1,6 @@
 //! The receiving ends of the outboxes.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, TryRecvError, never};
 
@@ -12,6 +11,7 @@ use crate::message::{Envelope, Recipient};
 use crate::threads::back_off::back_off;
 use crate::threads::output::dispatcher::{Dispatched, Dispatcher, Needed};
 use crate::threads::output::packer::MAX_BATCH;
+use crate::time::Time;
 
 /// The maximum number of envelopes that one loop iteration takes from an outbox. Normally the
 /// thread stops once it has filled a frame. But envelopes for an unknown peer are returned to the
@@ -60,7 +60,7 @@ impl OutboxReceiver {
 
     /// Dispatches envelopes from this outbox, up to about one frame's worth. Stops early if the
     /// link to a receiver is full.
-    pub(super) fn dispatch(&mut self, dispatcher: &mut Dispatcher, now: Duration) -> Amount {
+    pub(super) fn dispatch(&mut self, dispatcher: &mut Dispatcher, now: Time) -> Amount {
         let Some(first) = self.next() else { return Amount::default() };
         self.deferred.push_front(first);
         if self.protected > 0 && !self.is_still_blocked(dispatcher, now) {
@@ -177,19 +177,14 @@ impl OutboxReceiver {
 
     /// Returns whether the outbox's next envelope was blocked by a full link, and still does not
     /// fit.
-    pub(super) fn is_still_blocked(&self, dispatcher: &Dispatcher, now: Duration) -> bool {
+    pub(super) fn is_still_blocked(&self, dispatcher: &Dispatcher, now: Time) -> bool {
         let mut peers = 0..dispatcher.peers().len();
         peers.any(|peer| self.is_blocked_by(peer, dispatcher, now))
     }
 
     /// Returns whether the outbox's next envelope is waiting for space in the link to the peer at
     /// index `peer`.
-    pub(super) fn is_blocked_by(
-        &self,
-        peer: usize,
-        dispatcher: &Dispatcher,
-        now: Duration,
-    ) -> bool {
+    pub(super) fn is_blocked_by(&self, peer: usize, dispatcher: &Dispatcher, now: Time) -> bool {
         let Some(needed) = self.waits_for else { return false };
         let Some(first) = self.first_deferred() else { return false };
         dispatcher.blocks(peer, first, needed, self.stream, now)

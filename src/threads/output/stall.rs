@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::time::Time;
+
 /// Measures how long a peer blocks outboxes, and decides when to tell the application with a
 /// `Stalled` event.
 #[derive(Clone, Copy, Debug)]
@@ -9,7 +11,7 @@ pub(super) struct Stall {
     /// How long a peer must block an outbox before the application gets a `Stalled` event.
     stall_after: Duration,
     /// When the peer began to block an outbox, or `None` if it blocks none at present.
-    since: Option<Duration>,
+    since: Option<Time>,
     /// How long the peer has blocked outboxes in total, not counting a block that still lasts.
     before: Duration,
     reported: bool,
@@ -21,7 +23,7 @@ impl Stall {
     }
 
     /// Records whether the peer currently blocks an outbox.
-    pub(super) fn measure(&mut self, blocks_outbox: bool, now: Duration) {
+    pub(super) fn measure(&mut self, blocks_outbox: bool, now: Time) {
         if blocks_outbox {
             self.since.get_or_insert(now);
         } else {
@@ -31,7 +33,7 @@ impl Stall {
     }
 
     /// Returns whether to report the peer as stalled now.
-    pub(super) fn poll_report(&mut self, now: Duration) -> bool {
+    pub(super) fn poll_report(&mut self, now: Time) -> bool {
         let is_due = self.due().is_some_and(|due| now >= due);
         self.reported |= is_due;
         is_due
@@ -47,7 +49,7 @@ impl Stall {
 
     /// Returns the time at which the peer must be reported as stalled if it keeps blocking. Returns
     /// `None` if the peer is not blocking, or has already been reported.
-    pub(super) fn due(&self) -> Option<Duration> {
+    pub(super) fn due(&self) -> Option<Time> {
         if self.reported {
             return None;
         }
@@ -55,8 +57,8 @@ impl Stall {
     }
 
     /// Returns how long the peer blocked outboxes in total.
-    pub(super) fn blocked(&self, now: Duration) -> Duration {
-        self.before + self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    pub(super) fn blocked(&self, now: Time) -> Duration {
+        self.before + self.since.map_or(Duration::ZERO, |since| now.duration_since(since))
     }
 
     /// Records that this server's own process was paused for `pause`. That time does not count
@@ -69,7 +71,7 @@ impl Stall {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fixtures::at;
+    use crate::tests::fixtures::{at, ms};
 
     const STALL_AFTER: Duration = Duration::from_millis(1_000);
 
@@ -80,9 +82,9 @@ mod tests {
         assert_eq!(stall.due(), Some(at(1_000)));
         stall.measure(false, at(999));
         stall.measure(true, at(2_000));
-        stall.handle_pause(at(500));
+        stall.handle_pause(ms(500));
         assert!(!stall.poll_report(at(3_499)));
         assert!(stall.poll_report(at(3_500)));
-        assert_eq!(stall.blocked(at(3_500)), at(999 + 1_000));
+        assert_eq!(stall.blocked(at(3_500)), ms(999 + 1_000));
     }
 }

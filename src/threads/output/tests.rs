@@ -10,11 +10,11 @@ use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
-use crate::tests::fixtures::{PEER, asker, assemble, at, options, process};
+use crate::tests::fixtures::{PEER, asker, assemble, at, ms, options, process};
 use crate::threads::shared::ServerOptions;
 use crate::transport::memory::Departures;
 
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const NOW: Time = Time::after_start(Duration::from_secs(1));
 
 /// Creates a server with one peer and an outbox for this many envelopes. Also returns the frames
 /// that it sends.
@@ -32,7 +32,7 @@ fn a_turn_is_bounded_even_if_no_envelope_has_a_valid_recipient() {
     let (mut server, _departures) = server(envelopes);
     let outbox = &server.mailbox.outbox;
     while outbox.try_send(Envelope::to(Pid::new(3), "")).is_ok() {}
-    server.output.turn(HEARTBEAT);
+    server.output.turn(NOW);
     assert!((1..envelopes).contains(&outbox.len()), "{} are left", outbox.len());
 }
 
@@ -41,7 +41,7 @@ fn flood(server: &mut ServerParts, to: Pid, messages: usize) {
     for _ in 0..messages {
         server.mailbox.outbox.try_send(Envelope::to(to, "")).unwrap();
     }
-    while server.output.turn(HEARTBEAT) == Next::Again {}
+    while server.output.turn(NOW) == Next::Again {}
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn tiny_returned_messages_get_more_space_only_if_the_application_reads() {
     assert_eq!(server.events.try_iter().count(), 250_000);
     flood(&mut server, Pid::new(3), 300_000);
     assert_eq!(server.events.len(), 300_000);
-    assert_eq!(server.shared.counters.snapshot(HEARTBEAT).events_missed, 50_000);
+    assert_eq!(server.shared.counters.snapshot(NOW).events_missed, 50_000);
 }
 
 #[test]
@@ -68,14 +68,14 @@ fn all_tiny_messages_of_a_window_return() {
         done,
     };
     server.changes.send(change).unwrap();
-    server.output.turn(HEARTBEAT);
+    server.output.turn(NOW);
     assert_eq!(server.events.len(), 300_000);
 }
 
 /// Returns the news that this process of the peer is up or down.
 fn news(number: u64, presence: Presence) -> Feedback {
     let incarnation = Some(process(number));
-    let status = PeerStatus { incarnation, presence, ..PeerStatus::awaited(HEARTBEAT) };
+    let status = PeerStatus { incarnation, presence, ..PeerStatus::awaited(NOW) };
     Feedback { peer: PEER, status }
 }
 
@@ -84,7 +84,7 @@ fn news(number: u64, presence: Presence) -> Feedback {
 fn fill_outbox(server: &mut ServerParts) {
     let message = bytes::Bytes::from(vec![0; 1 << 20]);
     while server.mailbox.outbox.try_send(Envelope::to(PEER, message.clone())).is_ok() {}
-    while server.output.turn(HEARTBEAT) == Next::Again {}
+    while server.output.turn(NOW) == Next::Again {}
 }
 
 fn count_returned(server: &ServerParts) -> usize {
@@ -98,10 +98,10 @@ fn a_whole_outbox_returns_when_its_peer_goes_but_later_messages_count_against_th
     server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
     fill_outbox(&mut server);
     server.output.dispatcher.handle_feedback(&news(8, Presence::Down));
-    while server.output.turn(HEARTBEAT) == Next::Again {}
+    while server.output.turn(NOW) == Next::Again {}
     fill_outbox(&mut server);
     assert_eq!(count_returned(&server), 98);
-    assert_eq!(server.shared.counters.snapshot(HEARTBEAT).events_missed, 100);
+    assert_eq!(server.shared.counters.snapshot(NOW).events_missed, 100);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn a_flapping_peer_cannot_fill_the_memory_with_returned_messages() {
         server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
         fill_outbox(&mut server);
         server.output.dispatcher.handle_feedback(&news(8, Presence::Down));
-        while server.output.turn(HEARTBEAT) == Next::Again {}
+        while server.output.turn(NOW) == Next::Again {}
     }
     let returned = count_returned(&server);
     assert!((200..=500).contains(&returned), "{returned}");
@@ -124,13 +124,13 @@ fn a_batched_reply_does_not_go_to_a_process_that_starts_in_the_middle_of_the_tur
     let (feedback, feedback_end) = crossbeam_channel::unbounded();
     let (mut server, _departures, _) = assemble(options(), (feedback.clone(), feedback_end), at(0));
     feedback.send(news(8, Presence::Up)).unwrap();
-    assert!(server.output.take_news(HEARTBEAT).is_continue());
+    assert!(server.output.take_news(NOW).is_continue());
     feedback.send(news(9, Presence::Up)).unwrap();
     for number in [8, 9] {
         server.mailbox.outbox.send(reply(number)).unwrap();
     }
-    server.output.send(HEARTBEAT);
-    let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
+    server.output.send(NOW);
+    let stats = server.shared.counters.snapshot(NOW).peers[0];
     assert_eq!(stats.returned.restarted, 1);
     assert_eq!(stats.sent, 1);
 }
@@ -147,11 +147,11 @@ fn a_blocked_reply_stops_waiting_when_its_process_is_replaced() {
     let reply = Envelope::to(PEER, "reply").for_incarnation(Incarnation::of(process(8)));
     server.mailbox.outbox.send(Envelope::to(PEER, vec![0; 1 << 20])).unwrap();
     server.mailbox.outbox.send(reply).unwrap();
-    while server.output.turn(HEARTBEAT) == Next::Again {}
-    assert_eq!(server.output.blocked(HEARTBEAT).len(), 1);
+    while server.output.turn(NOW) == Next::Again {}
+    assert_eq!(server.output.blocked(NOW).len(), 1);
 
     server.output.dispatcher.handle_feedback(&news(9, Presence::Up));
-    assert!(server.output.blocked(HEARTBEAT).is_empty());
+    assert!(server.output.blocked(NOW).is_empty());
 }
 
 /// While any peer is unreachable, the thread looks for news before each envelope.
@@ -161,12 +161,12 @@ fn a_reply_does_not_go_to_a_new_process_while_another_peer_is_away() {
     let (feedback, feedback_end) = crossbeam_channel::unbounded();
     let (mut server, _departures, _) = assemble(options, (feedback.clone(), feedback_end), at(0));
     feedback.send(news(8, Presence::Up)).unwrap();
-    assert!(server.output.take_news(HEARTBEAT).is_continue());
+    assert!(server.output.take_news(NOW).is_continue());
     feedback.send(news(9, Presence::Up)).unwrap();
     let reply = Envelope::to(PEER, "reply").for_incarnation(Incarnation::of(process(8)));
     server.mailbox.outbox.send(reply).unwrap();
-    server.output.send(HEARTBEAT);
-    let stats = server.shared.counters.snapshot(HEARTBEAT).peers[0];
+    server.output.send(NOW);
+    let stats = server.shared.counters.snapshot(NOW).peers[0];
     assert_eq!(stats.returned.restarted, 1);
     assert_eq!(stats.sent, 0);
 }
@@ -181,7 +181,7 @@ fn an_asker_for_each_question_piles_up_no_outboxes_at_a_peer_that_hangs() {
         let asker = asker(&server.shared, &outboxes);
         asker.ask(PEER, vec![0; 1 << 20], Duration::ZERO).unwrap_err();
         drop(asker);
-        while server.output.turn(HEARTBEAT) == Next::Again {}
+        while server.output.turn(NOW) == Next::Again {}
     }
     let outboxes = server.output.intake.outboxes();
     assert_eq!(outboxes.len(), 3, "the mailbox's, one for questions, and one for answers");
@@ -192,7 +192,7 @@ fn pauses_of_this_process_do_not_count_as_blocked_time() {
     let (mut server, _departures) = server(1);
     let peer = &mut server.output.dispatcher.peers_mut()[0];
     peer.note_stall(true, at(10));
-    peer.handle_pause(at(60_000), at(60_000));
+    peer.handle_pause(ms(60_000), at(60_000));
     peer.publish(at(60_030));
-    assert_eq!(server.shared.counters.snapshot(at(60_030)).peers[0].blocked, at(20));
+    assert_eq!(server.shared.counters.snapshot(at(60_030)).peers[0].blocked, ms(20));
 }

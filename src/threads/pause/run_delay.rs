@@ -5,6 +5,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::time::Time;
+
 /// The path at which Linux reports the scheduling statistics of the calling thread.
 pub(super) const OF_THIS_THREAD: &str = "/proc/thread-self/schedstat";
 
@@ -18,13 +20,13 @@ const PERIOD: Duration = Duration::from_millis(10);
 pub(super) struct RunDelay {
     file: File,
     total: Duration,
-    read_at: Duration,
+    read_at: Time,
 }
 
 impl RunDelay {
     /// Opens the `schedstat` file at `path`. Returns `None` if the system does not provide the
     /// file.
-    pub(super) fn open(path: &Path, now: Duration) -> Option<Self> {
+    pub(super) fn open(path: &Path, now: Time) -> Option<Self> {
         let file = File::open(path).ok()?;
         let total = read(&file)?;
         Some(Self { file, total, read_at: now })
@@ -32,7 +34,7 @@ impl RunDelay {
 
     /// Reads Linux's `schedstat` file, and returns how long the thread has waited for a processor
     /// since the previous read. If that was less than [`PERIOD`] ago, returns zero without reading.
-    pub(super) fn growth(&mut self, now: Duration) -> Duration {
+    pub(super) fn growth(&mut self, now: Time) -> Duration {
         if now < self.read_at + PERIOD {
             return Duration::ZERO;
         }

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use crate::message::Envelope;
+use crate::time::Time;
 
 /// The `msg_id` of a question, and of its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,18 +45,18 @@ impl Deadline {
     /// A timeout above these 12 days counts as unlimited, so that it cannot wrap into the past.
     const MAX_TIMEOUT: Duration = Duration::from_millis(1 << 30);
 
-    pub(crate) fn after(timeout: Duration, now: Duration) -> Self {
+    pub(crate) fn after(timeout: Duration, now: Time) -> Self {
         if timeout > Self::MAX_TIMEOUT { Self::NONE } else { Self(millis(now + timeout)) }
     }
 
-    pub(crate) fn has_passed(self, now: Duration) -> bool {
+    pub(crate) fn has_passed(self, now: Time) -> bool {
         let left = self.0.wrapping_sub(millis(now));
         self != Self::NONE && left > u32::MAX / 2
     }
 
     /// Moves the deadline from the asker's clock, which has reached at least `asker_time`, to a
     /// clock that shows `now`. The result may be too late, but never too early.
-    pub(crate) fn translate(self, asker_time: Duration, now: Duration) -> Self {
+    pub(crate) fn translate(self, asker_time: Time, now: Time) -> Self {
         if self == Self::NONE {
             return self;
         }
@@ -65,8 +66,8 @@ impl Deadline {
     }
 }
 
-fn millis(time: Duration) -> u32 {
-    let [.., a, b, c, d] = time.as_millis().to_be_bytes();
+fn millis(time: Time) -> u32 {
+    let [.., a, b, c, d] = time.since_start().as_millis().to_be_bytes();
     u32::from_be_bytes([a, b, c, d])
 }
 
@@ -82,8 +83,8 @@ mod tests {
         for_each_seed(|rng| {
             // Either clock may wrap around during the timeout.
             let mut draw_micros = |most: u64| Duration::from_micros(rng.u64(..most));
-            let asked_at = draw_micros(1 << 44);
-            let received_at = draw_micros(1 << 44);
+            let asked_at = Time::after_start(draw_micros(1 << 44));
+            let received_at = Time::after_start(draw_micros(1 << 44));
             let timeout = draw_micros(1 << 39);
 
             let sent = Deadline::after(timeout, asked_at);
@@ -98,7 +99,7 @@ mod tests {
 
     #[test]
     fn a_very_long_timeout_does_not_wrap_into_the_past() {
-        let now = Duration::from_secs(7);
+        let now = Time::after_start(Duration::from_secs(7));
         for timeout in [Duration::from_secs(30 * 86_400), Duration::MAX] {
             let sent = Deadline::after(timeout, now);
             assert!(!sent.has_passed(now));

@@ -5,7 +5,8 @@ use std::ops::Range;
 use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 
 use super::*;
-use crate::tests::fixtures::at;
+use crate::tests::fixtures::{at, ms};
+use crate::time::Time;
 use crate::transport::memory::{Departures, MemoryOutlet, Owner, Sent};
 
 const LIMITS: Limits = Limits::TEST;
@@ -32,16 +33,16 @@ struct Bench {
     owner: Owner,
     remote: Remote,
     /// The last sign that the peer hears this server.
-    confirmed_at: Duration,
+    confirmed_at: Time,
     /// When the current attempt fails, because it gets no answer.
-    deadline: Option<Duration>,
-    now: Duration,
+    deadline: Option<Time>,
+    now: Time,
 }
 
 /// What happened during a [run](Bench::run).
 struct Run {
     /// When the connector tried to connect.
-    attempts: Vec<Duration>,
+    attempts: Vec<Time>,
     events: Vec<ConnectionEvent>,
 }
 
@@ -96,7 +97,7 @@ impl Bench {
         self.deadline = None;
         match self.remote {
             Remote::Closed => self.fail(ConnectionFailure::Refused),
-            Remote::Blackhole => self.deadline = Some(self.now + at(1_000)),
+            Remote::Blackhole => self.deadline = Some(self.now + ms(1_000)),
             Remote::Proxy => self.fail(ConnectionFailure::Handshake),
             Remote::Foreign => {
                 self.owner.report(ConnectionEvent::Made);
@@ -109,9 +110,9 @@ impl Bench {
     /// Connects to the peer, which confirms it.
     fn connect(&mut self) {
         self.remote = Remote::Peer;
-        self.run(at(1_000));
+        self.run(ms(1_000));
         self.confirmed_at = self.now;
-        self.run(at(1));
+        self.run(ms(1));
     }
 
     /// Replaces the peer at its address.
@@ -127,7 +128,7 @@ impl Bench {
         while self.now < end {
             let is_refusal =
                 |event| matches!(event, ConnectionEvent::Failed(cause) if cause.is_refusal());
-            let events = self.run(at(1)).events;
+            let events = self.run(ms(1)).events;
             if !events.into_iter().any(is_refusal) || !self.connector.was_closed() {
                 continue;
             }
@@ -142,20 +143,20 @@ impl Bench {
 #[test]
 fn attempts_begin_quickly_and_end_up_a_second_apart() {
     for remote in [Remote::Closed, Remote::Proxy, Remote::Foreign, Remote::Blackhole] {
-        let attempts = Bench::new(remote, 7).run(at(60_000)).attempts;
-        let soon = attempts.iter().filter(|at| **at < Duration::from_secs(1)).count();
+        let attempts = Bench::new(remote, 7).run(ms(60_000)).attempts;
+        let soon = attempts.iter().filter(|time| **time < at(1_000)).count();
         let expected = if remote == Remote::Blackhole { 1..2 } else { 6..10 };
         assert!(expected.contains(&soon), "{remote:?}: {soon} within a second");
         assert!((59..120).contains(&attempts.len()), "{remote:?}: {} in a minute", attempts.len());
         let longest = attempts.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
-        assert!(longest <= at(1_000), "{remote:?}: {longest:?}");
+        assert!(longest <= ms(1_000), "{remote:?}: {longest:?}");
     }
 }
 
 #[test]
 fn servers_with_different_seeds_do_not_connect_at_the_same_time() {
-    let one = Bench::new(Remote::Closed, 1).run(at(60_000)).attempts;
-    let two = Bench::new(Remote::Closed, 2).run(at(60_000)).attempts;
+    let one = Bench::new(Remote::Closed, 1).run(ms(60_000)).attempts;
+    let two = Bench::new(Remote::Closed, 2).run(ms(60_000)).attempts;
     let common = one.iter().filter(|at| two.contains(at)).count();
     assert!(common < 10, "{common} of {} attempts", one.len());
 }
@@ -163,12 +164,12 @@ fn servers_with_different_seeds_do_not_connect_at_the_same_time() {
 #[test]
 fn a_peer_that_is_heard_again_is_tried_at_once() {
     let mut bench = Bench::new(Remote::Closed, 7);
-    bench.run(at(60_000));
+    bench.run(ms(60_000));
     bench.remote = Remote::Peer;
-    bench.now += at(1);
+    bench.now += ms(1);
     bench.confirmed_at = bench.now;
     let heard = bench.confirmed_at;
-    let Run { attempts, events } = bench.run(at(1));
+    let Run { attempts, events } = bench.run(ms(1));
     assert_eq!(attempts, [heard]);
     assert_eq!(events, [ConnectionEvent::Made]);
 }
@@ -176,11 +177,11 @@ fn a_peer_that_is_heard_again_is_tried_at_once() {
 #[test]
 fn a_lost_connection_is_replaced_at_once() {
     let mut bench = Bench::new(Remote::Closed, 7);
-    bench.run(at(60_000));
+    bench.run(ms(60_000));
     bench.connect();
     bench.lose_peer(Remote::Peer);
     let lost = bench.now;
-    let Run { attempts, events } = bench.run(at(1_000));
+    let Run { attempts, events } = bench.run(ms(1_000));
     assert_eq!(attempts, [lost]);
     assert_eq!(events, [ConnectionEvent::Lost, ConnectionEvent::Made]);
 }
@@ -188,11 +189,11 @@ fn a_lost_connection_is_replaced_at_once() {
 #[test]
 fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
     let mut bench = Bench::new(Remote::Peer, 7);
-    let attempts = bench.run(at(40_000)).attempts;
+    let attempts = bench.run(ms(40_000)).attempts;
     assert_eq!(attempts, [0, 3_000, 9_000, 21_000, 33_000].map(at));
     // The peer hears this server again, and then falls silent.
     bench.confirmed_at = bench.now;
-    let Run { attempts, events } = bench.run(at(8_000));
+    let Run { attempts, events } = bench.run(ms(8_000));
     assert_eq!(attempts, [43_000, 46_000].map(at));
     assert_eq!(events[0], ConnectionEvent::Failed(ConnectionFailure::Silent));
 }
@@ -202,15 +203,15 @@ fn a_silent_connection_is_replaced_after_three_heartbeats_and_then_later() {
 #[test]
 fn a_distant_peer_gets_time_to_make_its_own_connection() {
     let mut bench = Bench::new(Remote::Blackhole, 7);
-    bench.run(at(900));
+    bench.run(ms(900));
     bench.remote = Remote::Peer;
     bench.answer();
-    assert_eq!(bench.run(at(5_000)).attempts, [at(900 + 900 + 3_000)]);
+    assert_eq!(bench.run(ms(5_000)).attempts, [at(900 + 900 + 3_000)]);
 }
 
 #[test]
 fn a_longer_peer_timeout_allows_a_longer_silence() {
-    let limits = Limits { peer_timeout: at(10_000), ..LIMITS };
+    let limits = Limits { peer_timeout: ms(10_000), ..LIMITS };
     let (outlet, _departures) = MemoryOutlet::new();
     let mut connector = Connector::new(Box::new(outlet), &limits, 7, at(0));
     while connector.poll(at(0), at(0)).is_some() {}
@@ -221,24 +222,24 @@ fn a_longer_peer_timeout_allows_a_longer_silence() {
 fn a_peer_that_has_closed_a_connection_refuses_until_the_grace_period_is_over() {
     for remote in [Remote::Closed, Remote::Proxy] {
         let mut bench = Bench::new(remote, 7);
-        assert_eq!(bench.refusals(at(10_000)), [], "it has not started yet");
+        assert_eq!(bench.refusals(ms(10_000)), [], "it has not started yet");
         bench.connect();
         bench.lose_peer(remote);
-        let refusals = bench.refusals(at(3_000));
-        assert!(refusals[0] <= at(2), "{refusals:?}");
+        let refusals = bench.refusals(ms(3_000));
+        assert!(refusals[0] <= ms(2), "{refusals:?}");
         // One attempt is made just when the grace period is over.
         let over = refusals.iter().find(|time| **time >= LIMITS.reconnect_grace).unwrap();
-        assert!(*over <= LIMITS.reconnect_grace + at(2), "{refusals:?}");
+        assert!(*over <= LIMITS.reconnect_grace + ms(2), "{refusals:?}");
     }
 }
 
 #[test]
 fn refusals_after_an_unconfirmed_connection_count_from_the_next_attempt() {
     let mut bench = Bench::new(Remote::Foreign, 7);
-    assert_eq!(bench.refusals(at(10_000)), [], "each connection is made");
+    assert_eq!(bench.refusals(ms(10_000)), [], "each connection is made");
     bench.remote = Remote::Closed;
-    let refusals = bench.refusals(at(3_000));
-    assert!(refusals[0] <= at(1), "{refusals:?}");
+    let refusals = bench.refusals(ms(3_000));
+    assert!(refusals[0] <= ms(1), "{refusals:?}");
     assert_eq!(refusals[1] - refusals[0], LIMITS.reconnect_grace);
 }
 
@@ -247,21 +248,21 @@ fn refusals_count_only_if_the_peer_has_closed_the_last_connection() {
     let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
     bench.lose_peer(Remote::Peer);
-    bench.run(at(1));
+    bench.run(ms(1));
     // This server replaces the new connection, because it stays silent.
     bench.remote = Remote::Closed;
-    assert_eq!(bench.refusals(at(10_000)), []);
-    assert!(bench.connector.refuses_for(bench.now) > Some(at(5_000)), "a diagnosis has them");
+    assert_eq!(bench.refusals(ms(10_000)), []);
+    assert!(bench.connector.refuses_for(bench.now) > Some(ms(5_000)), "a diagnosis has them");
 }
 
 /// A firewall drops the first SYN of an attempt, and rejects its retransmission.
 #[test]
 fn silence_before_a_refusal_does_not_count_as_refusing() {
     let mut bench = Bench::new(Remote::Blackhole, 7);
-    bench.run(at(900));
+    bench.run(ms(900));
     bench.fail(ConnectionFailure::Refused);
-    bench.run(at(1));
-    assert_eq!(bench.connector.refuses_for(bench.now), Some(at(1)));
+    bench.run(ms(1));
+    assert_eq!(bench.connector.refuses_for(bench.now), Some(ms(1)));
 }
 
 #[test]
@@ -269,10 +270,10 @@ fn an_unanswered_attempt_is_no_refusal() {
     let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
     bench.lose_peer(Remote::Blackhole);
-    bench.run(at(1_500));
+    bench.run(ms(1_500));
     bench.remote = Remote::Closed;
-    let refusals = bench.refusals(at(3_000));
-    assert!(refusals[0] <= at(1), "{refusals:?}");
+    let refusals = bench.refusals(ms(3_000));
+    assert!(refusals[0] <= ms(1), "{refusals:?}");
 }
 
 /// A partition heals, the peer is heard, and then it ends before the next attempt reaches it.
@@ -281,13 +282,13 @@ fn an_attempt_that_is_replaced_is_no_refusal() {
     let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
     bench.lose_peer(Remote::Closed);
-    bench.run(at(1));
+    bench.run(ms(1));
     bench.remote = Remote::Blackhole;
-    bench.run(at(400));
+    bench.run(ms(400));
     bench.remote = Remote::Closed;
     bench.confirmed_at = bench.now;
-    let refusals = bench.refusals(at(3_000));
-    assert!(refusals[0] <= at(1), "{refusals:?}");
+    let refusals = bench.refusals(ms(3_000));
+    assert!(refusals[0] <= ms(1), "{refusals:?}");
 }
 
 #[test]
@@ -295,14 +296,14 @@ fn pauses_of_this_process_do_not_count() {
     let mut bench = Bench::new(Remote::Peer, 7);
     bench.connect();
     let due = bench.connector.poll_timeout(at(0)).unwrap();
-    bench.connector.handle_pause(at(60_000), bench.now + at(60_000));
-    bench.now += at(60_000);
-    bench.confirmed_at += at(60_000);
-    assert_eq!(bench.connector.poll_timeout(at(0)), Some(due + at(60_000)));
+    bench.connector.handle_pause(ms(60_000), bench.now + ms(60_000));
+    bench.now += ms(60_000);
+    bench.confirmed_at += ms(60_000);
+    assert_eq!(bench.connector.poll_timeout(at(0)), Some(due + ms(60_000)));
     bench.lose_peer(Remote::Closed);
-    bench.run(at(100));
-    bench.connector.handle_pause(at(60_000), bench.now + at(60_000));
-    assert_eq!(bench.connector.refuses_for(bench.now + at(60_000)), Some(at(0)));
+    bench.run(ms(100));
+    bench.connector.handle_pause(ms(60_000), bench.now + ms(60_000));
+    assert_eq!(bench.connector.refuses_for(bench.now + ms(60_000)), Some(ms(0)));
 }
 
 /// Otherwise the link would count frames as sent, although there is no connection.
@@ -324,7 +325,7 @@ struct Distant {
     /// The limits of an attempt that begins at the next poll.
     requested: Option<Timeouts>,
     /// When the current attempt ends, and how.
-    outcome: Option<(Duration, ConnectionEvent)>,
+    outcome: Option<(Time, ConnectionEvent)>,
     attempts: Sender<Timeouts>,
 }
 
@@ -357,7 +358,7 @@ impl Outlet for Distant {
         self.attempts.send(timeouts).unwrap();
     }
 
-    fn poll(&mut self, now: Duration) -> Option<ConnectionEvent> {
+    fn poll(&mut self, now: Time) -> Option<ConnectionEvent> {
         if let Some(limits) = self.requested.take() {
             let (duration, event) = self.attempt(limits);
             self.outcome = Some((now + duration, event));
@@ -374,11 +375,7 @@ impl Outlet for Distant {
 }
 
 /// Polls a connector in steps of 100 ms. Returns when it connects.
-fn connected_at(
-    connector: &mut Connector,
-    confirmed_at: Duration,
-    millis: Range<u64>,
-) -> Option<Duration> {
+fn connected_at(connector: &mut Connector, confirmed_at: Time, millis: Range<u64>) -> Option<Time> {
     for now in millis.step_by(100).map(at) {
         while let Some(event) = connector.poll(confirmed_at, now) {
             if event == ConnectionEvent::Made {
@@ -400,7 +397,7 @@ fn attempts_get_longer_until_they_reach_a_distant_peer() {
         (3_500, TLS, 1_000 + 2_000 + 10_500),
         (2_000, LIBZMQ, 1_000 + 10_000),
     ] {
-        let (mut connector, _attempts) = Distant::connector(at(round_trip), handshake_trips);
+        let (mut connector, _attempts) = Distant::connector(ms(round_trip), handshake_trips);
         let connected = connected_at(&mut connector, at(0), 0..60_000);
         assert_eq!(connected, Some(at(expected)), "a round trip of {round_trip} ms");
     }
@@ -408,7 +405,7 @@ fn attempts_get_longer_until_they_reach_a_distant_peer() {
 
 #[test]
 fn a_peer_that_is_heard_again_gets_one_short_attempt_in_case_it_has_moved() {
-    let (mut connector, attempts) = Distant::connector(at(3_600_000), 2);
+    let (mut connector, attempts) = Distant::connector(ms(3_600_000), 2);
     assert_eq!(connected_at(&mut connector, at(0), 0..10_000), None);
     assert_eq!(connected_at(&mut connector, at(10_000), 10_000..12_000), None);
     let seconds: Vec<_> = attempts.try_iter().map(|limits| limits.connect.as_secs()).collect();
@@ -417,7 +414,7 @@ fn a_peer_that_is_heard_again_gets_one_short_attempt_in_case_it_has_moved() {
 
 #[test]
 fn attempts_are_short_again_after_a_confirmed_connection() {
-    let (mut connector, attempts) = Distant::connector(at(1_300), 2);
+    let (mut connector, attempts) = Distant::connector(ms(1_300), 2);
     assert_eq!(connected_at(&mut connector, at(0), 0..5_000), Some(at(4_900)));
     // The peer confirms the connection once, and then falls silent.
     assert!(connected_at(&mut connector, at(5_000), 5_000..60_000).is_some());

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
+use crate::time::Time;
 use crate::transport::memory::network::Network;
 
 /// A shared handle to a simulated network.
@@ -41,10 +42,10 @@ impl Driver {
 
     /// Calls `change` with the locked network and the current time, and then delivers the frames
     /// and fires the timeouts whose time has come.
-    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Network, Duration) -> T) -> T {
+    pub(crate) fn with<T>(&self, change: impl FnOnce(&mut Network, Time) -> T) -> T {
         let mut network = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         let before = network.poll_timeout();
-        let now = self.start.elapsed();
+        let now = Time::after_start(self.start.elapsed());
         let result = change(&mut network, now);
         while network.deliver(now).is_some() {}
         if network.poll_timeout().is_some_and(|next| before.is_none_or(|before| next < before)) {
@@ -66,8 +67,8 @@ fn run_timer(network: &Mutex<Network>, start: Instant, wake_ups: &Receiver<()>) 
     let mut timeout = Duration::MAX;
     while wake_ups.recv_timeout(timeout) != Err(RecvTimeoutError::Disconnected) {
         let mut network = network.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = start.elapsed();
+        let now = Time::after_start(start.elapsed());
         while network.deliver(now).is_some() {}
-        timeout = network.poll_timeout().map_or(Duration::MAX, |at| at.saturating_sub(now));
+        timeout = network.poll_timeout().map_or(Duration::MAX, |at| at.duration_since(now));
     }
 }

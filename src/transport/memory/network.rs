@@ -20,6 +20,7 @@ use super::{Arrivals, Owner};
 use crate::link::frame::{Frame, Header};
 use crate::link::wire::HEADER_LEN;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 use crate::transport::ConnectionEvent;
 
 /// The time after which an attempt to connect fails if it gets no answer.
@@ -37,7 +38,7 @@ pub(crate) struct Network {
     connections: BTreeMap<ConnectionId, VirtualConnection>,
     /// The future events, ordered by time. The second part of the key is a sequence number, which
     /// keeps simultaneous events in the order in which they were scheduled.
-    events: BTreeMap<(Duration, u64), NetworkEvent>,
+    events: BTreeMap<(Time, u64), NetworkEvent>,
     /// The last number that was assigned. This counter supplies both the sequence numbers of events
     /// and the ids of connections.
     last_number: u64,
@@ -61,7 +62,7 @@ struct VirtualConnection {
     is_open: bool,
     /// The time at which the current connection attempt times out. It is set only while an attempt
     /// goes unanswered because the link to the peer is cut.
-    deadline: Option<Duration>,
+    deadline: Option<Time>,
 }
 
 enum NetworkEvent {
@@ -118,7 +119,7 @@ impl Network {
 
     /// Tries to open a connection, and reports the result to its owner. If the connection is open,
     /// it is closed first.
-    pub(crate) fn connect(&mut self, id: ConnectionId, now: Duration) {
+    pub(crate) fn connect(&mut self, id: ConnectionId, now: Time) {
         let Some(VirtualConnection { ends, .. }) = self.connections.get(&id) else { return };
         let route = ends.route;
         let listens = self.listeners.contains_key(&ends.address);
@@ -148,7 +149,7 @@ impl Network {
     }
 
     /// Sends a frame. It is lost if the connection is not open.
-    pub(crate) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Duration) {
+    pub(crate) fn send(&mut self, id: ConnectionId, frame: &Frame, now: Time) {
         let Some(connection) = self.connections.get(&id).filter(|it| it.is_open) else { return };
         let address = Arc::clone(&connection.ends.address);
         let route = connection.ends.route;
@@ -174,7 +175,7 @@ impl Network {
         self.close(|ends| ends.route == route);
     }
 
-    pub(crate) fn heal(&mut self, now: Duration) {
+    pub(crate) fn heal(&mut self, now: Time) {
         for line in self.lines.values_mut() {
             line.heal();
         }
@@ -193,14 +194,14 @@ impl Network {
     }
 
     /// Returns the time at which the caller must next call [`deliver`](Self::deliver).
-    pub(crate) fn poll_timeout(&self) -> Option<Duration> {
+    pub(crate) fn poll_timeout(&self) -> Option<Time> {
         self.events.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Handles the frame arrivals and connection timeouts that are scheduled up to `now`. Stops as
     /// soon as one frame has been delivered, and returns its header. Returns `None` once all are
     /// handled.
-    pub(crate) fn deliver(&mut self, now: Duration) -> Option<Header> {
+    pub(crate) fn deliver(&mut self, now: Time) -> Option<Header> {
         while self.poll_timeout().is_some_and(|at| at <= now) {
             let ((at, _), event) = self.events.pop_first()?;
             match event {
@@ -222,7 +223,7 @@ impl Network {
 
     /// Reports to the connection's owner that the attempt with the deadline `at` has timed out.
     /// Does nothing if a newer attempt has replaced that one.
-    fn expire(&mut self, id: ConnectionId, at: Duration) {
+    fn expire(&mut self, id: ConnectionId, at: Time) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if connection.deadline == Some(at) {
             connection.deadline = None;
@@ -231,11 +232,11 @@ impl Network {
         }
     }
 
-    fn is_cut(&self, route: Route, now: Duration) -> bool {
+    fn is_cut(&self, route: Route, now: Time) -> bool {
         self.lines.get(&route).is_some_and(|line| now < line.faults.cut_until)
     }
 
-    fn schedule(&mut self, at: Duration, event: NetworkEvent) {
+    fn schedule(&mut self, at: Time, event: NetworkEvent) {
         let number = self.next_number();
         self.events.insert((at, number), event);
     }

@@ -9,6 +9,7 @@ use socket2::{SockAddr, Socket};
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 
 /// Performs the transport's handshake on new connections to one peer. The methods run on the
 /// background thread of a connection attempt, so they may block.
@@ -32,11 +33,11 @@ pub(crate) trait Opener: Send + Sync {
 pub(crate) trait Connection: Send {
     /// Does any pending work, such as writing buffered frames. Returns whether the connection is
     /// still open.
-    fn poll(&mut self, now: Duration) -> bool;
+    fn poll(&mut self, now: Time) -> bool;
 
     /// Returns the time at which the caller must call [`poll`](Self::poll) again. If the connection
     /// needs to be polled earlier, the transport wakes the output thread.
-    fn poll_timeout(&self) -> Option<Duration>;
+    fn poll_timeout(&self) -> Option<Time>;
 
     /// Returns whether `keys` still contains the TLS keys with which both ends authenticated this
     /// connection.

@@ -13,6 +13,7 @@ use super::launcher::Launcher;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 use crate::transport::{ConnectionEvent, Outlet, Timeouts};
 
 /// How long Linux may need to detect that the network drops large packets, and to switch to smaller
@@ -82,7 +83,7 @@ impl Outlet for NetOutlet {
         self.attempt.targets = Targets::Last;
     }
 
-    fn poll(&mut self, now: Duration) -> Option<ConnectionEvent> {
+    fn poll(&mut self, now: Time) -> Option<ConnectionEvent> {
         // A failed search says nothing about the peer.
         let found = take_result(&mut self.search).filter(Result::is_ok);
         match found.or_else(|| take_result(&mut self.result)) {
@@ -103,7 +104,7 @@ impl Outlet for NetOutlet {
         Some(ConnectionEvent::Lost)
     }
 
-    fn poll_timeout(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Time> {
         self.connection.as_ref()?.poll_timeout()
     }
 

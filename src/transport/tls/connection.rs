@@ -14,6 +14,7 @@ use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener};
 use crate::transport::tls::protocol::{Client, PeerAddresses};
 
@@ -164,15 +165,15 @@ impl TlsConnection {
 }
 
 impl Connection for TlsConnection {
-    fn poll(&mut self, _now: Duration) -> bool {
+    fn poll(&mut self, _now: Time) -> bool {
         if !self.is_lost && self.socket.take_event() {
             self.is_lost = self.handle_event().is_err();
         }
         !self.is_lost
     }
 
-    fn poll_timeout(&self) -> Option<Duration> {
-        self.is_lost.then_some(Duration::ZERO)
+    fn poll_timeout(&self) -> Option<Time> {
+        self.is_lost.then_some(Time::START)
     }
 
     fn matches(&self, keys: &Keyring) -> bool {

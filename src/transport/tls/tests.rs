@@ -11,6 +11,7 @@ use super::*;
 use crate::key::SecretKey;
 use crate::link::frame::Frame;
 use crate::tests::fixtures::{OWN, PEER, header, single};
+use crate::time::Time;
 use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 
 /// The longest wait for an event.
@@ -47,7 +48,7 @@ impl Pair {
         while sender.notified.try_recv().is_err() {
             receiver.inlet.wait(Some(Duration::from_millis(1))).unwrap();
         }
-        assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Made));
+        assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
         Self { sender, outlet, receiver, _folder: folder }
     }
 
@@ -71,7 +72,7 @@ impl Pair {
             if self.sender.notified.try_recv().is_err() {
                 return frames;
             }
-            assert_eq!(self.outlet.poll(Duration::ZERO), None);
+            assert_eq!(self.outlet.poll(Time::START), None);
         }
     }
 }
@@ -101,7 +102,7 @@ fn a_closed_connection_wakes_the_output_thread() {
     drop(receiver);
     sender.inlet.wait(Some(BOUND)).unwrap();
     sender.notified.try_recv().unwrap();
-    assert_eq!(outlet.poll(Duration::ZERO), Some(ConnectionEvent::Lost));
+    assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Lost));
 }
 
 #[test]

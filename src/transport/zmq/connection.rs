@@ -15,6 +15,7 @@ use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::link::{next_tick, wire};
 use crate::stats::ConnectionFailure;
+use crate::time::Time;
 use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener};
 
 /// The time between two checks for a lost connection. Polling is necessary because libzmq does not
@@ -78,7 +79,7 @@ struct ZmqConnection {
     socket: zmq::Socket,
     held: Held,
     /// The time of the next check whether the connection still exists.
-    check_at: Duration,
+    check_at: Time,
     /// Set by a successful send, and cleared by a failed one or by `poll`'s periodic check for a
     /// lost connection. If it is set, that check assumes that the connection is open, which saves a
     /// system call.
@@ -114,7 +115,7 @@ impl ZmqConnection {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        Ok(Self { socket, held, check_at: Duration::ZERO, has_sent: false })
+        Ok(Self { socket, held, check_at: Time::START, has_sent: false })
     }
 
     /// Returns whether the connection is still open. A socket stops being writable when it loses
@@ -151,7 +152,7 @@ impl ZmqConnection {
 }
 
 impl Connection for ZmqConnection {
-    fn poll(&mut self, now: Duration) -> bool {
+    fn poll(&mut self, now: Time) -> bool {
         if now < self.check_at {
             return true;
         }
@@ -160,7 +161,7 @@ impl Connection for ZmqConnection {
         has_sent || self.is_open()
     }
 
-    fn poll_timeout(&self) -> Option<Duration> {
+    fn poll_timeout(&self) -> Option<Time> {
         Some(self.check_at)
     }
 
@@ -172,7 +173,7 @@ impl Connection for ZmqConnection {
         let sent = self.try_send(frame);
         self.has_sent = sent.is_ok();
         if sent.is_err() {
-            self.check_at = Duration::ZERO;
+            self.check_at = Time::START;
         }
         sent
     }

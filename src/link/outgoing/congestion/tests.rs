@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::link::frame::Sequence;
-use crate::tests::fixtures::at;
+use crate::tests::fixtures::{at, ms};
 
 /// With these sizes, every window holds at least one of the largest frames.
 const FRAMES: FrameSizes = FrameSizes { min: 500, max: 1_000 };
@@ -48,11 +48,11 @@ fn reported_round_trip_is_smoothed_and_leaves_out_resent_frames() {
     assert_eq!(window.rtt(), None);
     send_and_acknowledge(&mut window, 16);
     send_and_acknowledge(&mut window, 24);
-    assert_eq!(window.rtt(), Some(at(17)));
+    assert_eq!(window.rtt(), Some(ms(17)));
     window.on_send(BEGINNING, true, 0, at(100));
     window.on_ack(&ack(NEXT, 1), 0, at(101));
-    assert_eq!(window.rtt(), Some(at(17)));
-    assert_eq!(window.srtt, Some(at(15)));
+    assert_eq!(window.rtt(), Some(ms(17)));
+    assert_eq!(window.srtt, Some(ms(15)));
     window.restart();
     assert_eq!(window.rtt(), None);
 }
@@ -176,9 +176,9 @@ fn queue_in_the_other_direction_does_not_count() {
 fn shortest_delay_is_measured_again_with_a_minimal_window() {
     let mut window = window();
     send_and_acknowledge(&mut window, 1);
-    let mut acknowledge = |sent: Duration, in_flight: usize, rtt: u64| {
+    let mut acknowledge = |sent: Time, in_flight: usize, rtt: u64| {
         window.on_send(BEGINNING, false, in_flight, sent);
-        window.on_ack(&ack(NEXT, rtt), in_flight, sent + at(rtt));
+        window.on_ack(&ack(NEXT, rtt), in_flight, sent + ms(rtt));
         window.bytes()
     };
     assert_eq!(acknowledge(at(9_000), 3_000, 20), 3_450);
@@ -233,7 +233,7 @@ fn reminder_timeout_grows_with_the_round_trip() {
     for _ in 0..100 {
         send_and_acknowledge(&mut window, 200);
     }
-    assert!((at(590)..=at(600)).contains(&window.reminder_timeout()));
+    assert!((ms(590)..=ms(600)).contains(&window.reminder_timeout()));
 }
 
 #[test]

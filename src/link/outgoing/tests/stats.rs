@@ -16,7 +16,7 @@ fn rtt(outgoing: &Outgoing) -> Option<Duration> {
 }
 
 fn oldest(outgoing: &Outgoing, millis: u64) -> Option<Duration> {
-    outgoing.stats(at(millis)).oldest_unacknowledged.map(|since| at(millis) - since)
+    outgoing.stats(at(millis)).oldest_unacknowledged
 }
 
 /// A link that just measured its round trip.
@@ -36,13 +36,13 @@ fn with_rtt() -> Outgoing {
 #[test]
 fn round_trip_is_measured_once_per_heartbeat_interval_even_if_little_is_sent() {
     let mut outgoing = with_rtt();
-    assert_eq!(rtt(&outgoing), Some(at(8)));
+    assert_eq!(rtt(&outgoing), Some(ms(8)));
     assert_eq!(ack_requests(&mut outgoing, 1_999), [false]);
     outgoing.handle_status(&ack(1_999, 4)).unwrap();
     assert_eq!(ack_requests(&mut outgoing, 2_000), [true]);
-    assert_eq!(rtt(&outgoing), Some(at(8)));
+    assert_eq!(rtt(&outgoing), Some(ms(8)));
     outgoing.handle_status(&ack(2_016, 5)).unwrap();
-    assert_eq!(rtt(&outgoing), Some(at(9)));
+    assert_eq!(rtt(&outgoing), Some(ms(9)));
 }
 
 #[test]
@@ -54,16 +54,16 @@ fn resent_frame_does_not_change_the_round_trip() {
     outgoing.handle_status(&gap).unwrap();
     assert_eq!(sent(&mut outgoing, 3_000), [3]);
     outgoing.handle_status(&ack(3_001, 4)).unwrap();
-    assert_eq!(rtt(&outgoing), Some(at(8)));
+    assert_eq!(rtt(&outgoing), Some(ms(8)));
 }
 
 #[test]
 fn pause_of_this_process_does_not_change_the_round_trip() {
     let mut outgoing = with_rtt();
     assert_eq!(ack_requests(&mut outgoing, 2_000), [true]);
-    outgoing.handle_pause(at(60_000));
+    outgoing.handle_pause(ms(60_000));
     outgoing.handle_status(&ack(62_000, 4)).unwrap();
-    assert_eq!(rtt(&outgoing), Some(at(8)));
+    assert_eq!(rtt(&outgoing), Some(ms(8)));
 }
 
 #[test]
@@ -85,11 +85,11 @@ fn oldest_envelope_is_taken_from_all_streams() {
     outgoing.push(single(20), OTHER, None, at(20));
     outgoing.push(single(10), MAILBOX, None, at(30));
     sent(&mut outgoing, 31);
-    assert_eq!(oldest(&outgoing, 50), Some(at(30)));
+    assert_eq!(oldest(&outgoing, 50), Some(ms(30)));
     let mut status = ack(60, 1);
     status.received_ack.streams[OTHER].next = Position::start_of(Sequence::FIRST.next());
     outgoing.handle_status(&status).unwrap();
-    assert_eq!(oldest(&outgoing, 70), Some(at(40)));
+    assert_eq!(oldest(&outgoing, 70), Some(ms(40)));
     outgoing.handle_status(&ack(80, 2)).unwrap();
     assert_eq!(oldest(&outgoing, 90), None);
 }

@@ -1,13 +1,13 @@
 //! Tracks every question: the process that it reached, and the result that the asker got.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::QuestionId;
 use crate::threads::questions::NoAnswer;
+use crate::time::Time;
 
 /// Checks every question. A violated guarantee fails the test.
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(crate) struct QuestionAudit {
 struct Question {
     peer: Pid,
     /// When the asker stops waiting.
-    until: Duration,
+    until: Time,
     /// The only process that may read the question, if there is one at the moment.
     receiver: Option<ProcessId>,
     /// Whether this process read the question.
@@ -39,7 +39,7 @@ impl QuestionAudit {
     }
 
     /// Records a call of `ask`.
-    pub(crate) fn open(&mut self, id: QuestionId, peer: Pid, until: Duration) {
+    pub(crate) fn open(&mut self, id: QuestionId, peer: Pid, until: Time) {
         let question = Question {
             peer,
             until,
@@ -66,7 +66,7 @@ impl QuestionAudit {
     }
 
     /// Checks that a question or its answer may be dropped.
-    pub(crate) fn check_has_expired(&mut self, id: QuestionId, now: Duration) {
+    pub(crate) fn check_has_expired(&mut self, id: QuestionId, now: Time) {
         assert!(now >= self.question(id).until, "{id:?} was dropped before its deadline");
     }
 

@@ -1,7 +1,6 @@
 //! The application of a process, which holds its channels.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 
@@ -12,6 +11,7 @@ use crate::message::Envelope;
 use crate::server::Mailbox;
 use crate::tests::sim::message::QuestionId;
 use crate::threads::ending::{Ending, Stop};
+use crate::time::Time;
 
 /// The channels of an application, and its behaviour.
 #[derive(Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Application {
     /// How many envelopes the application read.
     pub(super) taken: usize,
     /// How and when the application has ended the server, other than by dropping its outboxes.
-    pub(super) ended: Option<(Ending, Duration)>,
+    pub(super) ended: Option<(Ending, Time)>,
     pub(super) drain: Option<Draining>,
     /// Whether the service has stopped creating work and calls of its own.
     pub(crate) is_quiet: bool,
@@ -42,9 +42,9 @@ pub(crate) struct Application {
     /// The finite program that the application runs. Without one, it acts at random.
     pub(crate) program: Option<Program>,
     /// Until when the application sends whenever there is space.
-    pub(crate) floods_until: Duration,
+    pub(crate) floods_until: Time,
     /// When the application uses its channels next.
-    pub(crate) busy_until: Duration,
+    pub(crate) busy_until: Time,
     /// Whether the application reads everything immediately.
     pub(super) reads_all: bool,
     /// Whether the application never reads its inbox again.
@@ -61,7 +61,7 @@ pub(crate) struct Application {
 #[derive(Clone, Copy)]
 pub(super) struct Draining {
     /// The earliest time at which the server may shut down by itself.
-    pub(super) times_out_at: Duration,
+    pub(super) times_out_at: Time,
     /// Whether the call came in time to keep the server from finishing.
     pub(super) holds_outbox: bool,
 }
@@ -83,7 +83,7 @@ pub(super) struct ExtraOutbox {
 }
 
 impl Application {
-    pub(super) fn new(mailbox: Mailbox, stop: Sender<Stop>, now: Duration) -> Self {
+    pub(super) fn new(mailbox: Mailbox, stop: Sender<Stop>, now: Time) -> Self {
         Self {
             outbox: Some(mailbox.outbox),
             inbox: Some(mailbox.inbox),
@@ -119,7 +119,7 @@ impl Application {
 
     /// Makes the application read everything immediately, and do nothing else on its own. A program
     /// continues at its own pace.
-    pub(crate) fn heal(&mut self, now: Duration) {
+    pub(crate) fn heal(&mut self, now: Time) {
         self.reads_all = self.program.is_none();
         self.floods_until = now;
         self.busy_until = now;

@@ -1,7 +1,6 @@
 //! The questions that an application asks and answers.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use crossbeam_channel::Sender;
 
@@ -13,6 +12,7 @@ use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::message::QuestionId;
 use crate::tests::sim::plan::NEVER;
 use crate::threads::questions::{Asked, NoAnswer};
+use crate::time::Time;
 
 /// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
 /// they need numbers of their own. All askers share their outboxes.
@@ -31,7 +31,7 @@ pub(crate) struct Asking {
     /// The questions that were read and not handled yet.
     pub(super) read: Vec<Envelope>,
     /// The questions that will be answered, and when.
-    pub(super) scheduled: Vec<(Duration, Envelope)>,
+    pub(super) scheduled: Vec<(Time, Envelope)>,
     /// Whether all answers go through the asker, and none through the outbox of the mailbox.
     pub(crate) avoids_mailbox: bool,
     /// How many answers arrived, for any question.
@@ -48,7 +48,7 @@ pub(super) struct Question {
     pub(super) peer: Pid,
     pub(super) bytes: usize,
     /// When the application stops waiting.
-    pub(super) until: Duration,
+    pub(super) until: Time,
     /// `None` while the call waits for the peer to come up.
     pub(super) attempt: Option<Attempt>,
 }

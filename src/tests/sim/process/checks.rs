@@ -11,6 +11,7 @@ use crate::tests::sim::message::{self, Mode, QuestionId, Record};
 use crate::tests::sim::mistakes::Url;
 use crate::tests::sim::plan::{HEARTBEAT, PEER_TIMEOUT};
 use crate::threads::output::{Acknowledged, Blocked};
+use crate::time::Time;
 use crate::transport::memory::Sent;
 use crate::transport::memory::network::Route;
 
@@ -98,7 +99,7 @@ impl Process {
     }
 
     /// Returns the peers that block an outbox although they are away or have stopped.
-    pub(crate) fn waits_for(&self, now: Duration) -> Vec<Pid> {
+    pub(crate) fn waits_for(&self, now: Time) -> Vec<Pid> {
         if self.limits.on_outage == OnOutage::Return {
             return Vec::new();
         }

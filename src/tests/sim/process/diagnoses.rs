@@ -13,6 +13,7 @@ use crate::tests::sim::context::Context;
 use crate::tests::sim::mistakes::{Mistake, Url};
 use crate::tests::sim::network::Answer;
 use crate::tests::sim::plan::HEARTBEAT;
+use crate::time::Time;
 use crate::transport::ConnectionEvent;
 use crate::transport::memory::network::Route;
 
@@ -51,11 +52,11 @@ const IMPOSSIBLE: [&str; 4] = ["handshake", "host name", "takes this server for"
 #[derive(Debug, Default)]
 pub(super) struct History {
     /// When each fact last held, with the current url.
-    facts: BTreeMap<Fact, Duration>,
+    facts: BTreeMap<Fact, Time>,
     /// When the process last accepted a frame of the peer.
-    heard_at: Duration,
+    heard_at: Time,
     /// When the peer last heard the process, according to these frames.
-    confirmed_at: Duration,
+    confirmed_at: Time,
 }
 
 impl History {
@@ -64,7 +65,7 @@ impl History {
     }
 
     /// The process learns the result of its last attempt only after the pause.
-    pub(super) fn note_pause(&mut self, until: Duration, now: Duration) {
+    pub(super) fn note_pause(&mut self, until: Time, now: Time) {
         for at in self.facts.values_mut().filter(|at| **at + ATTEMPT >= now) {
             *at = until.max(*at);
         }
@@ -105,7 +106,7 @@ impl Process {
     }
 
     /// Records that the input thread has read a frame that is not from the peer's current process.
-    pub(super) fn note_foreign_frame(&mut self, header: &Header, now: Duration) {
+    pub(super) fn note_foreign_frame(&mut self, header: &Header, now: Time) {
         let (peer, fact) = if header.incarnation.to_wire() == self.id {
             (header.to, Fact::OwnAddress)
         } else if header.cluster != self.shared.options.cluster && header.from != self.pid {
@@ -117,7 +118,7 @@ impl Process {
     }
 
     /// Records that the input thread has read a frame of the peer's current process.
-    pub(super) fn note_contact(&mut self, header: &Header, now: Duration) {
+    pub(super) fn note_contact(&mut self, header: &Header, now: Time) {
         let ack = header.acknowledgement;
         let is_for_this_process = ack.of.is_some_and(|process| process.to_wire() == self.id);
         let history = &mut self.link_mut(header.from).history;
@@ -140,7 +141,7 @@ impl Process {
         let text = diagnosis.to_string();
         let history = &self.link(peer).history;
         let absent_since = match text {
-            _ if text.contains("never answered") => Duration::ZERO,
+            _ if text.contains("never answered") => Time::START,
             _ if text.contains("does not hear") => history.confirmed_at,
             _ if text.contains("has not answered yet") => history.confirmed_at,
             _ => history.heard_at,

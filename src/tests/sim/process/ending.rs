@@ -16,6 +16,7 @@ use crate::tests::sim::message::{Record, UNKNOWN_PID};
 use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::threads::ending::{Ending, Stop};
 use crate::threads::output::{Output, OutputReport};
+use crate::time::Time;
 
 /// How much longer than the linger time a shutdown may take, because its threads need to wake.
 const END_SLACK: Duration = Duration::from_millis(10);
@@ -31,7 +32,7 @@ impl Process {
     }
 
     /// Calls `finish` or `shutdown`, or drops the server, unless one of them has consumed it.
-    pub(crate) fn end_server(&mut self, ending: Ending, now: Duration) {
+    pub(crate) fn end_server(&mut self, ending: Ending, now: Time) {
         let Some(stop) = self.app.stop.take() else { return };
         stop.try_send(Stop::End(ending)).expect("the server runs");
         self.app.ended = Some((ending, now));
@@ -40,7 +41,7 @@ impl Process {
     }
 
     /// Calls `drain`, unless the application has already drained or ended the server.
-    pub(crate) fn drain(&mut self, timeout: Duration, now: Duration) {
+    pub(crate) fn drain(&mut self, timeout: Duration, now: Time) {
         let (Some(stop), None) = (&self.app.stop, self.app.drain) else { return };
         let placeholder = self.outboxes.open_placeholder();
         stop.try_send(Stop::Drain { timeout, placeholder }).expect("the server runs");
@@ -51,7 +52,7 @@ impl Process {
 
     /// Notices that the server has begun to stop, perhaps because its drain has timed out. Call
     /// this after each turn of the output thread.
-    pub(super) fn note_stop(&mut self, audit: &mut Audit, now: Duration) {
+    pub(super) fn note_stop(&mut self, audit: &mut Audit, now: Time) {
         let ending = self.output.logic.as_ref().and_then(Output::ending);
         if matches!(ending, Some(Ending::Drop | Ending::Shutdown)) {
             audit.endings.stopping.insert(self.id);
@@ -70,14 +71,14 @@ impl Process {
     }
 
     /// Keeps sending for as long as that is possible.
-    pub(crate) fn flood_until_closed(&mut self, now: Duration) {
+    pub(crate) fn flood_until_closed(&mut self, now: Time) {
         self.app.floods_until = NEVER;
         self.app.busy_until = now;
     }
 
     /// Records what a goodbye of this process may say. Call this before each turn of the output
     /// thread.
-    pub(super) fn note_goodbye(&mut self, audit: &mut Audit, now: Duration) {
+    pub(super) fn note_goodbye(&mut self, audit: &mut Audit, now: Time) {
         if self.pending_change.is_some() {
             audit.endings.stopped.insert(self.id);
         }
@@ -96,7 +97,7 @@ impl Process {
     }
 
     /// Records which peers cannot receive. Call this after each turn of the output thread.
-    pub(super) fn note_unavailable(&mut self, now: Duration) {
+    pub(super) fn note_unavailable(&mut self, now: Time) {
         for link in self.output.logic.iter().flat_map(Output::links) {
             let peer = link.ends().peer;
             let receives =

@@ -1,7 +1,5 @@
 //! Removes peers from the configuration of a process, adds them again, and changes their addresses.
 
-use std::time::Duration;
-
 use crossbeam_channel::bounded;
 
 use super::state::{Change, PeerRoute, PendingChange, Process};
@@ -9,10 +7,11 @@ use crate::id::Pid;
 use crate::tests::sim::context::Context;
 use crate::threads::change::Change as ThreadChange;
 use crate::threads::{input, output};
+use crate::time::Time;
 
 impl Process {
     /// Removes a peer or changes its address, unless another change is in progress.
-    pub(crate) fn change(&mut self, peer: Pid, kind: Change, now: Duration) {
+    pub(crate) fn change(&mut self, peer: Pid, kind: Change, now: Time) {
         if self.link(peer).removed_until.is_none()
             && self.pending_change.is_none()
             && self.input.logic.is_some()
@@ -23,7 +22,7 @@ impl Process {
 
     /// Adds a removed peer again when it is due. Before that, the server must have taken everything
     /// from the outboxes.
-    pub(crate) fn add_removed_peer(&mut self, healed: bool, now: Duration) {
+    pub(crate) fn add_removed_peer(&mut self, healed: bool, now: Time) {
         let due =
             |link: &&PeerRoute| link.removed_until.is_some_and(|until| healed || now >= until);
         let Some(peer) = self.links.iter().find(due).map(|link| link.peer) else { return };
@@ -34,7 +33,7 @@ impl Process {
         }
     }
 
-    fn begin_change(&mut self, peer: Pid, kind: Change, now: Duration) {
+    fn begin_change(&mut self, peer: Pid, kind: Change, now: Time) {
         // The counters must include the peer before it is heard, and as long as it can be heard.
         self.list_counters(Some(peer));
         let (done, is_done) = bounded(1);

@@ -21,6 +21,7 @@ use crate::tests::sim::message::{Mode, QuestionId, Record};
 use crate::tests::sim::plan::{NEVER, up_to};
 use crate::threads::output::Output;
 use crate::threads::questions::{NoAnswer, Outcome, Passed};
+use crate::time::Time;
 
 /// The longest that an application waits for an answer.
 const MAX_WAIT: Duration = Duration::from_secs(10);
@@ -79,7 +80,7 @@ impl Process {
         &mut self,
         peer: Pid,
         bytes: usize,
-        until: Duration,
+        until: Time,
         audit: &mut Audit,
     ) -> QuestionId {
         let asking = &mut self.app.asking;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, never};
 
@@ -25,6 +24,7 @@ use crate::threads::change::Change as ThreadChange;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
 use crate::threads::shared::Shared;
+use crate::time::Time;
 use crate::transport::memory::network::{ConnectionId, Route};
 use crate::transport::memory::{Arrivals, Departures, MemoryOutlet, Owner};
 use crate::transport::{ConnectionEvent, Outlet};
@@ -53,15 +53,15 @@ pub(crate) struct Process {
     /// The headers of the frames that arrived but are not read yet.
     pub(super) unread: VecDeque<Header>,
     pub(crate) peer_states: PeerStates,
-    pub(crate) paused_until: Duration,
-    pub(crate) started: Duration,
+    pub(crate) paused_until: Time,
+    pub(crate) started: Time,
     /// When the output thread began its first ending.
-    pub(super) ending_began_at: Duration,
+    pub(super) ending_began_at: Time,
     /// The time by which the process must end, if there is a limit.
-    pub(super) end_by: Option<Duration>,
+    pub(super) end_by: Option<Time>,
     /// Since when each peer has been unable to receive, according to the output thread's link.
-    pub(super) unavailable_since: BTreeMap<Pid, Duration>,
-    pub(super) ran_at: Duration,
+    pub(super) unavailable_since: BTreeMap<Pid, Time>,
+    pub(super) ran_at: Time,
     pub(super) shared: Shared,
     pub(super) changes: Sender<ThreadChange>,
     pub(super) pending_change: Option<PendingChange>,
@@ -73,11 +73,11 @@ pub(super) struct Thread<T, W> {
     pub(super) logic: Option<T>,
     /// The thread's current wait, if any.
     pub(super) wait: Option<W>,
-    pub(super) due: Duration,
+    pub(super) due: Time,
 }
 
 impl<T, W> Thread<T, W> {
-    pub(super) fn new(logic: T, now: Duration) -> Self {
+    pub(super) fn new(logic: T, now: Time) -> Self {
         Self { logic: Some(logic), wait: None, due: now }
     }
 }
@@ -94,11 +94,11 @@ pub(crate) struct PeerRoute {
     /// Whether the connection accepts everything and sends nothing.
     pub(crate) stuck: bool,
     /// When a removed peer may be added again at the earliest.
-    pub(super) removed_until: Option<Duration>,
+    pub(super) removed_until: Option<Time>,
     /// Whether the peer was ever removed.
     pub(super) was_removed: bool,
     /// When the peer was last added.
-    pub(super) added_at: Duration,
+    pub(super) added_at: Time,
 }
 
 impl PeerRoute {
@@ -106,7 +106,7 @@ impl PeerRoute {
         route: Route,
         notify: Sender<()>,
         network: &mut SimNetwork,
-        now: Duration,
+        now: Time,
     ) -> Self {
         let (owner, events) = Owner::new(notify);
         Self {
@@ -145,7 +145,7 @@ pub(super) struct PendingChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     /// Removes the peer, until this time at least.
-    Remove(Duration),
+    Remove(Time),
     /// Adds the peer again.
     Add,
     /// Connects to another address of the peer.

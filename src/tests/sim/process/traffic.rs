@@ -1,7 +1,5 @@
 //! Lets the application of a process write envelopes, read envelopes and events, and drop its inbox.
 
-use std::time::Duration;
-
 use crossbeam_channel::{Sender, TrySendError};
 
 use super::application::ExtraOutbox;
@@ -15,6 +13,7 @@ use crate::tests::sim::context::Context;
 use crate::tests::sim::id::process_id;
 use crate::tests::sim::message::{self, Mode, QuestionId, Record};
 use crate::threads::ending::Ending;
+use crate::time::Time;
 
 impl Process {
     /// Reads the events, and passes them to the checks.
@@ -118,7 +117,7 @@ impl Process {
     }
 
     /// Whether all windows to a peer had space for a message of `bytes` throughout the last turn.
-    fn had_space(&self, peer: Pid, bytes: usize, now: Duration) -> bool {
+    fn had_space(&self, peer: Pid, bytes: usize, now: Time) -> bool {
         let Some(counters) = self.shared.counters.of(peer) else { return false };
         let window = self.limits.window;
         let has_space = counters.snapshot(now).window_bytes < window as u64 && bytes <= window;
@@ -156,12 +155,12 @@ impl Process {
     }
 
     /// When the application uses its channels next.
-    pub(crate) fn application_due(&self) -> Duration {
+    pub(crate) fn application_due(&self) -> Time {
         let app = &self.app;
         let waits = app.unsent.is_some() && app.outbox.as_ref().is_some_and(|out| !out.is_full());
         let reads = app.reads_all && app.inbox.as_ref().is_some_and(|inbox| !inbox.is_empty());
         let soon = waits && app.reads_all || reads || app.extra_writes > 0;
-        let due = if soon { Duration::ZERO } else { app.busy_until };
+        let due = if soon { Time::START } else { app.busy_until };
         due.max(self.paused_until)
     }
 
@@ -275,7 +274,7 @@ impl Process {
     }
 
     /// Drops the inbox. If the application wrote an odd number of envelopes, unread ones are lost.
-    pub(crate) fn drop_inbox(&mut self, audit: &mut Audit, now: Duration) {
+    pub(crate) fn drop_inbox(&mut self, audit: &mut Audit, now: Time) {
         if self.app.written % 2 == 0 {
             self.read(usize::MAX, audit);
         }

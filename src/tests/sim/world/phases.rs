@@ -10,11 +10,12 @@ use crate::tests::sim::network::Traffic;
 use crate::tests::sim::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT};
 use crate::tests::sim::process::Process;
 use crate::threads::ending::Ending;
+use crate::time::Time;
 
 impl World {
     /// Lets faults happen for a while, as the applications send envelopes.
     pub(crate) fn run_with_faults(&mut self) {
-        self.run_until(self.plan.fault_period.max(self.now), |_| false);
+        self.run_until(Time::after_start(self.plan.fault_period).max(self.now), |_| false);
     }
 
     pub(crate) fn run_for(&mut self, time: Duration) {

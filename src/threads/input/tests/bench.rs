@@ -9,7 +9,7 @@ use crate::link::Limits;
 use crate::server::assembly::ServerParts;
 use crate::tests::fixtures::{assemble, options, pack};
 
-pub(super) const HEARTBEAT: Duration = at(1_000);
+pub(super) const HEARTBEAT: Duration = ms(1_000);
 
 /// An inlet that returns prepared frames and rejections, and records its calls.
 pub(super) struct Script {

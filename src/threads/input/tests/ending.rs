@@ -28,7 +28,7 @@ fn a_shutdown_closes_the_inbox_before_further_envelopes_enter() {
 
 #[test]
 fn the_idle_timeout_starts_when_the_last_outbox_ends() {
-    let idle_timeout = Some(at(2_000));
+    let idle_timeout = Some(ms(2_000));
     let mut bench = Bench::new(&Bounds { idle_timeout, ..Bounds::default() });
     bench.put(1, batch(&["one"]));
     for second in 0..=10 {
@@ -42,7 +42,7 @@ fn the_idle_timeout_starts_when_the_last_outbox_ends() {
     bench.put(2, Payload::HEARTBEAT);
     bench.waits(10_400);
     bench.waits(11_300);
-    assert_eq!(bench.waits(11_499).timeout, Some(at(1)));
+    assert_eq!(bench.waits(11_499).timeout, Some(ms(1)));
     assert!(bench.input.is_inbox_open());
     bench.waits(11_500);
     assert!(!bench.input.is_inbox_open());
@@ -51,7 +51,7 @@ fn the_idle_timeout_starts_when_the_last_outbox_ends() {
 
 #[test]
 fn each_envelope_restarts_the_idle_timeout() {
-    let idle_timeout = Some(at(2_000));
+    let idle_timeout = Some(ms(2_000));
     let mut bench = Bench::new(&Bounds { idle_timeout, ..Bounds::default() });
     bench.end(Ending::Leave);
     bench.waits(0);
@@ -66,7 +66,7 @@ fn each_envelope_restarts_the_idle_timeout() {
 
 #[test]
 fn the_idle_timeout_does_not_run_during_pauses_or_while_envelopes_wait() {
-    let idle_timeout = Some(at(2_000));
+    let idle_timeout = Some(ms(2_000));
     let mut bench = Bench::new(&Bounds { idle_timeout, inbox: 1, ..Bounds::default() });
     bench.end(Ending::Leave);
     bench.waits(0);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use super::route::Route;
+use crate::time::Time;
 
 /// The longest delay of a duplicated or reordered frame.
 ///
@@ -21,9 +22,9 @@ const DETOUR: Duration = Duration::from_secs(3);
 pub(crate) struct Faults {
     /// The link is cut until this time: all frames on it are lost, and no attempt to connect is
     /// answered.
-    pub(crate) cut_until: Duration,
+    pub(crate) cut_until: Time,
     /// The link is stalled until this time: it holds frames back, and delivers them afterwards.
-    pub(crate) stalled_until: Duration,
+    pub(crate) stalled_until: Time,
     /// Refuses all attempts to connect, as a firewall does.
     pub(crate) refuses: bool,
     /// The share of frames that are lost.
@@ -44,7 +45,7 @@ pub(crate) struct Line {
     pub(crate) faults: Faults,
     /// The arrival time of the last frame that was not picked for reordering. The next such frame
     /// cannot arrive before this time, which keeps these frames in order.
-    last_arrival: Duration,
+    last_arrival: Time,
     rng: Rng,
 }
 
@@ -54,7 +55,7 @@ impl Line {
         // The seeds of two routes may differ in only a few bits. `fork` scrambles the seed, so that
         // the routes' random sequences are unrelated.
         let rng = Rng::with_seed(Rng::with_seed(seed).u64(..) ^ route).fork();
-        Self { faults: Faults::default(), last_arrival: Duration::ZERO, rng }
+        Self { faults: Faults::default(), last_arrival: Time::START, rng }
     }
 
     pub(super) fn heal(&mut self) {
@@ -65,13 +66,13 @@ impl Line {
     /// Allows the next frames to overtake those that are in flight. This is called when a
     /// connection is replaced, because frames are ordered only within one connection.
     pub(super) fn forget_order(&mut self) {
-        self.last_arrival = Duration::ZERO;
+        self.last_arrival = Time::START;
     }
 
     /// Decides what happens to a frame of this size that is sent at `now`, and returns the arrival
     /// times of its copies. A lost frame has no arrival time, a normal frame has one, and a
     /// duplicated frame has two.
-    pub(super) fn transmit(&mut self, bytes: usize, now: Duration) -> [Option<Duration>; 2] {
+    pub(super) fn transmit(&mut self, bytes: usize, now: Time) -> [Option<Time>; 2] {
         if now < self.faults.cut_until || self.happens(self.faults.loss) {
             return [None, None];
         }
@@ -106,11 +107,13 @@ mod tests {
 
     const ROUTE: Route = Route { from: Pid::new(1), to: Pid::new(2) };
 
-    fn transmit(seed: u64, route: Route) -> Vec<Option<Duration>> {
+    fn transmit(seed: u64, route: Route) -> Vec<Option<Time>> {
         let mut line = Line::new(seed, route);
         line.faults.loss = 0.3;
         line.faults.delay = Duration::from_millis(5)..Duration::from_millis(9);
-        (0..1_000).map(|millis| line.transmit(0, Duration::from_millis(millis))[0]).collect()
+        (0..1_000)
+            .map(|millis| line.transmit(0, Time::after_start(Duration::from_millis(millis)))[0])
+            .collect()
     }
 
     #[test]
@@ -126,8 +129,8 @@ mod tests {
         let lost = arrivals.iter().filter(|arrival| arrival.is_none()).count();
         assert!((200..400).contains(&lost), "{lost}");
         assert!(arrivals.iter().flatten().is_sorted());
-        let late = |(sent, arrival): (u64, &Option<Duration>)| {
-            arrival.map(|arrival| arrival - Duration::from_millis(sent))
+        let late = |(sent, arrival): (u64, &Option<Time>)| {
+            arrival.map(|arrival| arrival - Time::after_start(Duration::from_millis(sent)))
         };
         let range = Duration::from_millis(5)..=Duration::from_millis(9);
         assert!((0..).zip(&arrivals).filter_map(late).all(|late| range.contains(&late)));
