@@ -6,9 +6,7 @@ use std::time::Duration;
 /// charge, the window would not limit the number of tiny frames.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
-/// Payloads above this size, in bytes, are sent to a peer one at a time, so that the peer never
-/// needs to hold two of them (see [`Limits::large_message`]). The value is part of the protocol,
-/// because sender and receiver must agree on it.
+/// The value of [`Limits::large_message`]. It is part of the protocol, so all servers must agree.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 
 /// A stream may queue this many bytes even on a slow link, unless the configured send window is
@@ -44,8 +42,7 @@ pub(crate) struct Limits {
     /// The largest message, in bytes.
     pub(crate) max_message: u32,
     /// Payloads above this size, in bytes, are sent to a peer one at a time, even on different
-    /// streams. This bounds the peer's memory use, because it buffers at most one such payload.
-    /// Both servers must use the same value.
+    /// streams. Only the answers count separately, so the peer holds at most two of them.
     pub(crate) large_message: usize,
     /// How long a link may be quiet before a heartbeat is sent.
     pub(crate) heartbeat: Duration,

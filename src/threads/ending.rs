@@ -46,8 +46,8 @@ impl Stop {
 /// The time between `Server::drain` and the ending, in which the application handles the rest of
 /// its inbox. The protocol has no state for it: to the peers, the inbox is merely full.
 pub(super) struct Drain {
-    /// When the server shuts down by itself, or `None` once that is no longer necessary.
-    pub(super) times_out_at: Option<Time>,
+    /// When the server shuts down by itself.
+    pub(super) times_out_at: Time,
     /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
     /// the peers that this server has finished.
     _placeholder: Sender<Envelope>,
@@ -55,12 +55,12 @@ pub(super) struct Drain {
 
 impl Drain {
     pub(super) fn start(timeout: Duration, placeholder: Sender<Envelope>, now: Time) -> Self {
-        Self { times_out_at: Some(now + timeout.min(FOREVER)), _placeholder: placeholder }
+        Self { times_out_at: now + timeout.min(FOREVER), _placeholder: placeholder }
     }
 
     /// Extends the timeout by `pause`, in which the application was suspended too.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
-        self.times_out_at = self.times_out_at.map(|at| at + pause);
+        self.times_out_at += pause;
     }
 }
 
@@ -186,7 +186,8 @@ pub(super) struct Countdown {
     /// is stopping and may restart. That message cannot be revoked, so this field stays the same
     /// even if `ending` changes.
     pub(super) phase: Phase,
-    pub(super) follows_drain: bool,
+    /// If a drain has preceded the ending, the end of its timeout.
+    pub(super) drain_deadline: Option<Time>,
     linger: Duration,
     began_at: Time,
     /// When the output thread learned that this server's inbox is closed. The timeout described at
@@ -209,14 +210,15 @@ enum Patience {
     UntilLost,
     /// Until the peer has acknowledged nothing new for the linger time.
     UntilStuck,
-    /// For the linger time, from the beginning of the ending.
+    /// For the linger time, from the beginning of the ending. If a drain has left more time than
+    /// that, a peer may use it until it is stuck.
     Linger,
     None,
 }
 
 impl Countdown {
     pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Time) -> Self {
-        Self { ending, phase, follows_drain: false, linger, began_at: now, inbox_closed_at: None }
+        Self { ending, phase, drain_deadline: None, linger, began_at: now, inbox_closed_at: None }
     }
 
     /// Changes how the server ends, for example because the application calls `shutdown` after it
@@ -229,6 +231,7 @@ impl Countdown {
     /// Extends the deadlines by `pause`, the time for which this server was suspended.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.began_at += pause;
+        self.drain_deadline = self.drain_deadline.map(|at| at + pause);
         self.inbox_closed_at = self.inbox_closed_at.map(|at| at + pause);
     }
 
@@ -257,11 +260,13 @@ impl Countdown {
             self.patience_for_goodbye(peer)
         };
         let lost_at = peer.absence.lost_at();
-        let progressed_at = self.began_at.max(peer.link.progressed_at());
+        let stuck_at = self.began_at.max(peer.link.progressed_at()) + self.linger;
+        let lingered_at = self.began_at + self.linger;
+        let deadline = self.drain_deadline.map_or(lingered_at, |at| at.max(lingered_at));
         match patience {
             Patience::UntilLost => lost_at,
-            Patience::UntilStuck => lost_at.min(progressed_at + self.linger),
-            Patience::Linger => lost_at.min(self.began_at + self.linger),
+            Patience::UntilStuck => lost_at.min(stuck_at),
+            Patience::Linger => lost_at.min(stuck_at).min(deadline),
             Patience::None => Time::START,
         }
     }
@@ -269,7 +274,7 @@ impl Countdown {
     fn patience_for_messages(&self, link: &Outgoing) -> Patience {
         // A drained server has handled messages that nobody will resend, so its results are worth
         // waiting for a peer that restarts at the same time.
-        let awaits_restart = self.follows_drain && link.is_peer_stopping();
+        let awaits_restart = self.drain_deadline.is_some() && link.is_peer_stopping();
         let is_hopeless = link.is_peer_inbox_closed() && !awaits_restart;
         match self.ending {
             Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => {

@@ -45,6 +45,22 @@ fn a_draining_server_sends_asks_and_answers_and_its_successor_gets_the_rest() {
 }
 
 #[test]
+fn a_large_answer_passes_a_large_message_that_waits_for_the_next_process() {
+    const LARGE: usize = 9 << 20;
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, server_two)] = cluster.start_all();
+    server_two.drain(DAY);
+    assert_eq!(until_end(&two.inbox).count(), 0);
+    one.outbox.send(Envelope::to(TWO, vec![0; LARGE])).unwrap();
+    await_stats(&server_two, ONE, |peer| peer.received == 1);
+
+    let asker = server_two.asker();
+    let call = thread::spawn(move || asker.ask(ONE, "all rows", BOUND));
+    server_one.asker().answer(&receive(&one), vec![0; LARGE]).unwrap();
+    assert_eq!(call.join().unwrap().unwrap().msg.len(), LARGE);
+}
+
+#[test]
 fn the_statistics_count_the_inbox_of_a_draining_server() {
     let cluster = Cluster::new(2);
     let [(one, server_one), (two, server_two)] = cluster.start_all();

@@ -61,13 +61,8 @@ impl Streams {
     }
 
     /// How many of the bytes in flight count against the congestion window when `stream` sends.
-    ///
-    /// All streams share the window, except that `Asker` answers are counted separately. If the
-    /// peer's inbox is full, other messages stay unacknowledged and fill the window. That must not
-    /// hold up the answers, which bypass the inbox.
     pub(super) fn competing_flight(&self, stream: StreamId) -> usize {
-        let is_answers = stream == StreamId::ANSWERS;
-        let competes = |other: &StreamId| (*other == StreamId::ANSWERS) == is_answers;
+        let competes = |other: &StreamId| other.competes_with(stream);
         self.queues.onwards(stream).filter(competes).map(|other| self[other].flight()).sum()
     }
 
@@ -89,11 +84,12 @@ impl Streams {
         [answers, other].into_iter().flatten()
     }
 
-    /// Whether `stream` must wait because its next payload exceeds `large` bytes, and another
-    /// stream is still sending one that does too. Large payloads go one at a time, so that the peer
-    /// never has to reassemble two in memory at once.
+    /// Whether `stream` must wait because its next payload exceeds `large` bytes, and a competing
+    /// stream is still sending one that does too. That bounds the peer's memory.
     fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
-        let is_sending = |other: StreamId| self[other].has_begun_larger_than(large);
+        let is_sending = |other: StreamId| {
+            other.competes_with(stream) && self[other].has_begun_larger_than(large)
+        };
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
     }
 

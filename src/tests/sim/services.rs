@@ -71,7 +71,12 @@ fn rolling_restarts_lose_no_work_and_fail_no_call() {
         while restarts < 3 || world.audit.questions.repeats == 0 {
             assert_eq!(world.audit.questions.failures, []);
             assert!(restarts < 100, "no question was repeated");
-            run_under_load(&mut world);
+            // A stop may also meet the first contact with a new process.
+            if world.rng.u32(..4) == 0 {
+                world.expect_within(LINGER, World::all_healthy);
+            } else {
+                run_under_load(&mut world);
+            }
             let pid = Pid::new(world.rng.u32(1..=world.plan.servers));
             restart(&mut world, pid);
             restarts += 1;
@@ -121,6 +126,26 @@ fn a_drained_server_waits_for_a_peer_that_restarts_at_the_same_time() {
         world.expect_within(HEARTBEAT, |world| world.newest(ONE).is_none());
         let losses = &world.audit.endings.ended[&sender].losses;
         assert!(!losses.iter().any(|loss| matches!(loss, Loss::Unacknowledged { .. })));
+    });
+}
+
+#[test]
+fn a_slow_reader_gets_the_rest_of_the_drain_timeout() {
+    with_quiet_servers(|world| {
+        let sender = world.process(ONE).id;
+        world.process(TWO).stop_reading();
+        while world.audit.pending(sender, TWO) < 6 {
+            world.process(ONE).write_to(TWO);
+            world.run_for(HEARTBEAT / 5);
+        }
+        drain(world, ONE, DRAIN_TIMEOUT);
+        for _ in 0..6 {
+            world.run_for(HEARTBEAT * 3 / 2);
+            let reader = world.newest(TWO).unwrap();
+            world.processes[reader].read(1, &mut world.audit);
+        }
+        world.expect_within(HEARTBEAT, |world| world.newest(ONE).is_none());
+        assert_eq!(world.audit.pending(sender, TWO), 0);
     });
 }
 

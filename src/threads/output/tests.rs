@@ -1,16 +1,19 @@
 //! The output thread alone, turn by turn.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use super::packer::MAX_BATCH;
 use super::*;
 use crate::event::Event;
 use crate::id::{Incarnation, Pid};
+use crate::link::frame::InboxState;
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
 use crate::tests::fixtures::{PEER, asker, assemble, at, ms, options, process};
+use crate::threads::questions::NoAnswer;
 use crate::threads::shared::ServerOptions;
 use crate::transport::memory::Departures;
 
@@ -176,6 +179,7 @@ fn an_asker_for_each_question_piles_up_no_outboxes_at_a_peer_that_hangs() {
     let (mut server, _departures) = server(4);
     server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
     server.shared.questions.set_incarnation(PEER, Some(Incarnation::of(process(8))));
+    server.shared.questions.set_acquainted(PEER, Some(Incarnation::of(process(8))));
     let outboxes = Arc::new(server.outboxes);
     for _ in 0..50 {
         let asker = asker(&server.shared, &outboxes);
@@ -185,6 +189,25 @@ fn an_asker_for_each_question_piles_up_no_outboxes_at_a_peer_that_hangs() {
     }
     let outboxes = server.output.intake.outboxes();
     assert_eq!(outboxes.len(), 3, "the mailbox's, one for questions, and one for answers");
+}
+
+/// The input thread can wake an asker before its status reaches the output thread. The link would
+/// then refuse the question, and the call would fail instead of waiting for the next process.
+#[test]
+fn a_peer_that_stopped_before_it_knew_this_server_gets_no_question() {
+    let (mut server, _departures) = server(4);
+    let mut stopping = news(8, Presence::Up);
+    stopping.status.phase = Phase::Stopping;
+    stopping.status.received_ack.inbox = InboxState::Closed;
+    stopping.status.received_ack.of = None;
+    server.output.dispatcher.handle_feedback(&stopping);
+
+    let questions = &server.shared.questions;
+    questions.set_incarnation(PEER, Some(Incarnation::of(process(8))));
+    questions.set_acquainted(PEER, Some(Incarnation::of(process(8))));
+    let deadline = questions.deadline_after(Duration::MAX);
+    let opened = questions.open(PEER, "who leads?".into(), deadline, Instant::now());
+    assert_eq!(opened.err(), Some(NoAnswer::TIMED_OUT));
 }
 
 #[test]

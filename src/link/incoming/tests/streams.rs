@@ -4,7 +4,7 @@ use super::fragments::{TEXT, arrived, fragment, frame};
 use super::*;
 use crate::tests::fixtures::for_each_seed;
 
-const OTHER: StreamId = StreamId::ANSWERS;
+const OTHER: StreamId = StreamId::QUESTIONS;
 
 /// The same frame in another stream.
 fn on(stream: StreamId, frame: Frame) -> Frame {

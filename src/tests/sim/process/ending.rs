@@ -37,7 +37,10 @@ impl Process {
         stop.try_send(Stop::End(ending)).expect("the server runs");
         self.app.ended = Some((ending, now));
         let is_bounded = ending == Ending::Shutdown;
-        self.end_by = is_bounded.then(|| now.max(self.paused_until) + LINGER + END_SLACK);
+        let lingered_by = now.max(self.paused_until) + LINGER + END_SLACK;
+        // Only a drain has set a limit so far, which lies the linger time after its timeout.
+        let drained_by = self.end_by.map_or(now, |end_by| end_by - LINGER);
+        self.end_by = is_bounded.then_some(lingered_by.max(drained_by));
     }
 
     /// Calls `drain`, unless the application has already drained or ended the server.
@@ -231,6 +234,7 @@ impl Process {
             _ if self.awaits_restart(link) => has_lingered,
             _ if link.is_settled() || !lacks_messages && !link.hears_peer() => true,
             Ending::Drop => is_stuck,
+            Ending::Shutdown if self.app.drain.is_some_and(|it| now < it.times_out_at) => is_stuck,
             Ending::Shutdown => has_lingered,
         };
         assert!(may_give_up, "{} gives up on {peer} too early in {ending:?}", self.id);
