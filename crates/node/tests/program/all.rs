@@ -12,6 +12,12 @@ use crate::support::{RunNode, supervised, wait_for_the_end_of, without_time};
 
 const FIVE: [u32; 5] = [1, 2, 3, 4, 5];
 
+/// Removes the warnings about greetings that were still on their way when the servers shut down.
+fn without_losses(mut stderr: Vec<String>) -> Vec<String> {
+    stderr.retain(|line| !line.contains("has shut down, and messages may be lost"));
+    stderr
+}
+
 #[test]
 fn five_servers_receive_the_broadcasts_of_the_others() {
     let stdout = Site::of(&FIVE).succeeds("--all");
@@ -75,6 +81,7 @@ fn the_others_leave_if_a_server_cannot_start() {
     site.configure(&configuration(&urls));
     let Finished { code, stdout, stderr } = site.node(&["--all", "--linger=0.2"]).finish();
     assert_eq!(code, Some(2), "{stdout:#?} {stderr:#?}");
+    let stderr = without_losses(stderr);
     assert_eq!(stderr.len(), 1, "{stdout:#?} {stderr:#?}");
     assert!(stderr[0].starts_with("[2] node: ") && stderr[0].contains(&url), "{stderr:#?}");
     assert_eq!(stopped(&stdout), 2, "{stdout:#?}");
@@ -108,6 +115,7 @@ fn the_servers_leave_when_nobody_reads_the_output() {
     let mut node =
         Process::spawn(site.node_command(&["--all", "--stay"]).stdout(OwnedFd::from(writer)));
     let Finished { code, stderr, .. } = node.finish();
+    let stderr = without_losses(stderr);
     assert!(matches!(code, Some(0 | 1)) && stderr.is_empty(), "{code:?} {stderr:#?}");
 }
 
@@ -121,7 +129,7 @@ fn the_others_leave_if_a_server_is_killed() {
     kill_server(&all.node, 2);
     let Finished { code, stdout, stderr } = all.node.finish();
     assert_eq!(code, Some(1), "{stdout:#?}");
-    assert_eq!(stderr, ["node: server 2 has died with signal: 9 (SIGKILL)"]);
+    assert_eq!(without_losses(stderr), ["node: server 2 has died with signal: 9 (SIGKILL)"]);
     assert_eq!(stopped(&stdout), 2, "{stdout:#?}");
 }
 

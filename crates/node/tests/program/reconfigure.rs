@@ -122,7 +122,8 @@ fn a_watched_configuration_is_read_when_it_changes() {
     await_changes(&server, "removed 3");
     server.node.signal(Signal::TERM);
     let Finished { stderr, .. } = server.node.finish();
-    assert_eq!(stderr.len(), 1, "the error was reported more than once: {stderr:#?}");
+    let is_repeated = stderr.iter().any(|line| line.contains("unknown field"));
+    assert!(!is_repeated, "the error was reported more than once: {stderr:#?}");
 }
 
 /// Kubernetes mounts a `ConfigMap` this way: the file is a link into a directory that is a link

@@ -13,7 +13,10 @@ fn an_interrupted_server_reports_what_was_not_delivered() {
         server.signal(signal);
         let Finished { code, stdout, stderr } = server.finish();
         assert_eq!(code, Some(1), "{stdout:#?} {stderr:#?}");
-        assert_eq!(stderr, ["node: leaving; interrupt again to end at once"]);
+        assert_eq!(stderr.len(), 2, "{stderr:#?}");
+        for text in ["node: leaving; interrupt again", "peer 2 has not acknowledged 1 message"] {
+            assert!(stderr.iter().any(|line| line.contains(text)), "{stderr:#?}");
+        }
         let last = stdout.last().unwrap();
         assert!(last.starts_with("server 1 has ended: "), "{stdout:#?}");
         assert!(last.ends_with(" 0 received, 1 undelivered"), "{stdout:#?}");
