@@ -88,6 +88,11 @@ impl Asking {
         self.read.len() + self.scheduled.len()
     }
 
+    /// The peer of each call whose question is not in an outbox yet.
+    pub(crate) fn unsent_calls(&self) -> impl Iterator<Item = Pid> {
+        self.open.iter().filter(|question| question.is_unsent()).map(|question| question.peer)
+    }
+
     /// Whether there is something to put in the outboxes.
     pub(super) fn is_busy(&self) -> bool {
         let mut attempts = self.open.iter().flat_map(|question| &question.attempt);

@@ -32,6 +32,9 @@ pub(super) const MAX_OPEN: usize = 6;
 /// How soon an application retries its questions and answers after the faults.
 const RETRY: Duration = Duration::from_millis(1);
 
+/// How often a call checks after the faults whether its peer has come up.
+const PEER_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 impl Process {
     /// Asks peers, and answers the questions that were read.
     pub(super) fn use_asker(&mut self, world: &mut Context<'_>) {
@@ -46,6 +49,8 @@ impl Process {
         }
         if world.healed && self.app.asking.is_busy() {
             self.app.busy_until = now + RETRY;
+        } else if world.healed && self.app.asking.unsent_calls().next().is_some() {
+            self.app.busy_until = now + PEER_POLL_INTERVAL;
         }
     }
 

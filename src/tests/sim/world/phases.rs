@@ -67,10 +67,14 @@ impl World {
         self.network.traffic = Traffic::default();
         let scheduled: usize =
             self.processes.iter().map(|process| process.app.asking.pending_answers()).sum();
+        let calls = self.processes.iter().flat_map(|it| it.app.asking.unsent_calls()).count();
         // A question in flight is answered twice at most.
-        let in_flight = if self.plan.questions { self.pending() * 2 } else { 0 };
-        let pending =
-            self.pending() + in_flight + scheduled + self.unsent() * self.plan.servers as usize;
+        let in_flight = if self.plan.questions { (self.pending() + calls) * 2 } else { 0 };
+        let pending = self.pending()
+            + calls
+            + in_flight
+            + scheduled
+            + self.unsent() * self.plan.servers as usize;
         let frames = pending * (1 + self.plan.largest as usize / self.plan.frames.min);
         self.expect_within(self.recovery_time() + FRAME_TIME * frames as u32, Self::is_quiet);
         self.check_traffic(pending);
