@@ -4,6 +4,7 @@ mod program;
 
 use std::{env, thread};
 
+use harness::seeds::setting;
 use harness::{Process, Signal, Site, wait_until};
 
 /// If this variable is set, a test runs the service with that pid instead.
@@ -43,13 +44,15 @@ fn rolling_restarts_fail_no_call_and_lose_or_repeat_no_message() {
     if let Ok(pid) = env::var(PID_VARIABLE) {
         return program::run(pid.parse().unwrap());
     }
+    // `.ci/nightly` asks for more.
+    let restarts = setting("RESTARTS").unwrap_or(9);
     for site in sites() {
         let mut services = [1, 2, 3].map(|pid| start(&site, pid, 60));
         let mut log = Vec::new();
         for service in &services {
             log.extend(service.stdout.until("ready"));
         }
-        for at in (0..3).cycle().take(100) {
+        for at in (0..3).cycle().take(restarts as usize) {
             log.extend(stop(&mut services[at]));
             services[at] = start(&site, at + 1, 60);
             log.extend(services[at].stdout.until("ready"));
