@@ -1,6 +1,5 @@
 //! Child processes and their output.
 
-use std::fmt::Debug;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, ExitStatus};
 use std::time::Instant;
@@ -147,14 +146,17 @@ impl Lines {
 
     /// Takes lines until each of these texts appears, in any order.
     #[track_caller]
-    pub fn until_all(&self, texts: &[impl AsRef<str> + Debug]) -> Vec<String> {
+    pub fn until_all(&self, texts: &[impl AsRef<str>]) -> Vec<String> {
         let mut lines = Vec::<String>::new();
         let deadline = Instant::now() + BOUND;
-        while !texts.iter().all(|text| lines.iter().any(|line| line.contains(text.as_ref()))) {
-            match self.0.recv_deadline(deadline) {
-                Ok(line) => lines.push(line),
-                Err(error) => panic!("expected {texts:?}, but got {lines:#?}: {error}"),
-            }
+        let mut awaited: Vec<&str> = texts.iter().map(AsRef::as_ref).collect();
+        while !awaited.is_empty() {
+            let line = match self.0.recv_deadline(deadline) {
+                Ok(line) => line,
+                Err(error) => panic!("expected {awaited:?}, but got {lines:#?}: {error}"),
+            };
+            awaited.retain(|text| !line.contains(text));
+            lines.push(line);
         }
         lines
     }
