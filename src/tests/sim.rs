@@ -13,6 +13,8 @@
 //!   servers in any way. Some ask each other questions. Others are finite [`programs`], or
 //!   [`services`] whose work must survive their restarts.
 //!
+//! Each process has a clock of its own, which starts at zero.
+//!
 //! The [`audit`] tracks every envelope and every question, and checks each step. After the last
 //! fault, the servers must settle within a bounded time and a bounded number of frames.
 //!

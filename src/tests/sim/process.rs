@@ -84,7 +84,7 @@ impl Process {
         let inlet = Box::new(inlet);
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
-        let clock = VirtualClock::new(now);
+        let clock = VirtualClock::new(Time::START);
         let parts = ServerParts::new(options, transport, Box::new(clock.clone()));
         network.listen(pid, arrivals.clone(), mistake, now);
         Self {
@@ -203,6 +203,7 @@ impl Process {
 
     fn run_input(&mut self, world: &mut Context<'_>) {
         let now = world.now;
+        let own_time = self.own_time(now);
         let Some(input) = &mut self.input.logic else { return };
         let planned = match self.input.wait.take() {
             Some(wait) => wait.timeout.unwrap_or(NEVER - now),
@@ -213,7 +214,7 @@ impl Process {
         let before = self.arrivals.len();
         let entered = self.app.entered();
         let was_open = input.is_inbox_open();
-        let next = input.turn(now).unwrap();
+        let next = input.turn(own_time).unwrap();
         for link in input.links() {
             self.peer_states.note_process(link);
         }
@@ -269,6 +270,7 @@ impl Process {
 
     fn run_output(&mut self, world: &mut Context<'_>) {
         let now = world.now;
+        let own_time = self.own_time(now);
         self.output.wait = None;
         self.ran_at = now;
         self.note_goodbye(world.audit, now);
@@ -276,9 +278,9 @@ impl Process {
         self.feedback.forward_some(self.id, world);
         self.had_late_feedback = false;
         let mut next = output::Next::End;
-        if output.take_news(now).is_continue() {
+        if output.take_news(own_time).is_continue() {
             let has_late_feedback = self.feedback.forward_rest(self.id, world);
-            next = capture_warnings(|| output.send(now));
+            next = capture_warnings(|| output.send(own_time));
             self.had_late_feedback = has_late_feedback && self.feedback.is_taken();
         }
         self.note_stop(world.audit, now);
@@ -287,7 +289,7 @@ impl Process {
         match next {
             output::Next::Again => self.output.due = now + up_to(world.rng, WAKES_WITHIN),
             output::Next::Wait(wait) => {
-                self.output.due = wait.until.max(now);
+                self.output.due = self.world_time(wait.until).max(now);
                 self.output.wait = Some(wait);
                 self.check_blocking(world);
             }

@@ -320,7 +320,7 @@ impl World {
         let Self { plan, rng, network, audit, processes, .. } = self;
         let mut context = Context { now, healed, plan, rng, network, audit };
         for process in processes.iter_mut().filter(|process| now >= process.paused_until) {
-            process.clock.set(now);
+            process.clock.set(process.own_time(now));
             if process.application_due() <= now {
                 process.use_channels(&mut context);
             }

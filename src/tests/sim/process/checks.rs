@@ -72,7 +72,7 @@ impl Process {
     pub(super) fn check_blocking(&self, world: &Context<'_>) {
         const MAX_WAIT: Duration = PEER_TIMEOUT.saturating_add(HEARTBEAT);
         let Some(output) = &self.output.logic else { return };
-        for Blocked { envelope, link } in output.blocked(world.now) {
+        for Blocked { envelope, link } in output.blocked(self.own_time(world.now)) {
             let peer = link.ends().peer;
             let mode = Mode::of(envelope);
             assert_eq!(output.ending(), None, "bounded shutdown: {peer} blocks {}", self.id);
@@ -103,14 +103,15 @@ impl Process {
         if self.limits.on_outage == OnOutage::Return {
             return Vec::new();
         }
-        let blocked = self.output.logic.iter().flat_map(|output| output.blocked(now));
+        let own_time = self.own_time(now);
+        let blocked = self.output.logic.iter().flat_map(|output| output.blocked(own_time));
         let links = blocked.map(|blocked| blocked.link);
-        let away = links.filter(|link| link.availability(now) != Availability::Receiving);
+        let away = links.filter(|link| link.availability(own_time) != Availability::Receiving);
         away.map(|link| link.ends().peer).collect()
     }
 
     fn check_stats(&self, world: &mut Context<'_>) {
-        let all = self.shared.counters.snapshot(world.now);
+        let all = self.shared.counters.snapshot(self.own_time(world.now));
         assert_eq!(all.events_missed, 0, "no silent loss: {} loses events", self.id);
         for stats in &all.peers {
             world.audit.link(self.id, stats.pid).check_stats(stats);

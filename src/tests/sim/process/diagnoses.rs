@@ -130,7 +130,7 @@ impl Process {
 
     /// Returns what `Server::diagnose` says about a peer, and checks it.
     pub(crate) fn diagnose(&self, peer: Pid, audit: &Audit) -> Option<Diagnosis> {
-        let diagnosis = self.shared.counters.diagnose(peer, self.ran_at)?;
+        let diagnosis = self.shared.counters.diagnose(peer, self.own_time(self.ran_at))?;
         self.check_diagnosis(&diagnosis, audit);
         Some(diagnosis)
     }

@@ -103,8 +103,8 @@ impl Process {
     pub(super) fn note_unavailable(&mut self, now: Time) {
         for link in self.output.logic.iter().flat_map(Output::links) {
             let peer = link.ends().peer;
-            let receives =
-                matches!(link.availability(now), Availability::Receiving | Availability::Awaited);
+            let availability = link.availability(self.own_time(now));
+            let receives = matches!(availability, Availability::Receiving | Availability::Awaited);
             if receives && !link.is_peer_unreached_since_start() {
                 self.unavailable_since.remove(&peer);
             } else {
@@ -188,7 +188,8 @@ impl Process {
         let ending = output.ending().expect("the server was ending");
         let acknowledged = output.take_acknowledged();
         let links: Vec<Outgoing> = output.links().cloned().collect();
-        let OutputReport { peers, mut losses, mut diagnoses } = output.end(world.now);
+        let OutputReport { peers, mut losses, mut diagnoses } =
+            output.end(self.own_time(world.now));
         self.output.due = NEVER;
         self.check_output(acknowledged, world);
         for link in &links {
@@ -221,7 +222,7 @@ impl Process {
             _ => self.ending_began_at,
         };
         let has_lingered = now >= began_at + LINGER;
-        let is_stuck = has_lingered && now >= link.progressed_at() + LINGER;
+        let is_stuck = has_lingered && now >= self.world_time(link.progressed_at()) + LINGER;
         let lacks_messages = link.has_unacknowledged();
         let is_worth_any_wait =
             world.audit.link(self.id, peer).has_pending_worth_any_wait(QUESTIONS);

@@ -48,10 +48,11 @@ impl Process {
         match kind {
             Change::Remove(_) => change.removed.push(peer),
             Change::Add => {
+                let own_time = self.own_time(now);
                 // The threads still hold the link of this peer, and use it instead of a new one.
-                change.receivers.push(input::PeerReceiver::new(&self.shared, peer, now));
+                change.receivers.push(input::PeerReceiver::new(&self.shared, peer, own_time));
                 let outlet = self.link_mut(peer).open_outlet();
-                change.senders.push(output::PeerSender::new(&self.shared, peer, outlet, now));
+                change.senders.push(output::PeerSender::new(&self.shared, peer, outlet, own_time));
             }
             Change::Reroute(_) => change.rerouted.push((peer, self.link_mut(peer).open_outlet())),
         }

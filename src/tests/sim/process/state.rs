@@ -54,6 +54,7 @@ pub(crate) struct Process {
     pub(super) unread: VecDeque<Header>,
     pub(crate) peer_states: PeerStates,
     pub(crate) paused_until: Time,
+    /// When the process started, and with it its [own clock](Self::own_time).
     pub(crate) started: Time,
     /// When the output thread began its first ending.
     pub(super) ending_began_at: Time,
@@ -153,6 +154,19 @@ pub(crate) enum Change {
 }
 
 impl Process {
+    /// Returns what the clock of this process shows at a time of the world.
+    ///
+    /// As in reality, the clock starts at zero in each process. The server sees only this clock,
+    /// whereas the simulation keeps all its records in the time of the world.
+    pub(crate) fn own_time(&self, world_time: Time) -> Time {
+        Time::after_start(world_time - self.started)
+    }
+
+    /// The inverse of [`own_time`](Self::own_time), for the times that the server returns.
+    pub(super) fn world_time(&self, own_time: Time) -> Time {
+        self.started.saturating_add(own_time.since_start())
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         self.output.logic.is_none()
     }
@@ -169,7 +183,7 @@ impl Process {
     }
 
     pub(crate) fn stats(&self) -> Stats {
-        self.shared.counters.snapshot(self.ran_at)
+        self.shared.counters.snapshot(self.own_time(self.ran_at))
     }
 
     pub(crate) fn peers(&self) -> impl Iterator<Item = Pid> + '_ {

@@ -120,7 +120,8 @@ impl Process {
     fn had_space(&self, peer: Pid, bytes: usize, now: Time) -> bool {
         let Some(counters) = self.shared.counters.of(peer) else { return false };
         let window = self.limits.window;
-        let has_space = counters.snapshot(now).window_bytes < window as u64 && bytes <= window;
+        let stats = counters.snapshot(self.own_time(now));
+        let has_space = stats.window_bytes < window as u64 && bytes <= window;
         // Feedback in the middle of the turn may have freed the space only afterwards.
         has_space && !self.had_late_feedback
     }
