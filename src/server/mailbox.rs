@@ -113,7 +113,8 @@ pub struct Mailbox {
     /// being unavailable for 5 s (by default), which makes [`finish`](crate::Server::finish) fail.
     ///
     /// If you drop the inbox, the server notices only at its next attempt to deliver an envelope.
-    /// The server then tells its peers.
+    /// The server then tells its peers. If a window of messages is unread, that attempt can take
+    /// somewhat longer than your recent pauses between two reads.
     ///
     /// A drop can also go unnoticed. Suppose that large unread messages fill the inbox to twice the
     /// [window](crate::Builder::window) size. The server pauses delivery to bound its memory. If

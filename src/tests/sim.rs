@@ -36,6 +36,7 @@ mod peer_state;
 mod plan;
 mod process;
 mod programs;
+mod readers;
 mod runner;
 mod services;
 mod world;

@@ -8,7 +8,7 @@
 //! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for. With `OnOutage::Wait`, no ordinary envelope returns for lack of space | [`Link::deliver`], [`Audit::check_acknowledged`], [`Link::return_to_sender`] |
 //! | 3. Restarts | an envelope waits for the next process while the window has space. What a cleanly stopped process received neither returns nor goes to its successor | [`Link::return_to_sender`], [`Link::check_clean_stops`] |
 //! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed. The losses in the reports name each such envelope, at the sender and at the receiver | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`], `process/ending.rs` |
-//! | 5. Bounded memory | no stream exceeds its window by more than one payload. By default, a silent or stopped peer blocks no outbox | `process/checks.rs` |
+//! | 5. Bounded memory | no stream exceeds its window by more than one payload. By default, a silent or stopped peer blocks no outbox. Inboxes and events keep no more memory alive than documented | `process/checks.rs`, `readers.rs` |
 //! | 6. Late start | as for restarts: an envelope waits while the window has space | [`Link::return_to_sender`] |
 //! | 7. Bounded shutdown | `shutdown` ends in time, finite programs end, and no server gives up too early | `process/ending.rs`, `programs.rs` |
 

@@ -163,6 +163,24 @@ pub(super) fn renumbered(mut envelope: Envelope, record: Record) -> Envelope {
     envelope.with_id(if counts { record.serial as i64 } else { 0 })
 }
 
+/// Drops a message, and returns how many bytes that really frees: the whole buffer if the message
+/// was its last slice, and otherwise none.
+pub(super) fn free(msg: Bytes) -> usize {
+    let Ok(mut buffer) = msg.try_into_mut() else { return 0 };
+    buffer.clear();
+    // The capacity leaves out the bytes before the slice, until they are reclaimed.
+    let rest = buffer.capacity();
+    if buffer.try_reclaim(rest + 1) { buffer.capacity() } else { rest }
+}
+
 pub(super) fn includes(recipient: Recipient, peer: Pid) -> bool {
     [Recipient::Broadcast, Recipient::Peer(peer)].contains(&recipient)
+}
+
+#[test]
+fn the_last_slice_frees_its_whole_buffer() {
+    let whole = Bytes::from(vec![0; 1_000]);
+    let slice = whole.slice(700..710);
+    assert_eq!(free(whole), 0);
+    assert_eq!(free(slice), 1_000);
 }

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use crate::id::Pid;
 use crate::link::frame::{Frame, Header, Kind, Payload};
 use crate::tests::sim::mistakes::Mistake;
@@ -146,7 +148,10 @@ impl SimNetwork {
         }
         let Payload { kind, whole_len, body, .. } = &frame.payload;
         trace(now, format_args!("sent {kind:?} {}/{whole_len} {:?}", body.len(), frame.header));
-        self.network.send(id, frame, now);
+        // As with a real transport, the receiver shares no memory with the sender.
+        let mut copy = frame.clone();
+        copy.payload.body = Bytes::copy_from_slice(body);
+        self.network.send(id, &copy, now);
     }
 
     /// Delivers the next frame that arrives by now.

@@ -24,6 +24,9 @@ const LARGEST: u32 = 3_000;
 /// The same for seeds with bulk transfers.
 const BULK: u32 = 30_000;
 
+/// The largest window that a server draws, in bytes.
+const MAX_WINDOW: usize = 8_000;
+
 /// The size above which payloads are sent one at a time, in bytes.
 const LARGE: usize = 1_000;
 
@@ -240,6 +243,13 @@ impl Plan {
         (1..=self.servers).map(Pid::new)
     }
 
+    /// Returns the bound that `Builder::window` documents for the inbox of a server.
+    pub(super) fn max_inbox_bytes(&self, limits: &Limits) -> usize {
+        let largest_batch = self.window.unwrap_or(MAX_WINDOW) / 4;
+        let largest_payload = largest_batch.max(limits.max_message as usize);
+        largest_payload.max(2 * limits.window) + largest_payload
+    }
+
     /// Draws the limits of one server, which may differ from those of its peers.
     pub(super) fn draw_limits(&self, rng: &mut Rng) -> Limits {
         let window = self.window.unwrap_or_else(|| draw_window(rng));
@@ -274,7 +284,7 @@ fn draw_faults(rng: &mut Rng) -> Vec<Fault> {
 }
 
 fn draw_window(rng: &mut Rng) -> usize {
-    pick(rng, &[600, 2_000, 8_000])
+    pick(rng, &[600, 2_000, MAX_WINDOW])
 }
 
 pub(super) fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {

@@ -91,6 +91,7 @@ impl Process {
             pid,
             id,
             limits,
+            max_inbox_bytes: plan.max_inbox_bytes(&limits),
             clock,
             mistake,
             has_predecessor: false,

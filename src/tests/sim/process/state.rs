@@ -34,6 +34,8 @@ pub(crate) struct Process {
     pub(crate) pid: Pid,
     pub(crate) id: ProcessId,
     pub(crate) limits: Limits,
+    /// How much memory the inbox may keep alive.
+    pub(super) max_inbox_bytes: usize,
     pub(crate) clock: VirtualClock,
     pub(crate) mistake: Option<Mistake>,
     /// Whether the server had an earlier process.

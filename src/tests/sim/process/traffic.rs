@@ -126,14 +126,18 @@ impl Process {
         has_space && !self.had_late_feedback
     }
 
-    /// Reads at most this many envelopes from the inbox.
+    /// Reads at most this many envelopes from the inbox, and checks how much memory they kept alive.
     pub(crate) fn read(&mut self, envelopes: usize, audit: &mut Audit) {
+        let mut freed = 0;
         for _ in 0..envelopes {
             let Some(envelope) = self.read_one(audit) else { break };
             if envelope.is_question() {
                 self.app.asking.read.push(envelope);
+            } else {
+                freed += message::free(envelope.msg);
             }
         }
+        assert!(freed <= self.max_inbox_bytes, "bounded memory: {}: {freed} in the inbox", self.id);
     }
 
     /// Takes the next envelope out of the inbox, and checks it.
@@ -190,7 +194,11 @@ impl Process {
 
     /// Makes the application write an ordinary message that no server finds too large.
     pub(crate) fn write_to(&mut self, peer: Pid) {
-        self.app.unsent = Some(Envelope::to(peer, vec![0; 20]));
+        self.write_bytes_to(peer, 20);
+    }
+
+    pub(crate) fn write_bytes_to(&mut self, peer: Pid, bytes: usize) {
+        self.app.unsent = Some(Envelope::to(peer, vec![0; bytes]));
     }
 
     /// Puts an envelope in one of the additional outboxes, or opens or closes one. An envelope that
