@@ -138,6 +138,9 @@ pub struct PeerStats {
     /// Small messages travel in batches. While this server runs, they are normally counted only
     /// once their whole batch is in the inbox. The final statistics also count partly delivered
     /// batches: if 3 of 10 messages have entered the inbox, those 3 count.
+    ///
+    /// A question also counts if the peer has declined it: because it had expired, or because the
+    /// peer was stopping. In the second case, [`ask`](crate::Asker::ask) repeats it as a new message.
     pub acknowledged: u64,
     /// The bytes of the messages taken from the outboxes, plus up to 12 bytes of overhead for each
     /// small message that travels in a batch.

@@ -41,6 +41,8 @@ fn a_draining_server_sends_asks_and_answers_and_its_successor_gets_the_rest() {
         let (two, server_two) = cluster.start(TWO);
         server_two.asker().answer(&receive(&two), "from the new process").unwrap();
         assert_eq!(late_call.join().unwrap().unwrap().msg, "from the new process");
+        await_stats(&server_one, TWO, |peer| peer.queued + peer.in_flight == 0);
+        assert_eq!(server_one.stats_of(TWO).unwrap().returned.total(), 0, "a repeat is no loss");
     }
 }
 
@@ -89,7 +91,7 @@ fn the_timeout_of_a_drain_releases_a_blocked_handler() {
     server_one.drain(Duration::from_millis(10));
     within_bound("the handlers end", move || {
         sender.join().unwrap();
-        assert_eq!(caller.join().unwrap(), Err(NoAnswer::Ended));
+        assert!(matches!(caller.join().unwrap(), Err(NoAnswer::Ended { .. })));
     });
     await_warning(&log, "server 1 shuts down, because its drain has timed out");
     assert_ne!(shut_down(server_one).losses, []);

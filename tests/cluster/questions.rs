@@ -196,7 +196,8 @@ fn an_unanswered_question_returns_the_reason() {
     assert_eq!(error(THREE), "server 3 is not in the configuration of this server");
     assert_eq!(error(ONE), "server 1 cannot ask itself");
     let too_large = asker.ask(TWO, vec![0; 1_001], BOUND);
-    let Err(NoAnswer::Returned(reason)) = too_large else { panic!("{too_large:?}") };
+    assert!(too_large.as_ref().is_err_and(|error| !error.may_have_run()));
+    let Err(NoAnswer::Returned { reason, .. }) = too_large else { panic!("{too_large:?}") };
     assert!(matches!(reason, ReturnReason::TooLarge { limit: 1_000, .. }), "{reason:?}");
 
     let ask = |asker: &Asker| {
@@ -213,7 +214,7 @@ fn an_unanswered_question_returns_the_reason() {
     let (two, _server_two) = cluster.start(TWO);
     assert!(receive(&two).is_question());
     shut_down(server_one);
-    assert_eq!(question.join().unwrap(), Err(NoAnswer::Ended));
+    assert!(matches!(question.join().unwrap(), Err(NoAnswer::Ended { may_have_run: true, .. })));
 }
 
 #[test]

@@ -25,6 +25,11 @@ impl Counts {
         self.accepted_bytes += payload.len() as u64;
     }
 
+    pub(super) fn acknowledge(&mut self, payload: &Payload) {
+        self.acknowledged += payload.envelopes();
+        self.acknowledged_bytes += payload.len() as u64;
+    }
+
     pub(super) fn add_to(&self, stats: &mut PeerStats) {
         stats.accepted += self.accepted;
         stats.queued += self.queued;

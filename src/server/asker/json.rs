@@ -55,7 +55,7 @@ impl Asker {
         timeout: Duration,
     ) -> Result<A, AskError> {
         let question = serde_json::to_vec(question).map_err(AskError::Encode)?;
-        let answer = self.ask(peer, question, timeout).map_err(AskError::NoAnswer)?;
+        let answer = self.ask(peer, question, timeout)?;
         answer.parse_json().map_err(AskError::Decode)
     }
 
@@ -81,9 +81,9 @@ pub enum AskError {
     /// JSON cannot represent the question, so it was not sent.
     #[error("the question cannot be encoded as JSON")]
     Encode(#[source] serde_json::Error),
-    /// No answer arrived. The peer may or may not have acted on the question.
+    /// No answer arrived. [`NoAnswer::may_have_run`] says whether a retry is safe.
     #[error(transparent)]
-    NoAnswer(NoAnswer),
+    NoAnswer(#[from] NoAnswer),
     /// The peer answered, but not with JSON of the expected type.
     #[error("the answer does not have the expected type")]
     Decode(#[source] serde_json::Error),

@@ -273,6 +273,13 @@ impl Link {
         self.withheld += 1;
     }
 
+    /// Records that a stopping process has left a question unread, which counts as acknowledged.
+    pub(super) fn decline(&mut self, record: Record, by: ProcessId) {
+        self.resolve(record, Fate::Returned);
+        self.entry(record).forbid(by);
+        self.acknowledged += 1;
+    }
+
     /// Records that this process has dropped an expired question, which it still acknowledges.
     pub(super) fn expire(&mut self, record: Record, at: ProcessId) {
         self.entry(record).expired_at = Some(at);

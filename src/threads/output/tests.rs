@@ -1,7 +1,6 @@
 //! The output thread alone, turn by turn.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use super::packer::MAX_BATCH;
 use super::*;
@@ -13,7 +12,7 @@ use crate::link::{Limits, PeerStatus, Presence};
 use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
 use crate::tests::fixtures::{PEER, asker, assemble, at, ms, options, process};
-use crate::threads::questions::NoAnswer;
+use crate::threads::questions::deadline::Deadline;
 use crate::threads::shared::ServerOptions;
 use crate::transport::memory::Departures;
 
@@ -205,9 +204,9 @@ fn a_peer_that_stopped_before_it_knew_this_server_gets_no_question() {
     let questions = &server.shared.questions;
     questions.set_incarnation(PEER, Some(Incarnation::of(process(8))));
     questions.set_acquainted(PEER, Some(Incarnation::of(process(8))));
-    let deadline = questions.deadline_after(Duration::MAX);
-    let opened = questions.open(PEER, "who leads?".into(), deadline, Instant::now());
-    assert_eq!(opened.err(), Some(NoAnswer::TIMED_OUT));
+    let deadline = Deadline::after(Duration::MAX, NOW);
+    let opened = questions.open(PEER, "who leads?".into(), deadline, Duration::ZERO);
+    assert!(matches!(opened, Ok(None)), "{opened:?}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Test-only access to the table of open questions, for the simulation.
 
-use super::{Asked, Outcome, Passed, Questions};
+use super::{Asked, Passed, Questions};
 
 impl Questions {
     /// Returns the envelopes that have ended at this table since the last call, in order.
@@ -14,8 +14,8 @@ impl Questions {
 }
 
 impl Asked {
-    /// Takes the outcome without blocking, if there is one.
-    pub(crate) fn poll(&self) -> Option<Outcome> {
-        self.outcome.try_recv().ok()
+    /// Returns whether the question has no outcome yet.
+    pub(crate) fn is_open(&self) -> bool {
+        self.outcome.is_empty()
     }
 }

@@ -57,11 +57,15 @@ impl QuestionAudit {
         self.question(id).receiver = Some(receiver);
     }
 
-    /// Records the claim that a question has not entered an inbox, and never will.
     pub(crate) fn repeat(&mut self, id: QuestionId) {
         self.repeats += 1;
+        self.deny(id);
+    }
+
+    /// Records the claim that a question has not entered an inbox, and never will.
+    fn deny(&mut self, id: QuestionId) {
         let question = self.question(id);
-        assert!(!question.reached, "at most once: {id:?} has run, and is repeated");
+        assert!(!question.reached, "at most once: {id:?} has run, but its asker denies that");
         question.receiver = None;
     }
 
@@ -96,6 +100,9 @@ impl QuestionAudit {
 
     /// Records that the asker no longer waits.
     pub(crate) fn fail(&mut self, id: QuestionId, no_answer: NoAnswer) {
+        if !no_answer.may_have_run() {
+            self.deny(id);
+        }
         self.failures.push((id, no_answer));
         self.question(id).completed = true;
     }

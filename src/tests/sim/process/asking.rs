@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use crossbeam_channel::Sender;
-
-use crate::id::Pid;
+use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Asker;
+use crate::server::call::{Call, Stage};
 use crate::tests::sim::audit::Audit;
-use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::message::QuestionId;
 use crate::tests::sim::plan::NEVER;
-use crate::threads::questions::{Asked, NoAnswer};
+use crate::threads::questions::NoAnswer;
 use crate::time::Time;
 
 /// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
@@ -44,31 +42,39 @@ pub(crate) struct Asking {
 
 /// A call of `ask` that has not returned yet.
 pub(super) struct Question {
+    pub(super) call: Call,
     pub(super) id: QuestionId,
     pub(super) peer: Pid,
     pub(super) bytes: usize,
-    /// When the application stops waiting.
+    /// When the call must time out.
     pub(super) until: Time,
     /// `None` while the call waits for the peer to come up.
     pub(super) attempt: Option<Attempt>,
 }
 
-/// A question to one process of the peer.
+/// What the checks know about a question to one process of the peer.
 pub(super) struct Attempt {
-    pub(super) receiver: ProcessId,
+    pub(super) receiver: Incarnation,
     pub(super) msg_id: i64,
-    pub(super) asked: Asked,
-    /// The question and its outbox, until there is space in it.
-    pub(super) unsent: Option<(Envelope, Sender<Envelope>)>,
     /// How many times a process of the peer had gone when the attempt began.
     pub(super) departures: u64,
+    /// Whether the question was put in its outbox.
+    pub(super) is_sent: bool,
     /// Whether the question was undeliverable.
     pub(super) returned: bool,
 }
 
 impl Question {
-    fn is_unsent(&self) -> bool {
-        self.attempt.as_ref().is_none_or(|attempt| attempt.unsent.is_some())
+    pub(super) fn is_unsent(&self) -> bool {
+        !matches!(self.call.stage(), Stage::Answer(_))
+    }
+
+    /// Whether the server's table of open questions must have an entry for the call.
+    pub(super) fn is_open(&self) -> bool {
+        match self.call.stage() {
+            Stage::Peer => false,
+            Stage::Space { asked, .. } | Stage::Answer(asked) => asked.is_open(),
+        }
     }
 
     /// Whether the question has this envelope under way, rather than a repetition of it.
@@ -95,10 +101,10 @@ impl Asking {
 
     /// Whether there is something to put in the outboxes.
     pub(super) fn is_busy(&self) -> bool {
-        let mut attempts = self.open.iter().flat_map(|question| &question.attempt);
+        let mut stages = self.open.iter().map(|question| question.call.stage());
         self.pending_answers() > 0
             || !self.final_questions.is_empty()
-            || attempts.any(|attempt| attempt.unsent.is_some())
+            || stages.any(|stage| matches!(stage, Stage::Space { .. }))
     }
 
     /// Whether the application waits for an answer that must arrive.
@@ -113,17 +119,9 @@ impl Asking {
         self.read.clear();
         self.scheduled.clear();
         self.final_questions.clear();
-        self.drop_questions(audit, Question::is_unsent);
-    }
-
-    pub(super) fn drop_questions(
-        &mut self,
-        audit: &mut Audit,
-        is_dropped: impl Fn(&Question) -> bool,
-    ) {
-        for question in self.open.iter().filter(|question| is_dropped(question)) {
-            audit.questions.fail(question.id, NoAnswer::TIMED_OUT);
+        for question in self.open.iter().filter(|question| question.is_unsent()) {
+            audit.questions.fail(question.id, NoAnswer::ENDED_UNSENT);
         }
-        self.open.retain(|question| !is_dropped(question));
+        self.open.retain(|question| !question.is_unsent());
     }
 }

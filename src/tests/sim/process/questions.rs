@@ -1,11 +1,12 @@
 //! Asks peers, and checks the results.
 //!
-//! The simulation runs on a single thread, so it cannot block. It polls the open questions instead.
+//! The simulation runs on a single thread, so it cannot block. It lets each real [`Call`] take
+//! its steps without any patience instead.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use crossbeam_channel::TrySendError;
 
 use super::asking::{Attempt, QUESTIONS, Question};
 use super::state::Process;
@@ -13,6 +14,7 @@ use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::Outgoing;
 use crate::message::{Envelope, Recipient};
+use crate::server::call::{Call, Stage, Step};
 use crate::tests::fixtures;
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
@@ -20,7 +22,7 @@ use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::{Mode, QuestionId, Record};
 use crate::tests::sim::plan::{NEVER, up_to};
 use crate::threads::output::Output;
-use crate::threads::questions::{NoAnswer, Outcome, Passed};
+use crate::threads::questions::{NoAnswer, Passed, deadline};
 use crate::time::Time;
 
 /// The longest that an application waits for an answer.
@@ -39,7 +41,6 @@ impl Process {
     /// Asks peers, and answers the questions that were read.
     pub(super) fn use_asker(&mut self, world: &mut Context<'_>) {
         let now = world.now;
-        self.app.asking.drop_questions(world.audit, |question| question.until <= now);
         if !self.is_adding_peer() {
             self.renew_asker(world);
             self.ask_peers(world);
@@ -88,90 +89,131 @@ impl Process {
         until: Time,
         audit: &mut Audit,
     ) -> QuestionId {
+        let questions = Arc::clone(&self.shared.questions);
+        let timeout = self.own_time(until) - questions.now();
+        let call = Call::new(questions, Arc::clone(&self.outboxes), peer, Bytes::new(), timeout);
         let asking = &mut self.app.asking;
         let id = QuestionId { asker: self.id, number: asking.asked };
         asking.asked += 1;
         audit.questions.open(id, peer, until);
-        asking.open.push(Question { id, peer, bytes, until, attempt: None });
+        asking.open.push(Question { call, id, peer, bytes, until, attempt: None });
         id
     }
 
-    /// Puts the open questions in their outboxes, if their peers are up and there is space.
+    /// Lets each call proceed until it has to wait.
     pub(super) fn send_questions(&mut self, world: &mut Context<'_>) {
         for mut question in std::mem::take(&mut self.app.asking.open) {
-            match self.send_question(&mut question, world) {
-                Ok(()) | Err(NoAnswer::TimedOut { .. }) => self.app.asking.open.push(question),
-                Err(no_answer) => self.fail(&question, no_answer, world.audit),
+            if question.is_unsent() && self.app.asking.asker.is_none() {
+                self.fail(&question, NoAnswer::ENDED_UNSENT, world.audit);
+                continue;
+            }
+            while let Some(advanced) = self.step(question, world) {
+                question = advanced;
             }
         }
     }
 
-    fn send_question(
-        &mut self,
-        question: &mut Question,
-        world: &mut Context<'_>,
-    ) -> Result<(), NoAnswer> {
-        let attempt = match question.attempt.take() {
-            Some(attempt) => attempt,
-            None => self.begin_attempt(question, world)?,
-        };
-        let attempt = question.attempt.insert(attempt);
-        let Some((mut envelope, outbox)) = attempt.unsent.take() else { return Ok(()) };
-        let mode = Mode::ForIncarnation(envelope.bound_to);
-        envelope.msg = question.id.write(self.next_record(), question.bytes);
-        match outbox.try_send(envelope) {
-            Ok(()) => self.note_sent(question.peer.into(), QUESTIONS, mode, world),
-            Err(TrySendError::Full(envelope)) => attempt.unsent = Some((envelope, outbox)),
-            // The server is shutting down.
-            Err(TrySendError::Disconnected(_)) => {
-                self.app.asking.asker = None;
-                return Err(NoAnswer::Ended);
+    /// Lets a call take one step, and checks it. Returns the call if it can take another at once.
+    fn step(&mut self, mut question: Question, world: &mut Context<'_>) -> Option<Question> {
+        let Question { id, peer, until, .. } = question;
+        if let Some(envelope) = question.call.unsent_question() {
+            envelope.msg = id.write(self.next_record(), question.bytes);
+        }
+        match question.call.step(Duration::ZERO) {
+            Ok(Step::Advanced) => {
+                self.note_stage(&mut question, world);
+                return Some(question);
+            }
+            Ok(Step::Waiting) => {
+                assert!(world.now < until, "{id:?} outlasts its timeout");
+                let waits_in_vain = question.attempt.is_none() && self.can_ask(peer, world.audit);
+                assert!(!waits_in_vain, "{id:?} waits for {peer}, which is up");
+                self.keep(question, world.audit);
+            }
+            Ok(Step::Answered(answer)) => world.audit.questions.complete(id, &answer),
+            Err(no_answer) => {
+                self.check_failure(&question, &no_answer, world.now);
+                self.fail(&question, no_answer, world.audit);
             }
         }
-        Ok(())
+        None
     }
 
-    /// Fails with `TimedOut` where `ask` would wait for the peer to come up.
+    /// Records that a call has reached another stage.
+    fn note_stage(&mut self, question: &mut Question, world: &mut Context<'_>) {
+        let Question { id, peer, .. } = *question;
+        match question.call.stage() {
+            Stage::Space { question: envelope, .. } => {
+                question.attempt = Some(self.begin_attempt(question, envelope, world.audit));
+            }
+            Stage::Answer(_) => {
+                let attempt = question.attempt.as_mut().expect("the question has a receiver");
+                attempt.is_sent = true;
+                let mode = Mode::ForIncarnation(attempt.receiver);
+                self.note_sent(peer.into(), QUESTIONS, mode, world);
+            }
+            Stage::Peer => {
+                question.attempt = None;
+                world.audit.questions.repeat(id);
+            }
+        }
+    }
+
     fn begin_attempt(
         &self,
         question: &Question,
-        world: &mut Context<'_>,
-    ) -> Result<Attempt, NoAnswer> {
+        envelope: &Envelope,
+        audit: &mut Audit,
+    ) -> Attempt {
         let Question { id, peer, until, .. } = *question;
-        let asker = self.app.asking.asker.as_ref().ok_or(NoAnswer::Ended)?;
-        let deadline = self.shared.questions.deadline_after(until - world.now);
-        let opened = asker.open(peer, Bytes::new(), deadline, Instant::now());
-        if let Err(no_answer) = &opened {
-            self.check_refusal(peer, no_answer, world.audit);
-        }
-        let (envelope, outbox, asked) = opened?;
         assert!(self.peer_states.is_reported_up(peer), "{} asks {peer}, which is not up", self.id);
-        let receiver = process_id(envelope.bound_to);
-        self.peer_states.check_writer(peer, receiver);
-        world.audit.questions.address(id, receiver);
-        Ok(Attempt {
+        let deadline = deadline::QuestionId::of(envelope).deadline;
+        let expires = deadline.has_passed(self.own_time(until) + Duration::from_millis(1));
+        assert!(expires || until == NEVER, "{id:?} has a later deadline than its call");
+        let receiver = envelope.bound_to;
+        self.peer_states.check_writer(peer, process_id(receiver));
+        audit.questions.address(id, process_id(receiver));
+        Attempt {
             receiver,
             msg_id: envelope.msg_id,
-            asked,
-            unsent: Some((envelope, outbox)),
             departures: self.peer_states.departures(peer),
+            is_sent: false,
             returned: false,
-        })
+        }
     }
 
-    /// Checks that there was a reason for not asking the peer.
-    fn check_refusal(&self, peer: Pid, no_answer: &NoAnswer, audit: &Audit) {
-        let has_cause = match no_answer {
-            NoAnswer::TimedOut { .. } if self.peer_states.is_reported_up(peer) => {
-                audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
-                    || !self.peer_states.is_acquainted(peer)
+    /// Whether a call has no reason to wait for this peer.
+    fn can_ask(&self, peer: Pid, audit: &Audit) -> bool {
+        self.peer_states.is_reported_up(peer)
+            && self.peer_states.is_acquainted(peer)
+            && !audit.endings.stopping.contains(&self.peer_states.reported_process(peer))
+    }
+
+    /// Whether the process that was asked has gone since.
+    fn is_gone(&self, peer: Pid, attempt: &Attempt) -> bool {
+        self.peer_states.departures(peer) > attempt.departures
+    }
+
+    /// Checks that a call has a reason to fail. The audit checks a claim that it has not run.
+    fn check_failure(&self, question: &Question, no_answer: &NoAnswer, now: Time) {
+        let Question { id, peer, until, .. } = *question;
+        let has_cause = match (no_answer, &question.attempt) {
+            (NoAnswer::TimedOut { .. }, _) => now >= until,
+            (NoAnswer::NoSuchPeer { .. }, None) => self.link(peer).was_removed,
+            (NoAnswer::PeerGone { .. }, Some(attempt)) => {
+                attempt.returned || self.is_gone(peer, attempt)
             }
-            NoAnswer::TimedOut { .. } => true,
-            NoAnswer::NoSuchPeer { .. } => self.link(peer).was_removed,
-            NoAnswer::Ended => !self.is_inbox_open(),
+            (NoAnswer::Returned { .. }, Some(attempt)) => attempt.returned,
+            // The outboxes close before the inbox does.
+            (NoAnswer::Ended { .. }, Some(Attempt { is_sent: false, .. })) => {
+                self.output.logic.as_ref().is_none_or(|output| output.ending().is_some())
+            }
+            (NoAnswer::Ended { .. }, _) => !self.is_inbox_open(),
             _ => false,
         };
-        assert!(has_cause, "{} cannot ask {peer}: {no_answer}", self.id);
+        assert!(has_cause, "{id:?} fails without a reason: {no_answer}");
+        let is_sent = question.attempt.as_ref().is_some_and(|attempt| attempt.is_sent);
+        assert!(is_sent || !no_answer.may_have_run(), "{id:?} cannot have run: {no_answer}");
     }
 
     fn fail(&mut self, question: &Question, no_answer: NoAnswer, audit: &mut Audit) {
@@ -191,6 +233,10 @@ impl Process {
                 Passed::Returned { peer, question, reason } => {
                     self.note_return(peer, &question, reason, world);
                 }
+                Passed::Unread { peer, question } => {
+                    let receiver = process_id(question.bound_to);
+                    world.audit.link(self.id, peer).decline(Record::of(&question), receiver);
+                }
                 Passed::Withheld(envelope) => withheld.push(envelope),
                 Passed::Expired(question) => {
                     let record = Record::of(&question);
@@ -200,48 +246,30 @@ impl Process {
             }
         }
         for question in std::mem::take(&mut self.app.asking.open) {
-            self.poll_question(question, world.audit);
+            if question.is_unsent() {
+                self.keep(question, world.audit);
+            } else if let Some(repeated) = self.step(question, world) {
+                self.keep(repeated, world.audit);
+            }
         }
         for envelope in withheld {
             self.note_withheld(&envelope, world);
         }
-        let attempts = self.app.asking.open.iter().flat_map(|question| &question.attempt).count();
-        assert_eq!(self.shared.questions.open_count(), attempts, "{}: open questions", self.id);
+        let open = self.app.asking.open.iter().filter(|question| question.is_open()).count();
+        assert_eq!(self.shared.questions.open_count(), open, "{}: open questions", self.id);
     }
 
-    /// Checks that a question fails if no answer can arrive, and only then. Keeps it if it stays
-    /// open.
-    fn poll_question(&mut self, mut question: Question, audit: &mut Audit) {
+    /// Keeps a call that waits. Checks that its question is open only if an answer can still arrive.
+    fn keep(&mut self, question: Question, audit: &Audit) {
         let Question { id, peer, .. } = question;
-        let Some(attempt) = &question.attempt else {
-            self.app.asking.open.push(question);
-            return;
-        };
-        let gone = self.peer_states.departures(peer) > attempt.departures;
-        let ended = !self.is_inbox_open();
-        match attempt.asked.poll() {
-            Some(Outcome::Answered(answer)) => audit.questions.complete(id, &answer),
-            Some(Outcome::Failed(no_answer)) => {
-                let has_cause = match no_answer {
-                    NoAnswer::PeerGone { .. } => attempt.returned || gone,
-                    NoAnswer::Returned(_) => attempt.returned,
-                    NoAnswer::Ended => ended,
-                    _ => false,
-                };
-                assert!(has_cause, "{id:?} fails without a reason: {no_answer}");
-                self.fail(&question, no_answer, audit);
-            }
-            Some(Outcome::Unread) => {
-                audit.questions.repeat(id);
-                question.attempt = None;
-                self.app.asking.open.push(question);
-            }
-            None => {
-                let is_hopeless = gone && !self.awaits_last_ack(peer, attempt.receiver, audit);
-                assert!(!is_hopeless && !ended && !attempt.returned, "{id:?} is still open");
-                self.app.asking.open.push(question);
-            }
+        if let Some(attempt) = question.attempt.as_ref().filter(|_| question.is_open()) {
+            let receiver = process_id(attempt.receiver);
+            let is_hopeless =
+                self.is_gone(peer, attempt) && !self.awaits_last_ack(peer, receiver, audit);
+            let has_ended = !self.is_inbox_open();
+            assert!(!is_hopeless && !has_ended && !attempt.returned, "{id:?} is still open");
         }
+        self.app.asking.open.push(question);
     }
 
     /// Whether a stopping process has said goodbye, but the output thread may still learn from it

@@ -33,7 +33,6 @@ impl Process {
             return;
         }
         self.renew_asker(world);
-        self.app.asking.drop_questions(world.audit, |question| question.until <= now);
         if self.app.drain.is_none() && !self.app.is_quiet && !world.healed {
             self.create_load(world);
         }

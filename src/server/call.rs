@@ -1,0 +1,169 @@
+//! One call of `ask`, which may take several questions if the peer restarts.
+
+use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use crossbeam_channel::{SendTimeoutError, Sender, TrySendError};
+
+use crate::id::Pid;
+use crate::message::Envelope;
+use crate::server::outboxes::Outboxes;
+use crate::threads::clock::FOREVER;
+use crate::threads::questions::deadline::Deadline;
+use crate::threads::questions::{Asked, NoAnswer, Outcome, Questions};
+use crate::time::Time;
+
+/// A call that has not returned yet. It proceeds in [steps](Self::step) and reads only the server's
+/// clock, so the simulation can run it in virtual time.
+pub(crate) struct Call {
+    questions: Arc<Questions>,
+    outboxes: Arc<Outboxes>,
+    peer: Pid,
+    msg: Bytes,
+    /// When the call fails, however often it has repeated its question.
+    times_out_at: Time,
+    /// The same time, as the questions carry it.
+    deadline: Deadline,
+    stage: Stage,
+}
+
+/// What a call waits for.
+pub(crate) enum Stage {
+    /// A process of the peer that reads questions.
+    Peer,
+    /// Space in the outbox.
+    Space { question: Envelope, outbox: Sender<Envelope>, asked: Asked },
+    /// The answer.
+    Answer(Asked),
+}
+
+/// The result of a step that has not failed.
+pub(crate) enum Step {
+    /// The call has reached another stage.
+    Advanced,
+    /// The call is still in the same stage.
+    Waiting,
+    Answered(Envelope),
+}
+
+impl Call {
+    pub(crate) fn new(
+        questions: Arc<Questions>,
+        outboxes: Arc<Outboxes>,
+        peer: Pid,
+        msg: Bytes,
+        timeout: Duration,
+    ) -> Self {
+        let now = questions.now();
+        let times_out_at = now + timeout.min(FOREVER);
+        let deadline = Deadline::after(timeout, now);
+        Self { questions, outboxes, peer, msg, times_out_at, deadline, stage: Stage::Peer }
+    }
+
+    /// Blocks until the call is answered or fails.
+    pub(crate) fn run(mut self) -> Result<Envelope, NoAnswer> {
+        loop {
+            if let Step::Answered(answer) = self.step(FOREVER)? {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// Tries to complete the current stage, and blocks for at most `patience`. An answer or an error
+    /// ends the call.
+    pub(crate) fn step(&mut self, patience: Duration) -> Result<Step, NoAnswer> {
+        let time_left = self.times_out_at - self.questions.now();
+        let patience = patience.min(time_left);
+        let step = match mem::replace(&mut self.stage, Stage::Peer) {
+            Stage::Peer => self.open(patience)?,
+            Stage::Space { question, outbox, asked } => {
+                self.send(question, outbox, asked, patience)?
+            }
+            Stage::Answer(asked) if time_left.is_zero() => conclude(asked.time_out())?,
+            Stage::Answer(asked) => self.receive(asked, patience)?,
+        };
+        match step {
+            Step::Waiting if time_left.is_zero() => Err(NoAnswer::TIMED_OUT_UNSENT),
+            step => Ok(step),
+        }
+    }
+
+    fn open(&mut self, patience: Duration) -> Result<Step, NoAnswer> {
+        let opened = self.questions.open(self.peer, self.msg.clone(), self.deadline, patience)?;
+        let Some((question, asked)) = opened else { return Ok(Step::Waiting) };
+        let outbox = self.outboxes.for_askers(self.peer, |pid| self.questions.lists(pid)).questions;
+        self.stage = Stage::Space { question, outbox, asked };
+        Ok(Step::Advanced)
+    }
+
+    fn send(
+        &mut self,
+        question: Envelope,
+        outbox: Sender<Envelope>,
+        asked: Asked,
+        patience: Duration,
+    ) -> Result<Step, NoAnswer> {
+        match send_within(&outbox, question, patience) {
+            Ok(()) => {
+                self.stage = Stage::Answer(asked);
+                Ok(Step::Advanced)
+            }
+            Err(TrySendError::Full(question)) => {
+                self.stage = Stage::Space { question, outbox, asked };
+                Ok(Step::Waiting)
+            }
+            Err(TrySendError::Disconnected(_)) => Err(NoAnswer::ENDED_UNSENT),
+        }
+    }
+
+    fn receive(&mut self, asked: Asked, patience: Duration) -> Result<Step, NoAnswer> {
+        if let Some(outcome) = asked.wait(patience) {
+            return conclude(outcome);
+        }
+        self.stage = Stage::Answer(asked);
+        Ok(Step::Waiting)
+    }
+}
+
+/// Ends the call, unless its question is unread. The call then begins again at [`Stage::Peer`].
+fn conclude(outcome: Outcome) -> Result<Step, NoAnswer> {
+    match outcome {
+        Outcome::Answered(answer) => Ok(Step::Answered(answer)),
+        Outcome::Failed(no_answer) => Err(no_answer),
+        Outcome::Unread => Ok(Step::Advanced),
+    }
+}
+
+/// Works like `send_timeout`, which would read the clock even if there is space, and would yield the
+/// processor even without any `patience`.
+fn send_within(
+    outbox: &Sender<Envelope>,
+    question: Envelope,
+    patience: Duration,
+) -> Result<(), TrySendError<Envelope>> {
+    let question = match outbox.try_send(question) {
+        Err(TrySendError::Full(question)) if !patience.is_zero() => question,
+        result => return result,
+    };
+    outbox.send_timeout(question, patience).map_err(|error| match error {
+        SendTimeoutError::Timeout(question) => TrySendError::Full(question),
+        SendTimeoutError::Disconnected(question) => TrySendError::Disconnected(question),
+    })
+}
+
+#[cfg(test)]
+impl Call {
+    pub(crate) fn stage(&self) -> &Stage {
+        &self.stage
+    }
+
+    /// Returns the question that waits for space, so that the simulation can label it.
+    pub(crate) fn unsent_question(&mut self) -> Option<&mut Envelope> {
+        match &mut self.stage {
+            Stage::Space { question, .. } => Some(question),
+            Stage::Peer | Stage::Answer(_) => None,
+        }
+    }
+}
