@@ -5,10 +5,10 @@ pub(super) mod bind;
 mod connection;
 mod evidence;
 mod held;
-pub(super) mod keepalive;
 mod launcher;
 mod outlet;
 mod path_lock;
+pub(super) mod tcp_options;
 
 pub(super) use attempt::Attempt;
 #[cfg(feature = "tls")]

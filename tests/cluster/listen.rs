@@ -68,3 +68,35 @@ fn a_server_starts_in_a_sandbox_without_any_files() {
     });
     confined.join().unwrap().unwrap();
 }
+
+/// Without keepalive, each long partition would leave an abandoned connection open for ever.
+#[test]
+#[cfg(target_os = "linux")]
+fn the_kernel_runs_a_keepalive_timer_for_each_accepted_connection() {
+    use std::net::SocketAddrV4;
+
+    use crate::support::Cluster;
+
+    const ESTABLISHED: &str = "01";
+    const KEEPALIVE_TIMER: &str = "02:";
+
+    /// Returns in how many seconds each connection at this address sends its first keepalive.
+    fn timers_at(address: SocketAddrV4) -> Vec<u64> {
+        let host = u32::from_ne_bytes(address.ip().octets());
+        let address = format!("{host:08X}:{:04X}", address.port());
+        let timer_of = |line: &str| {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let [_, local, _, ESTABLISHED, _, timer, ..] = fields[..] else { return None };
+            let ticks = u64::from_str_radix(timer.strip_prefix(KEEPALIVE_TIMER)?, 16).unwrap();
+            (local == address).then_some(ticks / 100)
+        };
+        std::fs::read_to_string("/proc/net/tcp").unwrap().lines().filter_map(timer_of).collect()
+    }
+
+    for cluster in [Cluster::over_tcp(3), Cluster::over_tcp(3).with_keys()] {
+        let _servers = cluster.start_all::<3>();
+        let address = cluster.url(ONE).trim_start_matches("tcp://").parse().unwrap();
+        let timers = harness::poll("two timers", || timers_at(address), |timers| timers.len() == 2);
+        assert!(timers.iter().all(|seconds| *seconds <= 30), "{timers:?}");
+    }
+}

@@ -15,7 +15,7 @@ use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
-use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener};
+use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener, tcp_options};
 use crate::transport::tls::protocol::{Client, PeerAddresses};
 
 /// Opens the TLS connections to one peer.
@@ -44,7 +44,7 @@ impl Opener for TlsOpener {
     ) -> Result<Box<dyn Connection>, OpenError> {
         let keys = keys.ok_or_else(|| io::Error::other("the server has no keys"))?;
         if !candidate.address.is_unix() {
-            stream::set_tcp_options(&socket)?;
+            tcp_options::set(&socket)?;
         }
         let mut client = Client::new(keys, self.peer, &self.url)?;
         if let Err(source) = handshake(&socket, &mut client, timeout) {

@@ -2,13 +2,12 @@
 
 use std::fs;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::IpAddr;
 use std::os::unix::fs::FileTypeExt;
 use std::time::{Duration, Instant};
 
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use super::stream;
 use crate::trace::log;
 use crate::transport::net::{PathLock, bind};
 
@@ -51,7 +50,7 @@ impl Listener {
         let lock = PathLock::take(endpoint)?;
         let socket = match endpoint.strip_prefix("ipc://") {
             Some(path) => bind_path(path)?,
-            None => bind_port(&bind::with_zone_index(endpoint)?)?,
+            None => bind::port(endpoint)?,
         };
         socket.set_nonblocking(true)?;
         socket.listen(bind::LISTEN_BACKLOG)?;
@@ -122,31 +121,4 @@ fn bind_path(path: &str) -> io::Result<Socket> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
     socket.bind(&SockAddr::unix(path)?)?;
     Ok(socket)
-}
-
-fn bind_port(endpoint: &str) -> io::Result<Socket> {
-    let address = parse(endpoint)?;
-    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    if address.is_ipv6() {
-        socket.set_only_v6(false)?;
-    }
-    // Allow binding even if connections of the server's previous process still occupy the port, as
-    // they do in TIME-WAIT.
-    socket.set_reuse_address(true)?;
-    stream::set_tcp_options(&socket)?;
-    bind::when_available(endpoint, || socket.bind(&address.into()))?;
-    Ok(socket)
-}
-
-/// Parses an endpoint. The host `*` stands for all IPv4 and IPv6 addresses, or for all IPv4
-/// addresses if the machine does not support IPv6.
-fn parse(endpoint: &str) -> io::Result<SocketAddr> {
-    let authority = endpoint.strip_prefix("tcp://").unwrap_or(endpoint);
-    let Some(port) = authority.strip_prefix("*:") else {
-        return authority.parse().map_err(io::Error::other);
-    };
-    let port = port.parse().map_err(io::Error::other)?;
-    let has_ipv6 = Socket::new(Domain::IPV6, Type::STREAM, None).is_ok();
-    let host = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
-    Ok(SocketAddr::new(host, port))
 }

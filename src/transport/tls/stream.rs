@@ -1,12 +1,9 @@
 //! Reads and writes a connected socket, which is a TCP or a Unix socket.
 
 use std::io::{self, Read};
-use std::time::Duration;
 
-use rustix::net::{SendFlags, send, sockopt};
+use rustix::net::{SendFlags, send};
 use socket2::Socket;
-
-use crate::transport::net::keepalive;
 
 /// The flags for `send`. Writing to a closed connection must not raise SIGPIPE. On macOS no flag is
 /// needed, because `socket2` sets the option `SO_NOSIGPIPE` on each socket.
@@ -14,18 +11,6 @@ use crate::transport::net::keepalive;
 const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const SEND_FLAGS: SendFlags = SendFlags::empty();
-
-/// Disables Nagle's algorithm and enables keepalive on a TCP socket. Accepted sockets inherit these
-/// options from their listener.
-pub(super) fn set_tcp_options(socket: &Socket) -> io::Result<()> {
-    let seconds = |count: u8| Duration::from_secs(count.into());
-    socket.set_tcp_nodelay(true)?;
-    socket.set_keepalive(true)?;
-    sockopt::set_tcp_keepidle(socket, seconds(keepalive::IDLE_SECONDS))?;
-    sockopt::set_tcp_keepintvl(socket, seconds(keepalive::INTERVAL_SECONDS))?;
-    sockopt::set_tcp_keepcnt(socket, keepalive::COUNT.into())?;
-    Ok(())
-}
 
 /// Reads at least one byte. Fails with `UnexpectedEof` if the other side closed the connection.
 pub(super) fn read(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {

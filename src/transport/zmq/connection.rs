@@ -90,7 +90,8 @@ impl ZmqConnection {
     /// Connects, and blocks until the handshake of libzmq is complete.
     fn open(context: &zmq::Context, url: &str, held: Held, timeout: Duration) -> io::Result<Self> {
         let socket = context.socket(zmq::DEALER)?;
-        set_common(&socket, url)?;
+        set_common(&socket)?;
+        socket.set_ipv6(url.starts_with("tcp://["))?;
         socket.set_sndhwm(SEND_HWM)?;
         // This connection only carries frames to the peer, which sends nothing back on it. Limit
         // incoming messages anyway, so that an unrelated program at this address cannot fill this

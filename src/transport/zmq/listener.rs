@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::monitor::SocketMonitor;
+use super::shared;
 use super::socket::{poll, set_common};
 use super::waker::ZmqWaker;
 use crate::rejection::Rejection;
@@ -49,17 +50,21 @@ impl Listener {
     ) -> io::Result<Self> {
         check_free_descriptors()?;
         check_free_threads(THREADS)?;
-        let endpoint = bind::with_zone_index(endpoint)?;
-        let socket = context.socket(zmq::DEALER)?;
-        set_common(&socket, &endpoint)?;
-        // With IPv6 enabled, libzmq binds `*` to all IPv4 and IPv6 addresses. It falls back to IPv4
-        // if the machine does not support IPv6.
-        socket.set_ipv6(endpoint.starts_with("tcp://[") || endpoint.starts_with("tcp://*"))?;
-        socket.set_backlog(bind::LISTEN_BACKLOG)?;
+        let mut socket = context.socket(zmq::DEALER)?;
+        set_common(&socket)?;
         set_options(&socket)?;
         let monitor = SocketMonitor::start(&context, &socket)?;
-        let lock = PathLock::take(&endpoint)?;
-        bind::when_available(&endpoint, || Ok(socket.bind(&endpoint)?))?;
+        let lock = PathLock::take(endpoint)?;
+        if endpoint.starts_with("ipc://") {
+            socket.set_backlog(bind::LISTEN_BACKLOG)?;
+            socket.bind(endpoint)?;
+        } else {
+            // The bundled libzmq ignores its keepalive options, so it gets a socket that has them.
+            let listener = bind::port(endpoint)?;
+            listener.set_nonblocking(true)?;
+            listener.listen(bind::LISTEN_BACKLOG)?;
+            shared::bind(&mut socket, endpoint, listener.into())?;
+        }
         Ok(Self { _context: context, socket, monitor, waker: waker.clone(), _lock: lock })
     }
 

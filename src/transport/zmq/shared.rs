@@ -1,7 +1,9 @@
-//! Shares memory between Rust and libzmq.
+//! Shares memory and file descriptors between Rust and libzmq.
 
-use std::ffi::c_void;
+use std::ffi::{c_int, c_void};
 use std::io;
+use std::mem;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::panic::{self, AssertUnwindSafe};
 
 use bytes::Bytes;
@@ -93,4 +95,22 @@ unsafe extern "C" fn release(_data: *mut c_void, hint: *mut c_void) {
     // The body may wrap a buffer type of the application, whose `Drop` could panic. Catch the
     // panic, because it must not unwind into C.
     let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(lent)));
+}
+
+/// Makes `socket` accept its connections from `listener`, which already listens on `endpoint`.
+#[allow(unsafe_code, reason = "the crate `zmq` lacks the option `ZMQ_USE_FD`")]
+pub(super) fn bind(socket: &mut zmq::Socket, endpoint: &str, listener: OwnedFd) -> io::Result<()> {
+    let option = zmq_sys::ZMQ_USE_FD as c_int;
+    let descriptor: c_int = listener.as_raw_fd();
+    let value = (&raw const descriptor).cast::<c_void>();
+    // SAFETY: The socket is open, and `value` points to a `c_int`, which libzmq copies.
+    let rc =
+        unsafe { zmq_sys::zmq_setsockopt(socket.as_mut_ptr(), option, value, size_of::<c_int>()) };
+    if rc == -1 {
+        return Err(io::Error::last_os_error());
+    }
+    socket.bind(endpoint)?;
+    // From now on, libzmq owns the descriptor, and closes it when the socket is unbound.
+    mem::forget(listener);
+    Ok(())
 }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::link::wire::HEADER_LEN;
 use crate::transport::ACCEPT_TIMEOUT;
-use crate::transport::net::keepalive;
 
 /// A frame of up to this many bytes is sent as a single-part libzmq message. For such a small
 /// frame, copying the header and the body into one part is cheaper than sending the body as a
@@ -13,14 +12,9 @@ use crate::transport::net::keepalive;
 pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + 256;
 
 /// Sets the options that the listening socket and the outgoing sockets have in common.
-pub(super) fn set_common(socket: &zmq::Socket, url: &str) -> io::Result<()> {
+pub(super) fn set_common(socket: &zmq::Socket) -> io::Result<()> {
     socket.set_linger(0)?;
-    socket.set_ipv6(url.starts_with("tcp://["))?;
     socket.set_handshake_ivl(i32::try_from(ACCEPT_TIMEOUT.as_millis()).unwrap_or(i32::MAX))?;
-    socket.set_tcp_keepalive(1)?;
-    socket.set_tcp_keepalive_idle(keepalive::IDLE_SECONDS.into())?;
-    socket.set_tcp_keepalive_intvl(keepalive::INTERVAL_SECONDS.into())?;
-    socket.set_tcp_keepalive_cnt(keepalive::COUNT.into())?;
     Ok(())
 }
 
