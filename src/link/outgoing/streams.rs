@@ -70,7 +70,10 @@ impl Streams {
     /// `Asker`, which has priority, and then the next of the others in round-robin order.
     pub(super) fn next_ready(&self, limits: &Limits) -> impl Iterator<Item = StreamId> + use<> {
         let is_ready = |stream: &StreamId| {
-            self[*stream].has_unsent() && !self.waits_for_large(*stream, limits.large_message)
+            let queue = &self[*stream];
+            queue.has_unsent()
+                && queue.next_fits(limits.window)
+                && !self.waits_for_large(*stream, limits.large_message)
         };
         let mut answers = None;
         let mut other = None;

@@ -353,7 +353,8 @@ fn last_frame_for_the_previous_process_is_ignored() {
 
 #[test]
 fn acknowledgement_is_requested_for_each_eighth_of_the_window_and_at_its_end() {
-    let mut outgoing = outgoing();
+    let limits = Limits { window: 10_000, ..outgoing().limits };
+    let mut outgoing = Outgoing::new(ends(), limits, at(0));
     *outgoing.pacer.congestion_mut() = CongestionWindow::new(FrameSizes::DEFAULT, 2_060);
     outgoing.handle_status(&ack(1, 1)).unwrap();
     for _ in 0..10 {

@@ -131,3 +131,14 @@ fn largest_batch_is_half_of_the_window_once_the_peer_is_up() {
     let outgoing = with_small_frames();
     assert_eq!(outgoing.max_batch(at(2)), Some(outgoing.pacer.congestion().bytes() / 2));
 }
+
+/// The first fragment would fit, but the peer needs space for the whole payload to accept it.
+#[test]
+fn a_payload_that_overfills_the_window_waits_until_the_peer_has_space_for_it() {
+    let mut outgoing = with_small_frames();
+    outgoing.push(single(100), MAILBOX, None, at(0));
+    outgoing.push(single(700), MAILBOX, None, at(0));
+    assert_eq!(sent_fragments(&mut outgoing, 2), [(1, 0, 100)]);
+    outgoing.handle_status(&partial_ack(3, 2, 0)).unwrap();
+    assert_eq!(sent_fragments(&mut outgoing, 4)[0], (2, 0, 100));
+}
