@@ -220,7 +220,7 @@ impl Clues {
         }
         let attempt = self.attempt(condition)?;
         let Err(failure) = attempt.result else {
-            return Some(self.mistake(condition, attempt).map_or(Cause::Accepts, Cause::Mistake));
+            return self.cause_despite_connection(condition, attempt);
         };
         match (failure, self.findings.last_mistake) {
             (ConnectionFailure::Keys(mismatch), _) => Some(Cause::Mistake(Mistake::Keys(mismatch))),
@@ -237,11 +237,14 @@ impl Clues {
     ///
     /// - Frames for the peer arrive back at this server.
     /// - This server rejects frames that carry the peer's pid.
-    fn mistake(&self, condition: Condition, attempt: Attempt) -> Option<Mistake> {
+    fn cause_despite_connection(&self, condition: Condition, attempt: Attempt) -> Option<Cause> {
         if self.findings.looped_at.is_some_and(|at| at >= attempt.previous_at) {
-            return Some(Mistake::LeadsBack);
+            return Some(Cause::Mistake(Mistake::LeadsBack));
         }
-        let rejected = self.findings.rejected?;
+        let is_current = |rejected: &RejectedFrames| rejected.last_at >= attempt.previous_at;
+        let Some(rejected) = self.findings.rejected.filter(is_current) else {
+            return Some(Cause::Accepts);
+        };
         // A stranger can send invalid frames with the peer's pid. If the real peer was sending
         // valid frames at the same time, assume that the rejected frames came from a stranger.
         // There are two such cases:
@@ -249,8 +252,12 @@ impl Clues {
         // - The rejections began before the outage, while the link still worked.
         let is_beside_peer =
             condition.is_unconfirmed() || rejected.first_at < self.absent_since(condition);
-        let is_current = rejected.last_at >= attempt.previous_at;
-        (is_current && !is_beside_peer).then_some(Mistake::Frames(rejected.reason))
+        if !is_beside_peer {
+            return Some(Cause::Mistake(Mistake::Frames(rejected.reason)));
+        }
+        // If the peer has ended, the sender can also be its next process, whose first frame has
+        // overtaken the last one of the old process. Any cause would be a guess.
+        (!condition.has_ended()).then_some(Cause::Accepts)
     }
 }
 
@@ -287,6 +294,15 @@ mod tests {
         assert_eq!(cause(&clues), Some(Cause::Mistake(OTHER_NAME)));
         clues.note_attempt(Ok(()), None, at(9_000));
         assert_eq!(cause(&clues), Some(Cause::Accepts));
+    }
+
+    #[test]
+    fn no_cause_is_named_if_a_rejected_frame_overtakes_the_last_one_of_a_stopped_peer() {
+        let mut clues = with_other_name();
+        clues.note_contact(Contact { heard_at: at(3), ..clues.contact });
+        clues.note_attempt(Ok(()), None, at(3_000));
+        reject_frame(&mut clues, 3_002);
+        assert_eq!(clues.diagnose(PEER, Condition::Stopped, None, at(4_000)).cause, None);
     }
 
     #[test]

@@ -158,7 +158,10 @@ fn suffer(world: &mut World, trouble: Trouble) {
     trouble.begin(world);
     world.run_for(SILENT_CONNECTION);
     for _ in 0..10 {
-        trouble.check(&diagnose(world, ONE, TWO).unwrap_or_default());
+        let diagnosis = diagnose(world, ONE, TWO).unwrap_or_default();
+        if !may_lack_cause(world) || names_cause(&diagnosis) {
+            trouble.check(&diagnosis);
+        }
         if let Some(cause) = trouble.cause_at_server_two() {
             let diagnosis = diagnose(world, TWO, ONE).unwrap_or_default();
             assert!(diagnosis.contains(cause), "{trouble:?} at server 2: {diagnosis}");
@@ -166,6 +169,19 @@ fn suffer(world: &mut World, trouble: Trouble) {
         let interval = up_to(&mut world.rng, HEARTBEAT);
         world.run_for(interval);
     }
+}
+
+/// Server 1 cannot tell a misconfigured process from a stranger if its first frame has overtaken
+/// the last one of its predecessor.
+fn may_lack_cause(world: &mut World) -> bool {
+    let Some(at) = world.newest(TWO) else { return false };
+    let successor = world.processes[at].id;
+    world.process(ONE).saw_overtaking(TWO, successor)
+}
+
+fn names_cause(diagnosis: &str) -> bool {
+    let bare_endings = ["has stopped", "has closed its inbox", "it has fallen silent"];
+    !bare_endings.iter().any(|ending| diagnosis.ends_with(ending))
 }
 
 fn await_recovery(world: &mut World) {

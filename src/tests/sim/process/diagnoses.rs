@@ -10,6 +10,7 @@ use crate::link::frame::{Frame, Header};
 use crate::stats::{ConnectionFailure, KeyMismatch};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
+use crate::tests::sim::id::ProcessId;
 use crate::tests::sim::mistakes::{Mistake, Url};
 use crate::tests::sim::network::Answer;
 use crate::tests::sim::plan::HEARTBEAT;
@@ -57,6 +58,8 @@ pub(super) struct History {
     heard_at: Time,
     /// When the peer last heard the process, according to these frames.
     confirmed_at: Time,
+    /// When the first frame of each process with another cluster name arrived.
+    first_rejected_at: BTreeMap<ProcessId, Time>,
 }
 
 impl History {
@@ -114,7 +117,17 @@ impl Process {
         } else {
             return;
         };
-        self.link_mut(peer).history.facts.insert(fact, now);
+        let history = &mut self.link_mut(peer).history;
+        history.facts.insert(fact, now);
+        if fact == Fact::OtherClusterName {
+            history.first_rejected_at.entry(header.incarnation.to_wire()).or_insert(now);
+        }
+    }
+
+    /// Returns whether a rejected frame of `successor` arrived before the peer's last valid frame.
+    pub(crate) fn saw_overtaking(&self, peer: Pid, successor: ProcessId) -> bool {
+        let history = &self.link(peer).history;
+        history.first_rejected_at.get(&successor).is_some_and(|at| *at < history.heard_at)
     }
 
     /// Records that the input thread has read a frame of the peer's current process.
