@@ -65,6 +65,8 @@ enum Cause {
     Failure(ConnectionFailure),
     /// The peer is unavailable for an unknown reason, although its address accepts connections.
     Accepts,
+    /// The peer ignores this process, because a newer one has the same pid.
+    Replaced,
     Mistake(Mistake),
     /// This server found a configuration mistake, and the peer's url has since begun to refuse
     /// connections. The peer has probably exited because of that mistake.
@@ -111,6 +113,10 @@ impl Diagnosis {
                 ),
             Cause::Failure(failure) => write!(f, "{failure}"),
             Cause::Accepts => f.write_str(self.explain_silence()),
+            Cause::Replaced => f.write_str(
+                "it has switched to a newer process with this server's pid, which should start \
+                 only after this one has ended",
+            ),
             Cause::Mistake(mistake) => write!(f, "{mistake}"),
             Cause::GaveUp(mistake) => write!(f, "{mistake}. Now connections are refused"),
         }

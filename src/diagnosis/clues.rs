@@ -41,6 +41,8 @@ pub(crate) struct Contact {
     /// The latest time at which the peer is known to have received a frame from this server. It is
     /// also reset to the current time when the peer comes up.
     pub(crate) confirmed_at: Time,
+    /// Whether the peer has switched from this process to a newer one with the same pid.
+    pub(crate) is_replaced: bool,
 }
 
 /// A series of frames from one process that this server has rejected.
@@ -109,6 +111,7 @@ impl Clues {
             condition: Some(Condition::NeverAnswered),
             heard_at: Time::START,
             confirmed_at: Time::START,
+            is_replaced: false,
         };
         Self { url: Arc::default(), contact, findings: Findings::default() }
     }
@@ -176,7 +179,13 @@ impl Clues {
         untraced: Option<RejectedFrames>,
         now: Time,
     ) -> Diagnosis {
-        let cause = self.cause(condition);
+        let is_cut_off = matches!(condition, Condition::OneWay | Condition::Down);
+        let cause = match self.cause(condition) {
+            None | Some(Cause::Accepts) if is_cut_off && self.contact.is_replaced => {
+                Some(Cause::Replaced)
+            }
+            cause => cause,
+        };
         // Rejected frames from an unknown sender could come from this peer in two cases:
         // - The peer has never answered. It may run with the wrong pid, and listen at that pid's
         //   url.

@@ -2,6 +2,7 @@
 
 use super::frame::{Frame, InboxState, Kind, Phase, StreamId};
 use super::{Ends, Incoming, Limits, Outgoing};
+use crate::diagnosis::Clues;
 use crate::stats::PeerState;
 use crate::tests::fixtures::{OWN, PEER, at, ends, ms, process, single};
 use crate::time::Time;
@@ -156,4 +157,26 @@ fn the_sending_half_learns_when_the_peer_stops_hearing_it_and_when_that_ends() {
     pair.now += ms(1_000);
     pair.exchange();
     assert_eq!(pair.a.outgoing.stats(pair.now).state, PeerState::Up);
+}
+
+#[test]
+fn a_process_that_still_hears_its_peer_names_its_successor_as_the_cause() {
+    let Pair { a: mut old, mut b, .. } = Pair::connected();
+    let mut successor = Server::new("new A", Ends { incarnation: process(9), ..ends() });
+    for now in (1..=6).map(|seconds| at(seconds * 1_000)) {
+        while let Some(frame) = successor.turn(now) {
+            b.incoming.handle_frame(frame, now).unwrap();
+        }
+        // The connection of B still leads to the old process.
+        while let Some(frame) = b.turn(now) {
+            old.incoming.handle_frame(frame, now).unwrap();
+        }
+    }
+
+    let mut clues = Clues::new();
+    clues.note_contact(old.incoming.contact());
+    clues.note_attempt(Ok(()), None, at(6_000));
+    let diagnosis = clues.diagnose(PEER, clues.condition().unwrap(), None, at(6_000)).to_string();
+    let expected = "does not hear this server: it has switched to a newer process";
+    assert!(diagnosis.contains(expected), "{diagnosis}");
 }
