@@ -110,7 +110,6 @@ impl Connector {
     /// that goes too long without one fails.
     pub(crate) fn poll(&mut self, confirmed_at: Time, now: Time) -> Option<ConnectionEvent> {
         match self.state {
-            State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
             // The peer has shown a sign of life since the last attempt began, so try again at once.
             // A running attempt may be stuck on DNS, and is abandoned.
             //
@@ -121,6 +120,7 @@ impl Connector {
             {
                 self.connect(Timeouts::SHORTEST, now);
             }
+            State::Waiting { until, .. } if now >= until => self.connect(self.timeouts, now),
             // Even between two attempts, the outlet may find the peer at another address.
             State::Waiting { .. } | State::Trying { .. } => {}
             State::Connected { since } => {

@@ -412,6 +412,18 @@ fn a_peer_that_is_heard_again_gets_one_short_attempt_in_case_it_has_moved() {
     assert_eq!(seconds, [1, 2, 4, 4, 1, 4]);
 }
 
+/// The connector of a peer that has ended is not polled for a while, so its backoff is long over.
+#[test]
+fn a_peer_that_returns_during_a_rest_gets_a_short_attempt_too() {
+    let (mut connector, attempts) = Distant::connector(ms(3_600_000), 2);
+    assert_eq!(connected_at(&mut connector, at(0), 0..3_000), None);
+    let unanswered = ConnectionEvent::Failed(ConnectionFailure::Unanswered);
+    assert_eq!(connector.poll(at(0), at(3_000)), Some(unanswered));
+    assert_eq!(connector.poll(at(10_000), at(10_000)), None);
+    let seconds: Vec<_> = attempts.try_iter().map(|limits| limits.connect.as_secs()).collect();
+    assert_eq!(seconds, [1, 2, 1]);
+}
+
 #[test]
 fn attempts_are_short_again_after_a_confirmed_connection() {
     let (mut connector, attempts) = Distant::connector(ms(1_300), 2);
