@@ -49,7 +49,7 @@ pub(crate) struct Connector {
     /// peer. Each of them doubles `silence_timeout` for the next connection, because the network
     /// may just be slow. In that case, waiting longer helps and reconnecting does not.
     silent: u32,
-    /// The time limits for the next attempt. They double after each attempt that times out, and are
+    /// The time limits for the next attempt. They double after each attempt that fails, and are
     /// reset once a connection is confirmed to reach the peer.
     timeouts: Timeouts,
     /// Whether the other side closed the last connection. A closed connection followed by refused
@@ -192,14 +192,16 @@ impl Connector {
     /// Records a failure, schedules the next attempt, and returns the event to report. The backoff
     /// is measured from `since`, the time at which the failed attempt or connection began.
     fn fail(&mut self, cause: ConnectionFailure, since: Time, now: Time) -> ConnectionEvent {
-        if cause == ConnectionFailure::Unanswered {
+        let is_attempt = matches!(self.state, State::Trying { .. });
+        // An attempt reports the failure at only one address. Whatever that is, another address of
+        // the peer's name may have needed more time.
+        if is_attempt {
             self.timeouts = self.timeouts.doubled();
         }
         // Only an unbroken series of refused connections indicates that the peer has crashed. Any
         // other failure, such as a timeout, does not show whether it is running, and ends the
         // series. Time the series from the first refusal, not from the start of that attempt, which
         // may have gone unanswered for seconds.
-        let is_attempt = matches!(self.state, State::Trying { .. });
         if is_attempt && cause.is_refusal() {
             self.refuses_since.get_or_insert(now);
         } else {

@@ -34,7 +34,7 @@ impl Timeouts {
         Self { connect: Duration::from_secs(connect), handshake: Duration::from_secs(handshake) }
     }
 
-    /// Returns the limits to use after an attempt has timed out. They are doubled, up to `LONGEST`,
+    /// Returns the limits to use after an attempt has failed. They are doubled, up to `LONGEST`,
     /// because the network may just be slow.
     pub(crate) fn doubled(self) -> Self {
         Self {

@@ -327,25 +327,35 @@ struct Distant {
     /// When the current attempt ends, and how.
     outcome: Option<(Time, ConnectionEvent)>,
     attempts: Sender<Timeouts>,
+    /// What an attempt reports if its limits are too short.
+    failure: ConnectionFailure,
 }
 
 impl Distant {
     /// Returns a connector whose handshakes take this many round trips, and the limits of its
     /// attempts.
     fn connector(round_trip: Duration, handshake_trips: u32) -> (Connector, Receiver<Timeouts>) {
+        Self::failing_with(ConnectionFailure::Unanswered, round_trip, handshake_trips)
+    }
+
+    fn failing_with(
+        failure: ConnectionFailure,
+        round_trip: Duration,
+        handshake_trips: u32,
+    ) -> (Connector, Receiver<Timeouts>) {
         let needs = Timeouts { connect: round_trip, handshake: round_trip * handshake_trips };
         let (sender, attempts) = unbounded();
-        let outlet = Self { needs, requested: None, outcome: None, attempts: sender };
+        let outlet = Self { needs, requested: None, outcome: None, attempts: sender, failure };
         (Connector::new(Box::new(outlet), &LIMITS, 7, at(0)), attempts)
     }
 
     /// Returns how long an attempt with these limits takes, and its result.
     fn attempt(&self, limits: Timeouts) -> (Duration, ConnectionEvent) {
-        let unanswered = ConnectionEvent::Failed(ConnectionFailure::Unanswered);
+        let failed = ConnectionEvent::Failed(self.failure);
         if self.needs.connect > limits.connect {
-            (limits.connect, unanswered)
+            (limits.connect, failed)
         } else if self.needs.handshake > limits.handshake {
-            (self.needs.connect + limits.handshake, unanswered)
+            (self.needs.connect + limits.handshake, failed)
         } else {
             (self.needs.connect + self.needs.handshake, ConnectionEvent::Made)
         }
@@ -401,6 +411,13 @@ fn attempts_get_longer_until_they_reach_a_distant_peer() {
         let connected = connected_at(&mut connector, at(0), 0..60_000);
         assert_eq!(connected, Some(at(expected)), "a round trip of {round_trip} ms");
     }
+}
+
+#[test]
+fn a_distant_peer_is_reached_although_another_address_of_its_name_refuses() {
+    let (mut connector, _attempts) =
+        Distant::failing_with(ConnectionFailure::Refused, ms(1_300), 2);
+    assert_eq!(connected_at(&mut connector, at(0), 0..60_000), Some(at(1_000 + 3_900)));
 }
 
 #[test]
