@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::thread;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -115,4 +116,24 @@ fn a_connection_to_itself_does_not_keep_the_port() -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Peers reject a process whose incarnation is lower than that of the last one they have heard.
+#[test]
+fn the_process_that_listens_last_is_the_newer_one() -> Result<()> {
+    let namespace = Namespace::new()?;
+    let servers = servers_at(["[fd00::1]:4001"]);
+    let sockets = || namespace.run("grep sockets: /proc/net/sockstat");
+    try_poll("no socket", sockets, |line| line.contains("used 0"))?;
+    thread::scope(|scope| {
+        // This start waits until the machine has the address.
+        let slow = scope.spawn(|| namespace.enter(|| servers.start(ONE)));
+        try_poll("a socket", sockets, |line| !line.contains("used 0"))?;
+        let (_, quick) =
+            namespace.enter(|| servers.start_with(ONE, |it| it.listen("[::1]:4001")))?;
+        namespace.run("ip address add fd00::1 dev lo nodad")?;
+        let (_, slow) = slow.join().unwrap()?;
+        assert!(slow.incarnation().to_string() > quick.incarnation().to_string());
+        Ok(())
+    })
 }
