@@ -29,9 +29,9 @@ fn ended_servers_with_keys_leave_no_threads_and_no_files() {
     for _ in 0..3 {
         connect_and_shut_down(&config, &keys);
     }
-    // The kernel lists a thread for a moment after it was joined.
+    // A shutdown does not wait for running lookups and attempts to connect, which hold both.
     poll("threads to be gone", || count("task"), |left| *left <= threads);
-    assert!(count("fd") <= files, "{files} files became {}", count("fd"));
+    poll("files to be closed", || count("fd"), |left| *left <= files);
 }
 
 fn connect_and_shut_down(config: &Config, keys: &[SecretKey]) {

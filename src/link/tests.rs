@@ -16,8 +16,12 @@ struct Server {
 
 impl Server {
     fn new(name: &'static str, ends: Ends) -> Self {
-        let outgoing = Outgoing::new(ends, Limits::TEST, at(0));
-        let incoming = Incoming::new(ends, Limits::TEST, at(0));
+        Self::with_limits(name, ends, Limits::TEST, at(0))
+    }
+
+    fn with_limits(name: &'static str, ends: Ends, limits: Limits, now: Time) -> Self {
+        let outgoing = Outgoing::new(ends, limits, now);
+        let incoming = Incoming::new(ends, limits, now);
         Self { name, outgoing, incoming }
     }
 
@@ -179,4 +183,30 @@ fn a_process_that_still_hears_its_peer_names_its_successor_as_the_cause() {
     let diagnosis = clues.diagnose(PEER, clues.condition().unwrap(), None, at(6_000)).to_string();
     let expected = "does not hear this server: it has switched to a newer process";
     assert!(diagnosis.contains(expected), "{diagnosis}");
+}
+
+#[test]
+fn a_link_survives_a_crash_with_the_shortest_peer_timeout() {
+    let limits = Limits { heartbeat: ms(1), peer_timeout: ms(3), ..Limits::TEST };
+    let start_b = |incarnation, now| {
+        let ends = Ends { own: PEER, peer: OWN, incarnation, ..ends() };
+        Server::with_limits("B", ends, limits, now)
+    };
+    let a = Server::with_limits("A", ends(), limits, at(0));
+    let mut pair = Pair { a, b: start_b(process(8), at(0)), now: at(0) };
+    pair.exchange();
+    let events = std::iter::from_fn(|| pair.a.incoming.poll_event());
+    assert_eq!(events.count(), 1, "B comes up, and stays up");
+
+    // B crashes, so only A takes a turn.
+    pair.now += limits.peer_timeout;
+    while pair.a.turn(pair.now).is_some() {}
+    assert_eq!(pair.a.outgoing.stats(pair.now).state, PeerState::Down);
+
+    pair.a.outgoing.push(single(b"hello"), StreamId::MAILBOX, None, pair.now);
+    pair.b = start_b(process(9), pair.now);
+    pair.exchange();
+    let stats = pair.a.outgoing.stats(pair.now);
+    assert_eq!(stats.state, PeerState::Up);
+    assert_eq!(stats.acknowledged, 1);
 }

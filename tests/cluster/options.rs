@@ -14,19 +14,21 @@ type Setter = fn(Builder<'_>) -> Builder<'_>;
 const MILLISECOND: Duration = Duration::from_millis(1);
 const MAX_CAPACITY: usize = 1 << 20;
 
-/// The heartbeat and the peer timeout limit each other, so they change together.
+/// A busy machine cannot meet the shortest peer timeout, so `src/link/tests.rs` tries that one in
+/// virtual time.
 const SMALLEST: [(&str, Setter); 9] = [
     ("outbox_capacity", |builder| builder.outbox_capacity(0)),
     ("inbox_capacity", |builder| builder.inbox_capacity(0)),
     ("window", |builder| builder.window(0)),
     ("max_message", |builder| builder.max_message(0)),
-    ("heartbeat", |builder| builder.heartbeat(MILLISECOND).peer_timeout(MILLISECOND * 3)),
+    ("heartbeat", |builder| builder.heartbeat(MILLISECOND)),
     ("reconnect_grace", |builder| builder.reconnect_grace(Duration::ZERO)),
     ("idle_timeout", |builder| builder.idle_timeout(Some(Duration::ZERO))),
     ("linger", |builder| builder.linger(Duration::ZERO)),
     ("busy_poll", |builder| builder.busy_poll(BusyPoll::Never)),
 ];
 
+/// The heartbeat and the peer timeout limit each other, so they change together.
 const LARGEST: [(&str, Setter); 9] = [
     ("outbox_capacity", |builder| builder.outbox_capacity(MAX_CAPACITY)),
     ("inbox_capacity", |builder| builder.inbox_capacity(MAX_CAPACITY)),

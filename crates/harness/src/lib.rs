@@ -6,7 +6,7 @@
 //! - [`mistakes`] prepares clusters that are misconfigured.
 //! - [`promtool`] tests the alert rules and dashboards of the documentation.
 //! - [`seeds`] selects and runs the seeds of the simulations.
-//! - [`wait_until`] and [`poll`] wait for a condition. Every wait in this crate ends at [`BOUND`].
+//! - [`wait_until`] and [`poll`] wait for a condition. By default, waits end at [`BOUND`].
 //!
 //! Most functions panic instead of returning an error, because that fails the test. Dropping a
 //! value removes its processes and files.

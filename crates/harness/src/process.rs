@@ -2,14 +2,14 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, ExitStatus};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use anyhow::{Context, Result};
 use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 use rustix::process::{Pid, Signal, getpgid, kill_process, kill_process_group};
 
-use crate::wait::{BOUND, poll};
+use crate::wait::{BOUND, poll_within};
 
 /// A child process. Dropping this kills it, and prints its unread output if the test failed.
 ///
@@ -93,7 +93,16 @@ impl Process {
     /// Waits until the process exits and closes its outputs.
     #[track_caller]
     pub fn finish(&mut self) -> Finished {
-        let status = poll("the end of a process", || self.exit_status(), Option::is_some);
+        self.finish_within(BOUND)
+    }
+
+    /// Works like [`finish`](Self::finish), for a process with so much work that a busy machine may
+    /// need more than [`BOUND`].
+    #[track_caller]
+    pub fn finish_within(&mut self, timeout: Duration) -> Finished {
+        let observe = || Ok(self.exit_status());
+        let status =
+            poll_within(timeout, "the end of a process", observe, Option::is_some).unwrap();
         let code = status.and_then(|status| status.code());
         Finished { code, stdout: self.stdout.rest(), stderr: self.stderr.rest() }
     }

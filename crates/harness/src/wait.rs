@@ -35,6 +35,15 @@ pub fn poll<T: Debug>(
 /// If `observe` fails, or after [`BOUND`].
 pub fn try_poll<T: Debug>(
     what: &str,
+    observe: impl FnMut() -> Result<T>,
+    is_wanted: impl Fn(&T) -> bool,
+) -> Result<T> {
+    poll_within(BOUND, what, observe, is_wanted)
+}
+
+pub(crate) fn poll_within<T: Debug>(
+    timeout: Duration,
+    what: &str,
     mut observe: impl FnMut() -> Result<T>,
     is_wanted: impl Fn(&T) -> bool,
 ) -> Result<T> {
@@ -44,7 +53,7 @@ pub fn try_poll<T: Debug>(
         if is_wanted(&value) {
             return Ok(value);
         }
-        ensure!(started.elapsed() < BOUND, "timed out waiting for {what}: {value:?}");
+        ensure!(started.elapsed() < timeout, "timed out waiting for {what}: {value:?}");
         thread::sleep(POLL_INTERVAL);
     }
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::TcpStream;
 
-use harness::{Finished, Process, Signal, Site};
+use harness::{BOUND, Finished, Process, Signal, Site};
 use raft_cluster::{Config, Pid};
 
 use crate::support::RunNode;
@@ -16,7 +16,8 @@ fn start_in(place: &Site) -> Process {
 fn two_demos_at_once_deliver_all_messages_despite_cuts() {
     let place = Site::empty();
     for mut node in [start_in(&place), start_in(&place)] {
-        let Finished { code, stdout, stderr } = node.finish();
+        // The demo is a long series of waits, each of which it limits by itself.
+        let Finished { code, stdout, stderr } = node.finish_within(10 * BOUND);
         assert_eq!(code, Some(0), "{stdout:#?}");
         assert!(stderr.is_empty(), "{stdout:#?}: {stderr:#?}");
         let counts_cuts = |line: &String| line.contains(" 100 TCP connections were cut");
