@@ -39,8 +39,8 @@ fn ask(cluster: &Cluster) -> Result<(), BoxError> {
     service.asker().answer_json(&question, &NUMBER)?;
     assert_eq!(asking.join().unwrap()?, NUMBER);
 
-    client.shutdown();
-    service.shutdown();
+    client.shutdown()?;
+    service.shutdown()?;
     Ok(())
 }
 

@@ -128,7 +128,7 @@ fn between_servers(measure: impl FnOnce(&Mailbox)) {
     thread::scope(|scope| {
         scope.spawn(|| answer_marked(&two));
         measure(&one);
-        server_two.shutdown();
+        server_two.drain(Duration::MAX); // ends the thread above
     });
 }
 

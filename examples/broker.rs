@@ -71,6 +71,7 @@ fn run_client(config: &Config) -> Result<()> {
         sum += asker.ask_json::<u64>(BROKER, &number, TIMEOUT)?;
     }
     println!("the squares of 1 to 50 add up to {sum}");
+    server.shutdown()?;
     Ok(())
 }
 

@@ -63,6 +63,6 @@ fn run(config: &Config, pid: Pid) -> Result<()> {
         }
     }
     // This program receives no messages, so it has no inbox to drain.
-    server.shutdown();
+    server.shutdown()?;
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! Questions and answers with deadlines: `cargo run --example request_reply`.
 //!
 //! Two servers ask each other at the same time, from several threads. Then both stop gracefully, one
-//! after the other.
+//! after the other. They share a process here, so each reads its inbox on a thread. A program with
+//! one server does that in `main`, as the example `service` shows.
 //!
 //! The thread that reads the inbox must never wait for space in an outbox. If both servers blocked
 //! while sending an answer, each could wait forever for the other to read. `Asker::answer` never
@@ -11,7 +12,7 @@ use std::error::Error;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
-use raft_cluster::{Asker, Config, Envelope, Mailbox, Pid, Server};
+use raft_cluster::{Asker, Config, Envelope, LossError, Mailbox, Pid, Server};
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
@@ -32,21 +33,22 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
         println!("server 1 got {} right answers", ask_many(&ask_one, TWO));
         println!("server 2 got {} right answers", other.join().unwrap_or_default());
 
-        stop(server_two, worker_two);
+        stop(server_two, worker_two)?;
         // Server 2 is gone, so `ask` waits for it to come back, and fails after the timeout.
         if let Err(error) = ask_one.ask(TWO, "are you back?", Duration::from_millis(100)) {
             println!("server 1 asked a server that is not there: {error}");
         }
-        stop(server_one, worker_one);
-    });
+        stop(server_one, worker_one)
+    })?;
     Ok(())
 }
 
 /// Lets the worker answer the questions that are already in the inbox, and then ends the server.
-fn stop(server: Server, worker: ScopedJoinHandle<'_, ()>) {
+fn stop(server: Server, worker: ScopedJoinHandle<'_, ()>) -> Result<(), LossError> {
     server.drain(DEADLINE);
     worker.join().expect("the worker does not panic");
-    server.shutdown();
+    server.shutdown()?;
+    Ok(())
 }
 
 /// Answers questions until the inbox ends. Do long work on other threads, which can

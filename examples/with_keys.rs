@@ -20,11 +20,8 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     let path = folder.path().display().to_string();
     let config = config(&path, key_one.public_key(), key_two.public_key())?;
 
-    let start = |config, pid, key: &SecretKey| {
-        // With a linger time of zero, an ending server does not wait for acknowledgements.
-        let builder = Server::builder(config, pid).linger(Duration::ZERO);
-        builder.secret_key(key.clone()).start()
-    };
+    let start =
+        |config, pid, key: &SecretKey| Server::builder(config, pid).secret_key(key.clone()).start();
     // A server does not start with the secret key of another server.
     if let Err(error) = start(&config, TWO, &key_one) {
         println!("server 2 does not start: {error}");
@@ -41,17 +38,18 @@ pub(crate) fn main() -> Result<(), Box<dyn Error>> {
     if let Some(Event::Rejected { reason, .. }) = rejected {
         println!("rejected: {reason}");
     }
-    intruder_server.shutdown();
+    intruder_server.drain(Duration::from_secs(1));
+    if let Err(error) = intruder_server.shutdown() {
+        println!("the intruder gives up: {error}");
+    }
 
     // Server 1 accepts the real server 2. An attacker can neither read nor change its messages.
     let (two, server_two) = start(&config, TWO, &key_two)?;
     two.outbox.send(Envelope::to(ONE, "it is me"))?;
     let envelope = one.inbox.recv()?;
     println!("server {} says: {}", envelope.from, String::from_utf8_lossy(&envelope.msg));
-    drop(one);
-    drop(two);
-    server_one.shutdown();
-    server_two.shutdown();
+    server_one.shutdown()?;
+    server_two.shutdown()?;
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
 
 use crate::{
-    AnswerError, AskError, ConfigError, FinishError, JobError, KeyError, KeyFileError, NoAnswer,
+    AnswerError, AskError, ConfigError, JobError, KeyError, KeyFileError, LossError, NoAnswer,
     ReconfigureError, StartError,
 };
 
@@ -25,10 +25,10 @@ print_with_causes!(
     AnswerError,
     AskError,
     ConfigError,
-    FinishError,
     JobError,
     KeyError,
     KeyFileError,
+    LossError,
     NoAnswer,
     ReconfigureError,
     StartError,

@@ -43,8 +43,7 @@ pub struct Stats {
     pub events_missed: u64,
     /// The number of unread messages in the inbox. If it grows, the application reads too slowly.
     /// The number is updated at least once per [heartbeat](crate::Builder::heartbeat) interval, and
-    /// is 0 after the inbox ends. A [draining](crate::Server::drain) server can no longer look into
-    /// its inbox, and reports the number with which the drain began.
+    /// is 0 after the inbox ends.
     pub inbox_messages: u64,
     /// The total time that received messages spent waiting because the inbox was full. If it grows,
     /// the application reads its inbox too slowly. The senders must wait too, once their

@@ -126,6 +126,8 @@ fn shut_down_in_child(server: Server) -> Result<()> {
             thread::park();
         }
     }
-    worker::respond(&server.shutdown().failure.map(|failure| failure.to_string()))?;
+    server.drainer().drain(BOUND);
+    let report = server.shutdown().unwrap_err().report;
+    worker::respond(&report.failure.map(|failure| failure.to_string()))?;
     process::exit(0)
 }

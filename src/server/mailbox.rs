@@ -13,33 +13,15 @@ use crate::message::Envelope;
 /// When every outbox sender is dropped, the server sends all queued messages and tells its peers
 /// that it has [finished](crate::Server#ending).
 ///
-/// When the inbox is dropped, the messages in it are lost. The peers then keep further messages
-/// until this server restarts, up to their [send window](crate::Builder::window).
+/// When the inbox is dropped, the messages in it are [lost](crate::Loss::Unread). The peers then
+/// keep further messages until this server restarts, up to their
+/// [send window](crate::Builder::window).
 ///
 /// Keep the outbox even if the server only receives. Dropping it begins to end the server, so the
 /// inbox would end once the current peers have finished. Beware that a closure which uses only
-/// `mailbox.inbox` does not capture the outbox, which may then be dropped elsewhere. To avoid that,
-/// move the whole mailbox:
-///
-/// ```no_run
-/// use std::thread;
-/// use std::time::Duration;
-/// use raft_cluster::{Config, Pid, Server};
-///
-/// let config = Config::load("config.json")?;
-/// let (mailbox, server) = Server::start(&config, Pid::new(1))?;
-/// let reader = thread::spawn(move || {
-///     let mailbox = mailbox; // captures the outbox, too
-///     for envelope in &mailbox.inbox {
-///         println!("{} sent {:?}", envelope.from, envelope.msg);
-///     }
-/// });
-/// // Later:
-/// server.drain(Duration::from_secs(10)); // ends the inbox
-/// reader.join().expect("the reader does not panic");
-/// server.shutdown();
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
+/// `mailbox.inbox` does not capture the outbox, which may then be dropped elsewhere. So leave the
+/// mailbox in `main`, and read the inbox there, as the example of [`Drainer`](crate::Drainer) does.
+/// Further workers get clones.
 ///
 /// Later versions may add fields. To take a mailbox apart, write
 /// `let Mailbox { outbox, inbox, .. } = mailbox`.

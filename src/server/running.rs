@@ -12,14 +12,23 @@ use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
 use crate::trace::{Scope, log};
 
+const FORKED: &str = "this process was forked after the start of the server, which runs only in the \
+                      parent process: fork first, and then start the server";
+
 /// The threads of a running server.
 #[derive(Debug)]
 pub(super) struct Threads {
-    output: JoinHandle<output::OutputReport>,
-    input: JoinHandle<io::Result<input::InputReport>>,
+    /// `None` once the threads are joined.
+    handles: Option<Handles>,
     /// The OS id of the process that started the threads. A forked child inherits this struct but
     /// not the threads, and can tell by comparing ids.
     process: u32,
+}
+
+#[derive(Debug)]
+struct Handles {
+    output: JoinHandle<output::OutputReport>,
+    input: JoinHandle<io::Result<input::InputReport>>,
 }
 
 /// The results of both threads.
@@ -51,27 +60,34 @@ impl Threads {
         let input = name("input").spawn(move || of_input.within(run_input))?;
         let output =
             name("output").spawn(move || of_output.within(|| output.run(clock, busy_poll)))?;
-        Ok(Self { output, input, process: process::id() })
+        Ok(Self { handles: Some(Handles { output, input }), process: process::id() })
     }
 
     pub(super) fn are_in_this_process(&self) -> bool {
         self.process == process::id()
     }
 
-    /// Waits until both threads end. In a forked child, which does not have the threads, this
-    /// returns at once with an error in `Joined::input`.
-    pub(super) fn join(self) -> thread::Result<Joined> {
-        if self.are_in_this_process() {
-            // Wait for the second thread even if the first one panicked.
-            let output = self.output.join();
-            let input = self.input.join();
-            return Ok(Joined { output: output?, input: input? });
+    pub(super) fn are_joined(&self) -> bool {
+        self.handles.is_none()
+    }
+
+    /// Waits until both threads end. Call this only once. In a forked child, which does not have
+    /// the threads, it returns at once with an error in `Joined::input`.
+    pub(super) fn join(&mut self) -> thread::Result<Joined> {
+        match self.handles.take() {
+            Some(handles) if self.are_in_this_process() => {
+                // Wait for the second thread even if the first one panicked.
+                let output = handles.output.join();
+                let input = handles.input.join();
+                Ok(Joined { output: output?, input: input? })
+            }
+            of_parent => {
+                // The threads exist only in the parent, so their handles must be neither joined
+                // nor dropped here.
+                mem::forget(of_parent);
+                let input = Err(io::Error::other(FORKED));
+                Ok(Joined { output: output::OutputReport::default(), input })
+            }
         }
-        // This process was forked after the server started. The server's threads exist only in the
-        // parent, so their handles must be neither joined nor dropped here.
-        mem::forget(self);
-        let forked = "this process was forked after the start of the server, which runs only in the \
-                      parent process: fork first, and then start the server";
-        Ok(Joined { output: output::OutputReport::default(), input: Err(io::Error::other(forked)) })
     }
 }

@@ -39,6 +39,7 @@ mod programs;
 mod readers;
 mod runner;
 mod services;
+mod stops;
 mod world;
 
 use std::time::Duration;

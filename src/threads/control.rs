@@ -15,8 +15,8 @@ const MAX_REFUSALS: usize = 64;
 
 /// What the output thread tells the input thread.
 pub(crate) enum Control {
-    /// The application has called `drain`.
-    Drain,
+    /// The application has called `drain`, and waits until this sender is dropped.
+    Drain(Sender<()>),
     /// The server is ending. The input thread can get this twice: first when the application drops
     /// its last outbox, and again when the application ends the server, for example with `finish`.
     End(Ending),

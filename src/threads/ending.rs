@@ -7,7 +7,7 @@
 //! In the input thread, [`InboxEnd`] decides when the inbox ends if the application has only
 //! dropped its outboxes. In the output thread, [`Countdown`] decides how long the server waits for
 //! each peer. Both give up on a peer that has been [unavailable](Absence) for `Builder::linger`
-//! (5 s by default).
+//! (5 s by default). A [`Drain`] adds a deadline, which bounds every wait.
 
 use std::time::Duration;
 
@@ -27,20 +27,24 @@ use crate::time::Time;
 /// An uninformed peer would send those messages again after this server restarts.
 const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 
-/// A request from the `Server` to its output thread.
+/// How long the server waits for its peers if its drain has left no time, so that they still get
+/// its last acknowledgement. Closing the connections can take as long again, which makes the one
+/// second by which a stop may exceed the timeout of its drain.
+const LAST_FRAMES_TIME: Duration = Duration::from_millis(500);
+
+/// A request from the application to the output thread. Each kind is sent at most once.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// Begins a [`Drain`].
+    /// Begins a [`Drain`]. The input thread drops `done` once nothing more can enter the inbox.
     Drain {
         timeout: Duration,
         placeholder: Sender<Envelope>,
+        done: Sender<()>,
     },
     End(Ending),
-}
-
-impl Stop {
-    /// A server sends at most one request of each kind.
-    pub(crate) const MAX_REQUESTS: usize = 2;
+    /// Ends both threads at once, as if the process was killed.
+    #[cfg(feature = "testing")]
+    Abort,
 }
 
 /// The time between `Server::drain` and the ending, in which the application handles the rest of
@@ -74,13 +78,13 @@ pub(crate) enum Ending {
     Finish,
     /// The application has dropped the server.
     Drop,
-    /// The application has called `shutdown` or dropped the server in a panic, or a drain has timed
-    /// out.
+    /// The application has called `shutdown`, or a drain has timed out.
     Shutdown,
+    /// The application has dropped the server in a panic.
+    Panic,
 }
 
 impl Ending {
-    #[cfg(test)]
     pub(crate) fn closes_inbox(self) -> bool {
         self != Self::Leave
     }
@@ -89,7 +93,7 @@ impl Ending {
     pub(crate) fn phase(self) -> Phase {
         match self {
             Self::Leave | Self::Finish => Phase::Finished,
-            Self::Drop | Self::Shutdown => Phase::Stopping,
+            Self::Drop | Self::Shutdown | Self::Panic => Phase::Stopping,
         }
     }
 }
@@ -186,8 +190,10 @@ pub(super) struct Countdown {
     /// is stopping and may restart. That message cannot be revoked, so this field stays the same
     /// even if `ending` changes.
     pub(super) phase: Phase,
-    /// If a drain has preceded the ending, the end of its timeout.
-    pub(super) drain_deadline: Option<Time>,
+    /// When the drain times out, or [`Time::NEVER`] without a drain.
+    deadline: Time,
+    /// Whether the server may wait until the `deadline`, rather than only being bounded by it.
+    is_graceful: bool,
     linger: Duration,
     began_at: Time,
     /// When the output thread learned that this server's inbox is closed. The timeout described at
@@ -200,25 +206,51 @@ pub(super) struct Countdown {
 pub(super) struct AwaitedPeer<'a> {
     pub(super) link: &'a Outgoing,
     pub(super) absence: Absence,
+    /// Measures how long the peer has been silent or without an inbox. Unlike `absence`, it ignores
+    /// whether this server reaches the peer.
+    pub(super) departure: Absence,
     /// Whether an attempt to connect to the peer has failed since this server began to end.
     pub(super) has_failed_to_connect: bool,
 }
 
-/// How long an ending server waits for a peer. No wait goes on once the peer is lost.
+/// How long an ending server waits for a peer.
 #[derive(Clone, Copy)]
 enum Patience {
+    /// For as long as the peer is heard and has an open inbox. Otherwise for the linger time, from
+    /// its departure or from the beginning of the ending, whichever is later. Only this wait goes on
+    /// for a lost peer, which may be restarting just now.
+    UntilDeparted,
     UntilLost,
     /// Until the peer has acknowledged nothing new for the linger time.
     UntilStuck,
-    /// For the linger time, from the beginning of the ending. If a drain has left more time than
-    /// that, a peer may use it until it is stuck.
+    /// For the linger time, from the beginning of the ending.
     Linger,
     None,
 }
 
 impl Countdown {
     pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Time) -> Self {
-        Self { ending, phase, drain_deadline: None, linger, began_at: now, inbox_closed_at: None }
+        Self {
+            ending,
+            phase,
+            deadline: Time::NEVER,
+            is_graceful: false,
+            linger,
+            began_at: now,
+            inbox_closed_at: None,
+        }
+    }
+
+    /// Gives the ending the time that the preceding drain has left. A panic does not use that time,
+    /// because the supervisor should restart the process soon.
+    pub(super) fn follow(&mut self, drain: &Drain) {
+        self.bound_by(drain);
+        self.is_graceful = self.ending != Ending::Panic;
+    }
+
+    /// Ends all waits when the drain times out.
+    pub(super) fn bound_by(&mut self, drain: &Drain) {
+        self.deadline = drain.times_out_at;
     }
 
     /// Changes how the server ends, for example because the application calls `shutdown` after it
@@ -231,7 +263,7 @@ impl Countdown {
     /// Extends the deadlines by `pause`, the time for which this server was suspended.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.began_at += pause;
-        self.drain_deadline = self.drain_deadline.map(|at| at + pause);
+        self.deadline = self.deadline.saturating_add(pause);
         self.inbox_closed_at = self.inbox_closed_at.map(|at| at + pause);
     }
 
@@ -250,7 +282,7 @@ impl Countdown {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
         }
-        end
+        end.min(self.deadline.max(self.began_at + LAST_FRAMES_TIME))
     }
 
     fn gives_up_at(&self, peer: AwaitedPeer<'_>) -> Time {
@@ -262,28 +294,28 @@ impl Countdown {
         let lost_at = peer.absence.lost_at();
         let stuck_at = self.began_at.max(peer.link.progressed_at()) + self.linger;
         let lingered_at = self.began_at + self.linger;
-        let deadline = self.drain_deadline.map_or(lingered_at, |at| at.max(lingered_at));
         match patience {
+            Patience::UntilDeparted => peer.departure.lost_at().max(lingered_at),
             Patience::UntilLost => lost_at,
             Patience::UntilStuck => lost_at.min(stuck_at),
-            Patience::Linger => lost_at.min(stuck_at).min(deadline),
+            Patience::Linger => lost_at.min(lingered_at),
             Patience::None => Time::START,
         }
     }
 
     fn patience_for_messages(&self, link: &Outgoing) -> Patience {
         // A drained server has handled messages that nobody will resend, so its results are worth
-        // waiting for a peer that restarts at the same time.
-        let awaits_restart = self.drain_deadline.is_some() && link.is_peer_stopping();
-        let is_hopeless = link.is_peer_inbox_closed() && !awaits_restart;
+        // waiting for a peer that is stuck, or that restarts at the same time.
+        if self.is_graceful && link.has_unacknowledged_ordinary() {
+            return Patience::UntilDeparted;
+        }
         match self.ending {
             Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => {
                 Patience::UntilLost
             }
             Ending::Leave | Ending::Finish => Patience::UntilStuck,
-            Ending::Drop | Ending::Shutdown if is_hopeless => Patience::None,
-            Ending::Drop => Patience::UntilStuck,
-            Ending::Shutdown => Patience::Linger,
+            _ if link.is_peer_inbox_closed() => Patience::None,
+            _ => self.patience_for_progress(),
         }
     }
 
@@ -299,9 +331,17 @@ impl Countdown {
             Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => {
                 Patience::UntilLost
             }
-            Ending::Drop if lacks_goodbye && link.hears_peer() => Patience::UntilStuck,
-            Ending::Shutdown if lacks_goodbye && link.hears_peer() => Patience::Linger,
+            _ if lacks_goodbye && link.hears_peer() => self.patience_for_progress(),
             _ => Patience::None,
+        }
+    }
+
+    /// Returns how long a server that stops, rather than finishes, waits for a slow peer.
+    fn patience_for_progress(&self) -> Patience {
+        if self.ending == Ending::Drop || self.is_graceful {
+            Patience::UntilStuck
+        } else {
+            Patience::Linger
         }
     }
 }

@@ -4,11 +4,12 @@ use std::thread;
 use std::time::Duration;
 
 use harness::{BOUND, wait_until, within_bound};
-use raft_cluster::{Envelope, Event, NoAnswer, Server};
+use raft_cluster::{Envelope, Event, Loss, Mailbox, NoAnswer, Pid, Server};
 
-use crate::log::{await_warning, subscribe};
+use crate::log::{await_warning, loss_warnings, subscribe};
 use crate::support::{
-    Cluster, DAY, ONE, TWO, await_event, await_stats, receive, shut_down, until_end,
+    Cluster, DAY, ONE, TWO, await_event, await_stats, fail_to_finish, finish, receive, shut_down,
+    try_shut_down, until_end,
 };
 
 #[test]
@@ -69,11 +70,9 @@ fn the_statistics_count_the_inbox_of_a_draining_server() {
     one.outbox.send(Envelope::to(TWO, "unread")).unwrap();
     await_stats(&server_one, TWO, |peer| peer.acknowledged == 1);
     server_two.drain(DAY);
-    wait_until(|| {
-        one.outbox.send(Envelope::to(TWO, "more")).unwrap();
-        !server_two.stats().inbox_blocked.is_zero()
-    });
-    assert_eq!(server_two.stats().inbox_messages, two.inbox.len() as u64);
+    wait_until(|| server_two.stats().inbox_messages == 1);
+    receive(&two);
+    wait_until(|| server_two.stats().inbox_messages == 0);
 }
 
 #[test]
@@ -98,20 +97,137 @@ fn the_timeout_of_a_drain_releases_a_blocked_handler() {
 }
 
 #[test]
-fn shutdown_warns_of_unacknowledged_messages_but_not_of_heartbeats() {
+fn shutdown_fails_for_unacknowledged_messages_but_not_for_heartbeats() {
     for cluster in Cluster::with_each_transport(3) {
         let (_guard, log) = subscribe();
         let [(one, server_one), (_two, server_two), (three, server_three)] = cluster.start_all();
-        shut_down(server_two);
+        try_shut_down(server_two).unwrap();
         three.outbox.send(Envelope::to(TWO, "heartbeat").or_return()).unwrap();
-        shut_down(server_three);
+        try_shut_down(server_three).unwrap();
         for _ in 0..100 {
             one.outbox.send(Envelope::to(TWO, "line")).unwrap();
         }
-        shut_down(server_one);
 
-        let warning = await_warning(&log, "messages may be lost");
-        assert!(warning.starts_with("server 1 has shut down"), "{warning}");
-        assert!(warning.contains("peer 2 has not acknowledged 100 messages"), "{warning}");
+        let error = try_shut_down(server_one).unwrap_err().to_string();
+        assert!(error.starts_with("peer 2 has not acknowledged 100 messages"), "{error}");
+        assert!(loss_warnings(&log).is_empty(), "the loss is reported twice");
     }
+}
+
+#[test]
+fn shutdown_warns_of_earlier_returns_and_fails_for_those_since_the_drain() {
+    for later in [0, 2] {
+        let (_guard, log) = subscribe();
+        let (mailbox, server) = Cluster::simulated(1).start(ONE);
+        let send = || mailbox.outbox.send(Envelope::to(Pid::new(9), "to nobody")).unwrap();
+        send();
+        wait_until(|| !server.events().is_empty());
+        server.drain(DAY);
+        for _ in 0..later {
+            send();
+        }
+
+        match try_shut_down(server) {
+            Ok(_) => assert_eq!(later, 0),
+            Err(error) => assert!(error.to_string().starts_with("2 messages to 9 returned")),
+        }
+        let [warning] = &loss_warnings(&log)[..] else { panic!("not exactly one warning") };
+        assert!(warning.contains("1 message to 9 returned"), "{warning}");
+    }
+}
+
+/// Starts two servers. The inbox of the second holds three orders, each followed by a heartbeat.
+fn with_unread_orders() -> [(Mailbox, Server); 2] {
+    let servers = Cluster::simulated(2).start_all();
+    let [(one, _), (two, _)] = &servers;
+    for _ in 0..3 {
+        one.outbox.send(Envelope::to(TWO, "order")).unwrap();
+        one.outbox.send(Envelope::to(TWO, "heartbeat").or_return()).unwrap();
+    }
+    wait_until(|| two.inbox.len() == 6);
+    servers
+}
+
+#[test]
+fn a_start_that_fails_afterwards_warns_of_the_messages_that_had_waited() {
+    let (_guard, log) = subscribe();
+    let [_one, two] = with_unread_orders();
+    drop(two);
+    await_warning(&log, "server 2 was dropped, and messages may be lost: 3 messages in the inbox");
+}
+
+#[test]
+fn unread_messages_fail_a_shutdown_and_a_finish_after_a_drain() {
+    let [_one, (two, server)] = with_unread_orders();
+    receive(&two);
+    let error = try_shut_down(server).unwrap_err();
+    assert_eq!(error.to_string(), "2 messages in the inbox stayed unread");
+
+    let [_one, (_two, server)] = with_unread_orders();
+    server.drain(DAY);
+    assert_eq!(fail_to_finish(server).to_string(), "3 messages in the inbox stayed unread");
+
+    let [_one, (two, server)] = with_unread_orders();
+    finish(server);
+    assert_eq!(until_end(&two.inbox).count(), 6);
+}
+
+#[test]
+fn unread_heartbeats_and_questions_are_no_loss() {
+    let [(_one, server_one), (two, server_two)] = with_unread_orders();
+    let asker = server_one.asker();
+    let call = thread::spawn(move || asker.ask(TWO, "anyone?", DAY));
+    wait_until(|| two.inbox.len() == 7);
+    assert_eq!(two.inbox.iter().take(5).count(), 5);
+    try_shut_down(server_two).unwrap();
+    call.join().unwrap().unwrap_err();
+}
+
+#[test]
+fn a_forwarded_heartbeat_is_an_ordinary_message() {
+    let [(one, server_one), (two, _server_two)] = with_unread_orders();
+    let mut heartbeat = two.inbox.iter().nth(1).unwrap();
+    heartbeat.to = ONE.into();
+    two.outbox.send(heartbeat).unwrap();
+    wait_until(|| !one.inbox.is_empty());
+    let error = try_shut_down(server_one).unwrap_err();
+    assert!(error.to_string().contains("1 message in the inbox"), "{error}");
+}
+
+#[test]
+fn a_drain_that_times_out_fails_the_stop_without_blaming_the_reader() {
+    for end in [Server::shutdown, Server::finish] {
+        let [(_one, server_one), (two, server_two)] = with_unread_orders();
+        server_two.drain(Duration::ZERO);
+        await_event(&server_one, |event| matches!(event, Event::Left { .. }));
+        assert_eq!(until_end(&two.inbox).count(), 6);
+        assert_eq!(end(server_two).unwrap_err().report.losses, [Loss::DrainTimedOut]);
+    }
+}
+
+#[test]
+fn nothing_enters_the_inbox_once_drain_has_returned() {
+    for _ in 0..20 {
+        let [(one, server_one), (two, server_two)] = Cluster::simulated(2).start_all();
+        let sender = thread::spawn(move || while one.outbox.send(Envelope::to(TWO, "")).is_ok() {});
+        receive(&two);
+        server_two.drain(DAY);
+        for _ in 0..two.inbox.len() {
+            receive(&two);
+        }
+        assert_eq!(until_end(&two.inbox).count(), 0);
+        server_one.abort();
+        server_two.abort();
+        sender.join().unwrap();
+    }
+}
+
+#[test]
+fn a_drainer_neither_keeps_the_inbox_open_nor_waits_for_a_server_that_has_ended() {
+    let (Mailbox { outbox, inbox, .. }, server) = Cluster::simulated(1).start(ONE);
+    let drainer = server.drainer();
+    drop(outbox);
+    assert_eq!(until_end(&inbox).count(), 0);
+    finish(server);
+    within_bound("the drain returns", move || drainer.drain(DAY));
 }

@@ -58,6 +58,14 @@ pub fn await_warning(lines: &Receiver<Vec<u8>>, text: &str) -> String {
     }
 }
 
+/// Returns the warnings of losses that have been logged so far.
+pub fn loss_warnings(lines: &Receiver<Vec<u8>>) -> Vec<String> {
+    let lines = lines.try_iter().map(|line| serde_json::from_slice::<Value>(&line).unwrap());
+    let warnings = lines.filter(|line| line["level"] == "WARN");
+    let messages = warnings.map(|line| line["message"].as_str().unwrap().to_owned());
+    messages.filter(|message| message.contains("lost")).collect()
+}
+
 #[test]
 fn a_server_logs_state_changes() {
     let (_guard, lines) = subscribe();
@@ -93,8 +101,8 @@ fn a_dropped_server_warns_of_undelivered_messages() {
     drop(server_one);
     let warning = "server 1 was dropped, and messages may be lost: peer 2 has not acknowledged 1 \
                    message; peer 2 at server-2:1 never answered: connections are refused, so \
-                   nothing listens there, or a firewall rejects them. Call `Server::finish` to \
-                   wait longer, and to get an error instead";
+                   nothing listens there, or a firewall rejects them. Call `Server::shutdown` or \
+                   `Server::finish` to get an error instead";
     assert_eq!(await_line(&lines, ONE, warning)["level"], "WARN");
 }
 

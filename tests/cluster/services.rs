@@ -1,6 +1,7 @@
 //! Three real processes forward messages and ask each other, and are restarted with SIGTERM.
 
 mod program;
+mod readme;
 
 use std::{env, thread};
 
@@ -78,7 +79,7 @@ fn rolling_restarts_fail_no_call_and_lose_or_repeat_no_message() {
 }
 
 #[test]
-fn services_that_stop_at_once_end_and_warn_of_what_is_lost() {
+fn services_that_stop_at_once_end_and_report_what_is_lost() {
     if let Ok(pid) = env::var(PID_VARIABLE) {
         return program::run(pid.parse().unwrap());
     }
@@ -94,7 +95,10 @@ fn services_that_stop_at_once_end_and_warn_of_what_is_lost() {
         let mut warnings = Vec::new();
         for service in &mut services {
             let finished = service.finish();
-            assert_eq!(finished.code, Some(0), "{:#?}", finished.stderr);
+            let is_loss =
+                |line: &String| count_reported(line) > 0 || line.contains("drain has timed out");
+            let has_failed = finished.stderr.iter().any(is_loss);
+            assert_eq!(finished.code, Some(has_failed.into()), "{:#?}", finished.stderr);
             log.extend(finished.stdout);
             warnings.extend(finished.stderr);
         }

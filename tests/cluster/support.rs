@@ -9,7 +9,7 @@ use harness::{BOUND, Site, free_address, poll, within_bound};
 use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Config, Envelope, Event, FinalReport, FinishError, Mailbox, PeerStats, Pid, Receiver,
+    Builder, Config, Envelope, Event, FinalReport, LossError, Mailbox, PeerStats, Pid, Receiver,
     Rejection, ReturnReason, SecretKey, Server, ServerEntry,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
@@ -238,11 +238,15 @@ pub fn finish(server: Server) -> FinalReport {
 }
 
 /// Finishes the server, which must fail. Returns the error.
-pub fn fail_to_finish(server: Server) -> FinishError {
+pub fn fail_to_finish(server: Server) -> LossError {
     within_bound("the server finishes", move || server.finish()).unwrap_err()
 }
 
-/// Shuts the server down.
+/// Shuts the server down, and returns its report, whether or not it has lost messages.
 pub fn shut_down(server: Server) -> FinalReport {
+    try_shut_down(server).unwrap_or_else(|error| *error.report)
+}
+
+pub fn try_shut_down(server: Server) -> Result<FinalReport, LossError> {
     within_bound("the server shuts down", move || server.shutdown())
 }

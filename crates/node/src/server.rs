@@ -10,11 +10,13 @@ mod printer;
 use std::panic;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use crossbeam_channel::{Receiver, Sender, bounded, never, select, select_biased};
 use raft_cluster::{
-    Envelope, FinalReport, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError, Server, StartError,
+    Envelope, FinalReport, Loss, LossError, Mailbox, Monitor, PeerChanges, Pid, ReconfigureError,
+    Server, StartError,
 };
 
 use self::files::{Files, Settings};
@@ -27,13 +29,17 @@ use crate::threads;
 
 const HINT: &str = "a line typed goes to all, `@3 text` to server 3";
 
+/// Even with `--linger 0`, the main thread needs a moment to take the rest of the inbox.
+const MIN_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
 pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let files = Files::new(args, pid);
     let settings = files.load()?;
     let finish = Trigger::new();
     let shutdown = Trigger::new();
     let reload = Trigger::new();
-    let lingered = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
+    let inbox_end = Trigger::new();
+    let signalled = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
     let mut printer = Printer::new(args, pid);
     let (Mailbox { outbox, mut inbox, .. }, server) = start(args, pid, &settings)?;
@@ -57,19 +63,16 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     )?;
     let reloads = files.watch(settings, reload)?;
     let mut events = server.events().clone();
-    let monitor = server.monitor();
+    let drainer = server.drainer();
+    let timeout = args.linger.max(MIN_DRAIN_TIMEOUT);
     let (sender, results) = bounded(0);
-    let is_finishing = Arc::new(AtomicBool::new(false));
     let control = threads::spawn("control", {
         let finish = finish.clone();
         let shutdown = shutdown.clone();
-        let is_finishing = Arc::clone(&is_finishing);
+        let inbox_end = inbox_end.clone();
         move || match control(&server, &finish, &shutdown, &reloads, &sender) {
-            Ending::Finish => {
-                is_finishing.store(true, Ordering::SeqCst);
-                server.finish()
-            }
-            Ending::Shutdown => Ok(server.shutdown()),
+            Ending::Finish => server.finish(),
+            Ending::Shutdown => stop(server, &inbox_end, timeout),
         }
     })?;
 
@@ -82,6 +85,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Ok(first) => printer.traffic(&queued(Some(first), &inbox), &queued(None, &events)),
                 Err(_) => {
                     inbox = never();
+                    inbox_end.fire();
                     finish.fire();
                 }
             },
@@ -93,23 +97,22 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Ok(result) => printer.reconfigured(&result),
                 Err(_) => break,
             },
-            // SIGINT or SIGTERM arrived, and the grace period (`--linger`) is over. If
-            // `Server::finish` is still running, exit without it, since it cannot be interrupted.
-            recv(lingered) -> _ => if is_finishing.load(Ordering::SeqCst) {
-                printer.traffic(&queued(None, &inbox), &queued(None, &events));
-                return Ok(abandon(printer, &monitor));
-            },
+            // The control thread may be blocked in `Server::finish`, which only a drain can bound.
+            recv(signalled) -> _ => drainer.drain(timeout),
         }
     }
     printer.traffic(&queued(None, &inbox), &queued(None, &events));
     let ended = control.join().unwrap_or_else(|panic| panic::resume_unwind(panic));
-    let mut exit = match ended {
-        Ok(report) => printer.ended(&report.stats).max(exit_status(pid, report)),
+    let report = match ended {
+        Ok(report) => report,
         Err(error) => {
-            warn(format_args!("server {pid} may have lost messages: {error:?}"));
-            printer.ended(&error.report.stats).max(Exit::Incomplete)
+            if exit_status(&error.report.losses) != Exit::Success {
+                warn(format_args!("server {pid} may have lost messages: {error:?}"));
+            }
+            *error.report
         }
     };
+    let mut exit = printer.ended(&report.stats).max(exit_status(&report.losses));
     if args.stdin && has_dropped_line.load(Ordering::Relaxed) {
         exit = exit.max(Exit::Incomplete);
     }
@@ -223,6 +226,14 @@ fn control(
     Ending::Shutdown
 }
 
+/// Drains the server, and shuts it down once the main thread has read the inbox to its end.
+fn stop(server: Server, inbox_end: &Trigger, timeout: Duration) -> Result<FinalReport, LossError> {
+    server.drain(timeout);
+    // The channel of a trigger never disconnects.
+    let _ = inbox_end.fired().recv();
+    server.shutdown()
+}
+
 /// Returns `first`, and the items that are in the channel now.
 fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
     let mut items = Vec::new();
@@ -233,31 +244,17 @@ fn queued<T>(first: Option<T>, channel: &Receiver<T>) -> Vec<T> {
     items
 }
 
-/// Gives up on a `Server::finish` that is still running. Warns about each peer that has undelivered
-/// messages, prints the final counts, and returns the exit status.
-fn abandon(printer: Printer, monitor: &Monitor) -> Exit {
-    let stats = monitor.stats();
-    for peer in stats.peers.iter().filter(|peer| peer.queued + peer.in_flight > 0) {
-        match monitor.diagnose(peer.pid) {
-            Some(diagnosis) => warn(diagnosis),
-            None => warn(format_args!("peer {} is up, but reads too slowly", peer.pid)),
-        }
+fn exit_status(losses: &[Loss]) -> Exit {
+    match losses {
+        // A slow stdout can make the drain time out. That loses nothing, because the main thread
+        // still prints the whole inbox, and has nothing to answer or forward.
+        [] | [Loss::DrainTimedOut] => Exit::Success,
+        _ => Exit::Incomplete,
     }
-    // `finish` has not returned, so messages may have been lost. Never report success here.
-    printer.ended(&stats).max(Exit::Incomplete)
-}
-
-fn exit_status(pid: Pid, report: FinalReport) -> Exit {
-    if let Some(failure) = report.failure {
-        warn(format_args!("server {pid} has failed: {:#}", anyhow!(failure)));
-        return Exit::Incomplete;
-    }
-    if report.losses.is_empty() { Exit::Success } else { Exit::Incomplete }
 }
 
 #[test]
-fn a_failure_sets_the_exit_status() {
-    let mut report = FinalReport::default();
-    report.failure = Some(std::io::Error::other("this failure is part of a test"));
-    assert_eq!(exit_status(Pid::new(1), report), Exit::Incomplete);
+fn a_failure_sets_the_exit_status_but_a_slow_stdout_does_not() {
+    assert_eq!(exit_status(&[Loss::DrainTimedOut]), Exit::Success);
+    assert_eq!(exit_status(&[Loss::DrainTimedOut, Loss::Failed]), Exit::Incomplete);
 }

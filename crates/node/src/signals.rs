@@ -43,15 +43,15 @@ impl Trigger {
     }
 }
 
-/// Starts the thread that handles signals. The first SIGINT or SIGTERM fires `shutdown`. When the
-/// time `linger` has then passed, the returned channel receives a message.
+/// Starts the thread that handles signals. The first SIGINT or SIGTERM fires `shutdown`. The
+/// returned channel then receives a message too.
 ///
 /// The shutdown can hang if the main thread is stuck writing to a full stdout pipe. The process is
 /// therefore forced to exit on a later SIGINT, or after `linger` plus `STDOUT_TIMEOUT`. A later
 /// SIGTERM is ignored, because `timeout` sends one to its child and another to the process group.
 pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Receiver<()>> {
-    let lingered = Trigger::new();
-    let has_lingered = lingered.fired().clone();
+    let signalled = Trigger::new();
+    let was_signalled = signalled.fired().clone();
     let is_leaving = Arc::new(AtomicBool::new(false));
     let status = Exit::Interrupted as i32;
     flag::register_conditional_shutdown(SIGINT, status, Arc::clone(&is_leaving))?;
@@ -66,13 +66,12 @@ pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Rec
         is_leaving.store(true, Ordering::SeqCst);
         warn("leaving; interrupt again to end at once");
         shutdown.fire();
+        signalled.fire();
 
-        thread::sleep(linger);
-        lingered.fire();
-        thread::sleep(STDOUT_TIMEOUT);
+        thread::sleep(linger.saturating_add(STDOUT_TIMEOUT));
         warn("the shutdown takes too long, probably because nothing reads stdout");
         STDERR.drain();
         process::exit(Exit::Incomplete as i32)
     })?;
-    Ok(has_lingered)
+    Ok(was_signalled)
 }

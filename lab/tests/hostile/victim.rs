@@ -151,7 +151,10 @@ fn worker() -> Result<()> {
             Request::Report => {}
             Request::StopReading => pause = Some(READING.lock()),
             Request::ResumeReading => drop(pause.take()),
-            Request::ShutDown => return respond(server.shutdown().stats),
+            Request::ShutDown => {
+let report = server.shutdown().unwrap_or_else(|error| *error.report);
+return respond(report.stats);
+}
         }
         respond(server.stats())?;
     }

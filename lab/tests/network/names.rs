@@ -22,7 +22,8 @@ fn a_silent_dns_server_delays_neither_other_peers_nor_the_shutdown() -> Result<(
         let (_, resolver) = dns.recv_from(&mut [0; 512])?;
         let two = Running::from(servers.start_with(TWO, |builder| builder.linger(Duration::ZERO))?);
         exchange(&one, &two)?;
-        one.server.shutdown();
+        // Without a linger time, the last acknowledgement may come too late.
+        let _ = one.server.shutdown();
         assert!(UdpSocket::bind(resolver).is_err(), "the first lookup has already timed out");
         Ok(())
     })
@@ -76,7 +77,7 @@ fn with_keys_no_flood_displaces_a_peer_that_restarts_at_another_address() -> Res
         let one = Running::from(servers.start(ONE)?);
         let two = Running::from(servers.start(TWO)?);
         exchange(&one, &two)?;
-        two.server.shutdown();
+        two.server.shutdown()?;
 
         hosts.set("two.test", &["127.0.0.3"])?;
         let target = servers.url(ONE).parse()?;

@@ -33,7 +33,7 @@ fn assert_delivered_after<T>(occupy: impl FnOnce(SocketAddr) -> Result<T>) -> Re
     for id in 0..1_000 {
         assert_eq!(receive(&two.mailbox).msg_id, id);
     }
-    assert!(one.server.shutdown().losses.is_empty());
+    assert!(one.server.shutdown()?.losses.is_empty());
     Ok(())
 }
 

@@ -267,13 +267,12 @@ struct Addressing {
     incarnation: Incarnation,
     to: Pid,
     /// Whether this server failed to deliver the envelopes, and is returning them to its own
-    /// application. Such envelopes keep their delivery options. A broadcast is readdressed to the
-    /// one peer that missed it. The application can then resend it without duplicates for the other
-    /// peers.
+    /// application. A broadcast is readdressed to the one peer that missed it. The application can
+    /// then resend it without duplicates for the other peers.
     returned: bool,
     /// A returned envelope may be meant for only one process of the peer, as with
     /// `for_incarnation`. This field names that process. The value has no effect on envelopes
-    /// without that restriction. Received envelopes never have the restriction.
+    /// without that restriction.
     bound_to: Incarnation,
 }
 
@@ -292,6 +291,8 @@ struct Reader {
 impl Envelopes {
     /// Iterates over the envelopes of a received payload. `from` is the sending server, `process`
     /// is the incarnation of that server, and `to` is this server.
+    ///
+    /// The envelopes still have their sender's delivery options, which the inbox removes.
     pub(crate) fn received(
         payload: Payload,
         from: Pid,
@@ -405,7 +406,6 @@ impl Iterator for Envelopes {
         };
         let Head { broadcast, msg_id, delivery, role, .. } = head;
         let to = if broadcast && !returned { Recipient::Broadcast } else { Recipient::Peer(peer) };
-        let delivery = if returned { delivery } else { Delivery::default() };
         let role = if returned { role } else { role.received() };
         Some(Envelope { to, from, incarnation, msg_id, msg, bound_to, delivery, role })
     }

@@ -106,13 +106,13 @@ fn envelopes_keep_their_slots_when_others_are_taken_out() {
 }
 
 #[test]
-fn received_envelopes_have_no_delivery_options() {
+fn received_envelopes_show_their_options_and_roles() {
     for_each_seed(|rng| {
         let sent = any_envelopes(rng);
         let received: Vec<_> = Envelopes::received(pack(&sent), OWN, process(7), PEER).collect();
         assert_eq!(received, sent);
         for (received, sent) in received.iter().zip(&sent) {
-            assert_eq!(received.delivery, Delivery::NONE);
+            assert_eq!(received.delivery, sent.delivery);
             assert_eq!(received.is_question(), sent.is_question());
             assert_eq!(received.role.answers(), sent.role == Role::ANSWER);
             assert_eq!(received.role.to_wire(), 0, "a received role is not sent again");

@@ -7,7 +7,7 @@
 //! | 1. Order | each process receives the envelopes of an outbox in order | [`Link::deliver`] |
 //! | 2. Exactly once | no process receives an envelope twice, or skips one that is not accounted for. With `OnOutage::Wait`, no ordinary envelope returns for lack of space | [`Link::deliver`], [`Audit::check_acknowledged`], [`Link::return_to_sender`] |
 //! | 3. Restarts | an envelope waits for the next process while the window has space. What a cleanly stopped process received neither returns nor goes to its successor | [`Link::return_to_sender`], [`Link::check_clean_stops`] |
-//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed. The losses in the reports name each such envelope, at the sender and at the receiver | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`], `process/ending.rs` |
+//! | 4. No silent loss | each envelope is acknowledged, returns, or is in the final report. The receiver learns how many it missed. The losses in the reports name each such envelope, at the sender and at the receiver | [`Link::check_stats`], [`Link::check_undelivered`], [`Link::check_quiet`], `process/ending.rs`, `process/books.rs` |
 //! | 5. Bounded memory | no stream exceeds its window by more than one payload. By default, a silent or stopped peer blocks no outbox. Inboxes and events keep no more memory alive than documented | `process/checks.rs`, `readers.rs` |
 //! | 6. Late start | as for restarts: an envelope waits while the window has space | [`Link::return_to_sender`] |
 //! | 7. Bounded shutdown | `shutdown` ends in time, finite programs end, and no server gives up too early | `process/ending.rs`, `programs.rs` |
@@ -151,6 +151,15 @@ impl Audit {
                 entry.record
             );
         }
+    }
+
+    /// Returns how many ordinary messages a process has acknowledged, but has never taken out of
+    /// its inbox.
+    pub(super) fn never_taken(&self, by: ProcessId) -> u64 {
+        let entries = self.links.values().flat_map(|link| &link.entries);
+        let acknowledged = entries.filter(|entry| entry.fate == Fate::Acknowledged { by });
+        let ordinary = acknowledged.filter(|entry| entry.mode == Mode::Plain);
+        ordinary.filter(|entry| !entry.delivered_to.contains(&by)).count() as u64
     }
 
     /// Checks that each envelope has entered an inbox.

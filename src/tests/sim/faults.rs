@@ -29,11 +29,14 @@ pub(super) enum Fault {
     Finish,
     /// The application drops its server.
     DropServer,
+    /// The application drops its server in a panic.
+    Panic,
     /// The server shuts down without waiting for what its peers still send. The application may
     /// continue to send.
     ShutDown,
     /// The application drains its server, and keeps sending, answering and asking. It shuts down
-    /// once it has handled its inbox, unless the drain times out first.
+    /// once it has handled its inbox, unless the drain times out first. If the server is already
+    /// ending, the drain only sets a deadline.
     Drain,
     /// The application sends whenever there is space, for a while.
     Flood,
@@ -47,7 +50,7 @@ pub(super) enum Fault {
     Stranger,
 }
 
-pub(super) const FAULTS: [Fault; 21] = [
+pub(super) const FAULTS: [Fault; 22] = [
     Fault::PartitionOneWay,
     Fault::Partition,
     Fault::Isolate,
@@ -62,6 +65,7 @@ pub(super) const FAULTS: [Fault; 21] = [
     Fault::Leave,
     Fault::Finish,
     Fault::DropServer,
+    Fault::Panic,
     Fault::ShutDown,
     Fault::Drain,
     Fault::Flood,

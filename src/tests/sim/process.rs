@@ -4,6 +4,7 @@
 mod answers;
 mod application;
 mod asking;
+mod books;
 mod checks;
 mod diagnoses;
 mod ending;
@@ -112,6 +113,7 @@ impl Process {
             ending_began_at: NEVER,
             end_by: None,
             unavailable_since: BTreeMap::new(),
+            departed_at: BTreeMap::new(),
             ran_at: now,
             shared: parts.shared,
             changes: parts.changes,
@@ -275,6 +277,7 @@ impl Process {
         self.output.wait = None;
         self.ran_at = now;
         self.note_goodbye(world.audit, now);
+        self.note_returns_before_stop(world.audit);
         let Some(output) = &mut self.output.logic else { return };
         self.feedback.forward_some(self.id, world);
         self.had_late_feedback = false;

@@ -13,13 +13,12 @@ use super::process::Process;
 use super::runner::{run_seeds, seeds};
 use super::world::World;
 use crate::id::Pid;
-use crate::report::Loss;
 
 const ONE: Pid = Pid::new(1);
 const TWO: Pid = Pid::new(2);
 
 /// Long enough for a service to handle its inbox.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Services on a network that works, with windows that hold the messages of a restart.
 fn with_services(plan: Plan, rng: &mut Rng) -> Plan {
@@ -35,7 +34,7 @@ fn with_services(plan: Plan, rng: &mut Rng) -> Plan {
     }
 }
 
-fn drain(world: &mut World, pid: Pid, timeout: Duration) {
+pub(super) fn drain(world: &mut World, pid: Pid, timeout: Duration) {
     let now = world.now;
     world.process(pid).drain(timeout, now);
 }
@@ -59,7 +58,8 @@ fn restart(world: &mut World, pid: Pid) {
     }
     drain(world, pid, DRAIN_TIMEOUT);
     world.expect_within(DRAIN_TIMEOUT, |world| world.audit.endings.ended.contains_key(&old));
-    assert_eq!(world.audit.endings.ended[&old].losses, []);
+    let ended = &world.audit.endings.ended[&old];
+    assert!(ended.is_quiet, "{ended:?}");
 }
 
 #[test]
@@ -106,46 +106,8 @@ fn services_that_stop_carelessly_end_within_the_bound() {
         for pid in world.plan.pids().skip(staying) {
             drain(&mut world, pid, timeout);
         }
-        let bound = timeout + LINGER + HEARTBEAT / 10;
+        let bound = timeout + Duration::from_secs(1);
         world.expect_within(bound, |world| world.processes.len() == staying);
-    });
-}
-
-#[test]
-fn a_drained_server_waits_for_a_peer_that_restarts_at_the_same_time() {
-    with_quiet_servers(|world| {
-        drain(world, TWO, DRAIN_TIMEOUT);
-        world.expect_within(HEARTBEAT, |world| world.newest(TWO).is_none());
-        let sender = world.process(ONE).id;
-        world.process(ONE).write_to(TWO);
-        drain(world, ONE, DRAIN_TIMEOUT);
-        world.run_for(LINGER / 2);
-        assert_eq!(world.audit.pending(sender, TWO), 1);
-
-        world.start(TWO);
-        world.expect_within(HEARTBEAT, |world| world.newest(ONE).is_none());
-        let losses = &world.audit.endings.ended[&sender].losses;
-        assert!(!losses.iter().any(|loss| matches!(loss, Loss::Unacknowledged { .. })));
-    });
-}
-
-#[test]
-fn a_slow_reader_gets_the_rest_of_the_drain_timeout() {
-    with_quiet_servers(|world| {
-        let sender = world.process(ONE).id;
-        world.process(TWO).stop_reading();
-        while world.audit.pending(sender, TWO) < 6 {
-            world.process(ONE).write_to(TWO);
-            world.run_for(HEARTBEAT / 5);
-        }
-        drain(world, ONE, DRAIN_TIMEOUT);
-        for _ in 0..6 {
-            world.run_for(HEARTBEAT * 3 / 2);
-            let reader = world.newest(TWO).unwrap();
-            world.processes[reader].read(1, &mut world.audit);
-        }
-        world.expect_within(HEARTBEAT, |world| world.newest(ONE).is_none());
-        assert_eq!(world.audit.pending(sender, TWO), 0);
     });
 }
 

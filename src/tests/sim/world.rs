@@ -243,6 +243,7 @@ impl World {
             Fault::Finish => process.end_server(Ending::Finish, self.now),
             Fault::Drain => process.drain(until - self.now, self.now),
             Fault::DropServer => process.end_server(Ending::Drop, self.now),
+            Fault::Panic => process.end_server(Ending::Panic, self.now),
             Fault::RemovePeer => process.change(peer, Change::Remove(until), self.now),
             Fault::Reroute => process.change(peer, Change::Reroute(Url::Right), self.now),
             Fault::Misconfigure => {

@@ -18,7 +18,7 @@ use crate::threads::events::EventSink;
 use crate::threads::feedback::Feedback;
 use crate::threads::output::packer::{Addressee, Fit, Packer};
 use crate::threads::output::peer_sender::PeerSender;
-use crate::threads::output::returns::Returns;
+use crate::threads::output::returns::{Returns, Tally};
 use crate::threads::peers::{Peer, Peers};
 use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
@@ -60,7 +60,9 @@ pub(crate) struct Dispatcher {
 #[derive(Debug, Default)]
 pub(crate) struct OutputReport {
     pub(crate) peers: Vec<PeerReport>,
+    /// The losses other than returned messages.
     pub(crate) losses: Vec<Loss>,
+    pub(crate) returned: Tally,
     /// For each unavailable peer that left messages unacknowledged, why it is unavailable.
     pub(crate) diagnoses: Vec<Diagnosis>,
 }
@@ -140,6 +142,10 @@ impl Dispatcher {
 
     pub(super) fn events(&mut self) -> &mut EventSink {
         &mut self.returns.events
+    }
+
+    pub(super) fn returns(&mut self) -> &mut Returns {
+        &mut self.returns
     }
 
     pub(super) fn feedback(&self) -> &Receiver<Feedback> {
@@ -232,7 +238,12 @@ impl Dispatcher {
         // A connection can break while `serve` is sending, which leaves frames unsent. The peer
         // then still needs attention, so ask for another call of `serve` at once.
         let at_once = self.peers.due(now).next().map(|_| now);
-        let due = [at_once, self.rejections.poll_timeout(), self.peers.poll_timeout(now)];
+        let due = [
+            at_once,
+            self.returns.warning_due(),
+            self.rejections.poll_timeout(),
+            self.peers.poll_timeout(now),
+        ];
         due.into_iter().flatten().min()
     }
 
@@ -251,7 +262,7 @@ impl Dispatcher {
             }
             outcome.peers.push(report);
         }
-        outcome.losses.append(&mut self.returns.losses());
+        outcome.returned = self.returns.tally().clone();
         outcome
     }
 

@@ -5,10 +5,12 @@ use std::sync::Arc;
 use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::report::Loss;
+use crate::report::{Loss, describe};
 use crate::threads::events::{EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::shared::Shared;
+use crate::time::Time;
+use crate::trace::warn_loudly;
 
 /// The byte limit on unread `Returned` events grows with the send window. A window below this size
 /// counts as this size, so that a tiny window still leaves room for events.
@@ -16,34 +18,94 @@ const MIN_RETURNED: usize = 1024 * 1024;
 
 /// Hands undeliverable envelopes back to the application, and counts them.
 pub(crate) struct Returns {
+    own: Pid,
     pub(super) events: EventSink,
     questions: Arc<Questions>,
-    /// How many messages were returned to the sender, for each peer and reason. All unknown pids
-    /// share one entry, so that the list stays bounded.
-    counts: Vec<Count>,
+    tally: Tally,
+    warning: Warning,
 }
 
-/// How many ordinary messages to one peer were returned to the sender for one reason.
+/// The state of the one warning that a running server gives if nobody takes its returned messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Warning {
+    /// The application has had the event of each returned ordinary message.
+    Unneeded,
+    /// Such an event may be unread.
+    Pending,
+    /// The server has warned, or is stopping and leaves that to its final report.
+    Over,
+}
+
+/// How many ordinary messages were returned to the sender, for each peer and reason.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Tally {
+    /// All unknown pids share one entry, so that the list stays bounded.
+    counts: Vec<Count>,
+    /// Whether the application has drained or ended the server.
+    is_stopping: bool,
+}
+
+#[derive(Clone, Debug)]
 struct Count {
     peer: Pid,
     reason: ReturnReason,
-    messages: u64,
+    total: u64,
+    during_stop: u64,
 }
 
 impl Returns {
     pub(super) fn new(shared: &Shared) -> Self {
         let window = shared.options.limits.window;
         Self {
+            own: shared.options.own,
             events: shared.sink(Quota::Windows(window.max(MIN_RETURNED))),
             questions: Arc::clone(&shared.questions),
-            counts: Vec::new(),
+            tally: Tally::default(),
+            warning: Warning::Unneeded,
         }
+    }
+
+    /// Begins a turn of the output thread, and warns if the application ignores returned messages.
+    pub(super) fn handle_time(&mut self, now: Time) {
+        self.events.handle_time(now);
+        if self.warning != Warning::Pending {
+            return;
+        }
+        match self.events.ignored_from() {
+            None => self.warning = Warning::Unneeded,
+            Some(due) if now >= due => self.warn(),
+            Some(_) => {}
+        }
+    }
+
+    /// Returns the time at which to call [`handle_time`](Self::handle_time) at the latest.
+    pub(super) fn warning_due(&self) -> Option<Time> {
+        if self.warning == Warning::Pending { self.events.ignored_from() } else { None }
+    }
+
+    fn warn(&mut self) {
+        self.warning = Warning::Over;
+        warn_loudly(&format!(
+            "server {} is losing messages, and nobody reads its events: {}. Read `Server::events` to \
+             get them back, or set `OnOutage::Wait` to wait for a peer that is away",
+            self.own,
+            describe(&self.tally.total(), &[])
+        ));
+    }
+
+    /// Counts all further returns as losses of the stop.
+    pub(super) fn begin_stop(&mut self) {
+        self.tally.is_stopping = true;
+        self.warning = Warning::Over;
     }
 
     /// Emits a `Returned` event. For a question, the asker gets an error instead.
     pub(super) fn hand_back(&mut self, peer: Pid, envelope: Envelope, reason: ReturnReason) {
         if !envelope.delivery.is_for_one_process() {
-            self.count(peer, reason);
+            self.tally.count(peer, reason);
+            if self.warning == Warning::Unneeded {
+                self.warning = Warning::Pending;
+            }
         }
         if envelope.is_question() {
             self.questions.return_to_asker(peer, &envelope, reason);
@@ -52,20 +114,44 @@ impl Returns {
         }
     }
 
+    pub(super) fn tally(&self) -> &Tally {
+        &self.tally
+    }
+}
+
+impl Tally {
     fn count(&mut self, peer: Pid, reason: ReturnReason) {
         let is_same = |count: &&mut Count| {
             count.reason == reason && (count.peer == peer || reason == ReturnReason::NoSuchPeer)
         };
+        let during_stop = u64::from(self.is_stopping);
         match self.counts.iter_mut().find(is_same) {
-            Some(count) => count.messages += 1,
-            None => self.counts.push(Count { peer, reason, messages: 1 }),
+            Some(count) => {
+                count.total += 1;
+                count.during_stop += during_stop;
+            }
+            None => self.counts.push(Count { peer, reason, total: 1, during_stop }),
         }
     }
 
-    /// Returns the counts of undeliverable messages for the final report, by peer and reason.
-    pub(super) fn losses(&self) -> Vec<Loss> {
-        let loss =
-            |&Count { peer, reason, messages: count }| Loss::Returned { peer, count, reason };
-        self.counts.iter().map(loss).collect()
+    pub(crate) fn total(&self) -> Vec<Loss> {
+        self.losses(|count| count.total)
+    }
+
+    pub(crate) fn before_stop(&self) -> Vec<Loss> {
+        self.losses(|count| count.total - count.during_stop)
+    }
+
+    pub(crate) fn during_stop(&self) -> Vec<Loss> {
+        self.losses(|count| count.during_stop)
+    }
+
+    fn losses(&self, messages: fn(&Count) -> u64) -> Vec<Loss> {
+        let loss = |count: &Count| Loss::Returned {
+            peer: count.peer,
+            count: messages(count),
+            reason: count.reason,
+        };
+        self.counts.iter().filter(|count| messages(count) > 0).map(loss).collect()
     }
 }

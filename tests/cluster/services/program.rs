@@ -1,11 +1,11 @@
-//! A service that stops as the README shows, and logs its work on stdout.
+//! A service that stops gracefully, and logs its work on stdout.
 //!
 //! Each of the three sends messages to the next, which forwards them to the third. Each also calls
 //! both peers. Before server 2 answers server 1, it asks server 3.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
-use std::{env, thread};
+use std::{env, process, thread};
 
 use harness::BOUND;
 use raft_cluster::{Config, Envelope, Mailbox, Pid, SecretKey, Server};
@@ -58,7 +58,10 @@ pub fn run(pid: Pid) {
         }
         service.server.drain(timeout);
     });
-    service.server.shutdown();
+    if let Err(error) = service.server.shutdown() {
+        eprintln!("{error}");
+        process::exit(1);
+    }
 }
 
 impl Service {

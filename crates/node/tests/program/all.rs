@@ -12,9 +12,9 @@ use crate::support::{RunNode, supervised, wait_for_the_end_of, without_time};
 
 const FIVE: [u32; 5] = [1, 2, 3, 4, 5];
 
-/// Removes the warnings about greetings that were still on their way when the servers shut down.
+/// Removes the errors about greetings that were still on their way when the servers shut down.
 fn without_losses(mut stderr: Vec<String>) -> Vec<String> {
-    stderr.retain(|line| !line.contains("has shut down, and messages may be lost"));
+    stderr.retain(|line| !line.contains("may have lost messages"));
     stderr
 }
 

@@ -77,7 +77,8 @@ fn an_interrupt_ends_a_server_that_finishes_beside_a_stalled_peer() {
 
     let Finished { code, stdout, stderr } = server.finish();
     assert_eq!(code, Some(1), "{stdout:#?} {stderr:#?}");
-    assert_eq!(stderr.last().unwrap(), "node: peer 2 is up, but reads too slowly");
+    let error = "node: server 1 may have lost messages: peer 2 has not acknowledged 1 message";
+    assert_eq!(stderr.last().unwrap(), error);
     assert_eq!(stdout.last().unwrap(), "server 1 has ended: 0 received, 1 undelivered");
-    peer.shutdown();
+    peer.shutdown().unwrap();
 }

@@ -28,7 +28,10 @@ pub(crate) struct Endings {
 pub(crate) struct Ended {
     pub(crate) pid: Pid,
     pub(crate) ending: Ending,
+    /// The losses in its report, other than unread messages.
     pub(crate) losses: Vec<Loss>,
+    /// Whether it has ended without an error or a warning.
+    pub(crate) is_quiet: bool,
     /// The causes that the error of `finish` names.
     pub(crate) diagnoses: Vec<String>,
     /// The last process of each peer that it knew.

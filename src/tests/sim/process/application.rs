@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 
 use super::asking::Asking;
+use super::books::Books;
 use super::recipe::Program;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
@@ -26,6 +27,9 @@ pub(crate) struct Application {
     pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
     pub(super) stop: Option<Sender<Stop>>,
+    /// A `Drainer`, which outlives the handle of the server.
+    pub(super) drainer: Option<Sender<Stop>>,
+    pub(super) books: Books,
     /// An envelope that found the outbox full.
     pub(super) unsent: Option<Envelope>,
     /// How many envelopes the application wrote.
@@ -64,6 +68,8 @@ pub(super) struct Draining {
     pub(super) times_out_at: Time,
     /// Whether the call came in time to keep the server from finishing.
     pub(super) holds_outbox: bool,
+    /// Whether the call came before the application ended the server.
+    pub(super) precedes_ending: bool,
 }
 
 /// The next step in handling an envelope, for which the worker of a service may have to wait.
@@ -87,6 +93,7 @@ impl Application {
         Self {
             outbox: Some(mailbox.outbox),
             inbox: Some(mailbox.inbox),
+            drainer: Some(stop.clone()),
             stop: Some(stop),
             busy_until: now,
             ..Self::default()

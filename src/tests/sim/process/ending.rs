@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crossbeam_channel::bounded;
+
 use super::application::Draining;
 use super::asking::QUESTIONS;
 use super::state::Process;
@@ -9,17 +11,23 @@ use crate::id::Pid;
 use crate::link::{Availability, Outgoing};
 use crate::message::Recipient;
 use crate::report::{EndCause, Loss, PeerReport};
+use crate::server::conclusion::Findings;
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::audit::endings::Ended;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{Record, UNKNOWN_PID};
 use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::threads::ending::{Ending, Stop};
-use crate::threads::output::{Output, OutputReport};
+use crate::threads::input;
+use crate::threads::output::Output;
 use crate::time::Time;
 
 /// How much longer than the linger time a shutdown may take, because its threads need to wake.
 const END_SLACK: Duration = Duration::from_millis(10);
+
+/// How long a server may outlast the timeout of its drain. The other half of the documented second
+/// is for closing real connections.
+const LAST_FRAMES: Duration = Duration::from_millis(500);
 
 impl Process {
     /// Drops all outboxes.
@@ -36,41 +44,60 @@ impl Process {
         let Some(stop) = self.app.stop.take() else { return };
         stop.try_send(Stop::End(ending)).expect("the server runs");
         self.app.ended = Some((ending, now));
-        let is_bounded = ending == Ending::Shutdown;
-        let lingered_by = now.max(self.paused_until) + LINGER + END_SLACK;
-        // Only a drain has set a limit so far, which lies the linger time after its timeout.
-        let drained_by = self.end_by.map_or(now, |end_by| end_by - LINGER);
-        self.end_by = is_bounded.then_some(lingered_by.max(drained_by));
+        if ending == Ending::Panic || ending == Ending::Shutdown && self.app.drain.is_none() {
+            self.expect_end_within(LINGER, now);
+        }
     }
 
-    /// Calls `drain`, unless the application has already drained or ended the server.
+    /// Calls `drain`, unless the application has already done so.
     pub(crate) fn drain(&mut self, timeout: Duration, now: Time) {
-        let (Some(stop), None) = (&self.app.stop, self.app.drain) else { return };
+        let (Some(drainer), Some(output)) = (self.app.drainer.take(), &self.output.logic) else {
+            return;
+        };
         let placeholder = self.outboxes.open_placeholder();
-        stop.try_send(Stop::Drain { timeout, placeholder }).expect("the server runs");
-        let holds_outbox = self.output.logic.as_ref().and_then(Output::ending).is_none();
-        self.app.drain = Some(Draining { times_out_at: now + timeout, holds_outbox });
-        self.end_by = Some(now.max(self.paused_until) + timeout + LINGER + END_SLACK);
+        let (done, _) = bounded(0);
+        drainer.send(Stop::Drain { timeout, placeholder, done }).expect("the server runs");
+        self.app.drain = Some(Draining {
+            times_out_at: now + timeout,
+            holds_outbox: output.ending().is_none(),
+            precedes_ending: self.app.ended.is_none(),
+        });
+        self.expect_end_within(timeout + LAST_FRAMES, now);
+    }
+
+    fn expect_end_within(&mut self, time: Duration, now: Time) {
+        let deadline = now.max(self.paused_until) + time + END_SLACK;
+        self.end_by = Some(self.end_by.map_or(deadline, |end_by| end_by.min(deadline)));
+    }
+
+    pub(super) fn has_drained(&self) -> bool {
+        self.app.drain.is_some_and(|drain| drain.precedes_ending)
+    }
+
+    /// Whether the server may use the timeout of its drain to deliver its messages.
+    fn is_graceful(&self) -> bool {
+        self.has_drained() && !matches!(self.app.ended, None | Some((Ending::Panic, _)))
     }
 
     /// Notices that the server has begun to stop, perhaps because its drain has timed out. Call
     /// this after each turn of the output thread.
     pub(super) fn note_stop(&mut self, audit: &mut Audit, now: Time) {
         let ending = self.output.logic.as_ref().and_then(Output::ending);
-        if matches!(ending, Some(Ending::Drop | Ending::Shutdown)) {
+        if matches!(ending, Some(Ending::Drop | Ending::Shutdown | Ending::Panic)) {
             audit.endings.stopping.insert(self.id);
         }
         if ending == Some(Ending::Shutdown) && self.app.ended.is_none() {
             let has_timed_out = self.app.drain.is_some_and(|drain| now >= drain.times_out_at);
             assert!(has_timed_out, "{} shuts down by itself too early", self.id);
             self.app.stop = None;
+            self.app.books.has_timed_out = true;
             self.app.ended = Some((Ending::Shutdown, now));
         }
     }
 
     /// Whether the server must wait for a stopped peer to restart and take its messages.
     fn awaits_restart(&self, link: &Outgoing) -> bool {
-        self.app.drain.is_some() && link.is_peer_stopping() && link.has_unacknowledged()
+        self.is_graceful() && link.has_unacknowledged()
     }
 
     /// Keeps sending for as long as that is possible.
@@ -110,13 +137,18 @@ impl Process {
             } else {
                 self.unavailable_since.entry(peer).or_insert(now);
             }
+            if link.hears_peer() && !link.is_peer_inbox_closed() {
+                self.departed_at.remove(&peer);
+            } else {
+                self.departed_at.entry(peer).or_insert(now);
+            }
         }
     }
 
     /// Checks that a drop or a shutdown does not wait for acknowledgements from closed inboxes.
     pub(super) fn check_shutdown_has_reason_to_wait(&self) {
         let Some(output) = &self.output.logic else { return };
-        if !matches!(output.ending(), Some(Ending::Drop | Ending::Shutdown)) {
+        if !matches!(output.ending(), Some(Ending::Drop | Ending::Shutdown | Ending::Panic)) {
             return;
         }
         let is_reason = |link: &Outgoing| {
@@ -136,7 +168,10 @@ impl Process {
         match outcome.cause {
             EndCause::Finish => assert!(matches!(self.app.ended, Some((Ending::Finish, _)))),
             EndCause::Shutdown => {
-                assert!(matches!(self.app.ended, Some((Ending::Drop | Ending::Shutdown, _))));
+                assert!(matches!(
+                    self.app.ended,
+                    Some((Ending::Drop | Ending::Shutdown | Ending::Panic, _))
+                ));
             }
             EndCause::InboxDropped => assert!(self.app.inbox.is_none()),
             cause => {
@@ -188,28 +223,49 @@ impl Process {
         let ending = output.ending().expect("the server was ending");
         let acknowledged = output.take_acknowledged();
         let links: Vec<Outgoing> = output.links().cloned().collect();
-        let OutputReport { peers, mut losses, mut diagnoses } =
-            output.end(self.own_time(world.now));
+        let output = output.end(self.own_time(world.now));
         self.output.due = NEVER;
         self.check_output(acknowledged, world);
         for link in &links {
             self.check_may_give_up(link, ending, world);
         }
-        for report in &peers {
-            self.check_report(report, &losses, world.audit);
-            self.check_cause(report, ending, world.audit);
-        }
-        self.check_returned(&losses, world.audit);
 
-        let input = self.input.logic.as_ref().expect("the input thread outlives the other one");
-        assert!(!input.is_inbox_open() || peers.is_empty(), "{} ends before its inbox", self.id);
-        losses.extend(&input.outcome().losses);
-        diagnoses.extend_from_slice(&input.outcome().diagnoses);
-        let diagnoses = diagnoses.iter().map(ToString::to_string).collect();
-        let receivers = self.receivers.clone();
-        let ended = Ended { pid: self.pid, ending, losses, diagnoses, receivers };
-        world.audit.endings.ended.insert(self.id, ended);
+        let own_time = self.own_time(world.now);
+        let input = self.input.logic.as_mut().expect("the input thread outlives the other one");
+        assert!(!input.is_inbox_open() || links.is_empty(), "{} ends before its inbox", self.id);
+        assert_eq!(input.turn(own_time).unwrap(), input::Next::End);
+        let input = input.outcome().clone();
+        let diagnoses = output.diagnoses.iter().chain(&input.diagnoses);
+        let diagnoses = diagnoses.map(ToString::to_string).collect();
+        // An application whose server has ended by itself calls `finish` afterwards.
+        let call = self.app.ended.map_or(Ending::Finish, |(call, _)| call);
+        let findings = Findings {
+            pid: self.pid,
+            ending: call,
+            has_drained: self.has_drained(),
+            output,
+            input: Ok(input),
+            stats: self.stats(),
+        };
+        let conclusion = findings.conclude();
+        for report in &conclusion.report.peers {
+            self.check_report(report, &conclusion.report.losses, world.audit);
+            self.check_cause(report, ending, world);
+        }
+        self.check_returned(&conclusion.report.losses, world.audit);
         self.kill(world.audit);
+        self.balance_books(call, &conclusion, world.audit);
+
+        let is_quiet = conclusion.error.is_none() && conclusion.warning.is_none();
+        let mut losses = conclusion.report.losses;
+        losses.retain(|loss| !matches!(loss, Loss::Unread { .. }));
+        let receivers = self.receivers.clone();
+        let ended = Ended { pid: self.pid, ending, losses, is_quiet, diagnoses, receivers };
+        world.audit.endings.ended.insert(self.id, ended);
+    }
+
+    fn is_past_deadline(&self, now: Time) -> bool {
+        self.app.drain.is_some_and(|drain| now >= drain.times_out_at)
     }
 
     /// Checks that the server has waited long enough if the peer lacks something.
@@ -226,17 +282,20 @@ impl Process {
         let lacks_messages = link.has_unacknowledged();
         let is_worth_any_wait =
             world.audit.link(self.id, peer).has_pending_worth_any_wait(QUESTIONS);
+        let lacks_ordinary = world.audit.link(self.id, peer).ordinary_pending() > 0;
+        let has_departed = self.departed_at.get(&peer).is_some_and(|at| now >= *at + LINGER);
         let may_give_up = match ending {
+            _ if self.is_past_deadline(now) && now >= began_at + LAST_FRAMES => true,
+            _ if self.is_graceful() && lacks_ordinary => has_lingered && has_departed,
             _ if is_lost => true,
             // The tests in `endings.rs` check the attempt to connect.
             _ if !lacks_messages && link.peer_process().is_none() => true,
             Ending::Leave | Ending::Finish if lacks_messages => is_stuck && !is_worth_any_wait,
             Ending::Leave | Ending::Finish => link.is_settled() && !link.is_peer_stopping(),
-            _ if self.awaits_restart(link) => has_lingered,
             _ if link.is_settled() || !lacks_messages && !link.hears_peer() => true,
             Ending::Drop => is_stuck,
-            Ending::Shutdown if self.app.drain.is_some_and(|it| now < it.times_out_at) => is_stuck,
-            Ending::Shutdown => has_lingered,
+            Ending::Shutdown if self.is_graceful() => is_stuck,
+            Ending::Shutdown | Ending::Panic => has_lingered,
         };
         assert!(may_give_up, "{} gives up on {peer} too early in {ending:?}", self.id);
     }
@@ -253,13 +312,15 @@ impl Process {
         assert_eq!(is_reported, count > 0, "no silent loss: {count} for {peer}, but {losses:?}");
     }
 
-    /// Checks the diagnosis of a peer. `finish` gives up ordinary messages only if the peer is lost,
-    /// so it must say in which way.
-    fn check_cause(&self, report: &PeerReport, ending: Ending, audit: &mut Audit) {
+    /// Checks the diagnosis of a peer. `finish` gives up ordinary messages only at the deadline of
+    /// a drain or if the peer is lost, and must then say in which way.
+    fn check_cause(&self, report: &PeerReport, ending: Ending, world: &mut Context<'_>) {
         if let Some(diagnosis) = &report.diagnosis {
-            self.check_diagnosis(diagnosis, audit);
-        } else if matches!(ending, Ending::Leave | Ending::Finish) {
-            let count = audit.link(self.id, report.pid).ordinary_pending();
+            self.check_diagnosis(diagnosis, world.audit);
+        } else if matches!(ending, Ending::Leave | Ending::Finish)
+            && !self.is_past_deadline(world.now)
+        {
+            let count = world.audit.link(self.id, report.pid).ordinary_pending();
             assert_eq!(count, 0, "{} gives up on {} without a cause", self.id, report.pid);
         }
     }

@@ -64,6 +64,8 @@ pub(crate) struct Process {
     pub(super) end_by: Option<Time>,
     /// Since when each peer has been unable to receive, according to the output thread's link.
     pub(super) unavailable_since: BTreeMap<Pid, Time>,
+    /// Since when each peer has been silent or without an inbox.
+    pub(super) departed_at: BTreeMap<Pid, Time>,
     pub(super) ran_at: Time,
     pub(super) shared: Shared,
     pub(super) changes: Sender<ThreadChange>,

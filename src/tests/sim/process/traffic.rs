@@ -151,6 +151,7 @@ impl Process {
         assert_eq!(process_id(envelope.incarnation), record.writer);
         self.app.incarnations.insert(envelope.from, envelope.incarnation);
         audit.link(record.writer, self.pid).deliver(record, self.id);
+        self.note_read(&envelope, audit);
         assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
         if envelope.is_question() {
             assert!(!message::is_forwarded(&envelope), "{envelope:?} is not a question");
@@ -289,6 +290,7 @@ impl Process {
         }
         if let Some(inbox) = self.app.inbox.take() {
             self.app.dropped_unread |= !inbox.is_empty();
+            self.app.books.note_dropped(inbox.len());
         }
         // The documentation of `Mailbox::inbox` names this exception, and says that the server must
         // then be ended.

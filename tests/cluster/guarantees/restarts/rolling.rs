@@ -140,7 +140,8 @@ fn run_server(pid: Pid) -> History {
             receive(envelope);
         }
     }
-    let report = server.shutdown();
+    // The test itself accounts for each message, so it needs no drain.
+    let report = server.shutdown().unwrap_or_else(|error| *error.report);
     for envelope in inbox {
         receive(envelope);
     }

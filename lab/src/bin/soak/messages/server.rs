@@ -99,7 +99,7 @@ pub fn run(setup: &Setup) -> Result<()> {
         consumer.run(&mailbox.inbox).unwrap();
     });
     // The audit has accounted for each message, so the report adds nothing.
-    server.shutdown();
+    let _ = server.shutdown();
     Ok(())
 }
 

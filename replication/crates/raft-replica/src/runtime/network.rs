@@ -120,8 +120,8 @@ impl Drop for Network {
     /// for a slow peer without a bound, and tell the peers that no further process will follow.
     fn drop(&mut self) {
         if let Some(server) = self.server.take() {
-            // Raft resends whatever is lost, so the report does not matter.
-            server.shutdown();
+            // Raft resends whatever is lost, so the result does not matter.
+            let _ = server.shutdown();
         }
     }
 }

@@ -1,0 +1,122 @@
+//! Decides what a server that has ended tells its application: which losses are an error, and which
+//! a warning. Each loss is named in only one of the two.
+
+use std::io;
+
+use crate::id::Pid;
+use crate::report::{EndCause, FinalReport, Loss, LossError, describe};
+use crate::stats::Stats;
+use crate::threads::ending::Ending;
+use crate::threads::input::InputReport;
+use crate::threads::output::OutputReport;
+
+/// Everything that is known once both threads have ended.
+pub(crate) struct Findings {
+    pub(crate) pid: Pid,
+    /// How the application has ended the server.
+    pub(crate) ending: Ending,
+    /// Whether the application had called `drain` by then.
+    pub(crate) has_drained: bool,
+    pub(crate) output: OutputReport,
+    pub(crate) input: io::Result<InputReport>,
+    pub(crate) stats: Stats,
+}
+
+/// What the application learns.
+pub(crate) struct Conclusion {
+    pub(crate) report: FinalReport,
+    /// The text of the error, if `finish` or `shutdown` fails.
+    pub(crate) error: Option<String>,
+    pub(crate) warning: Option<String>,
+}
+
+impl Findings {
+    pub(crate) fn conclude(self) -> Conclusion {
+        let losses = self.losses_other_than_returns();
+        let Self { pid, ending, output, input, stats, .. } = self;
+        let OutputReport { mut peers, returned, mut diagnoses, .. } = output;
+        peers.sort_by_key(|peer| stats.peers.iter().position(|listed| listed.pid == peer.pid));
+        for diagnosis in input.iter().flat_map(|input| &input.diagnoses) {
+            if !diagnoses.contains(diagnosis) {
+                diagnoses.push(diagnosis.clone());
+            }
+        }
+        let ended = input.as_ref().map_or(EndCause::Failed, |input| input.cause);
+        let all = [losses.clone(), returned.total()].concat();
+
+        let mut error = None;
+        let mut warning = None;
+        match ending {
+            _ if all.is_empty() => {}
+            Ending::Finish => error = Some(describe(&all, &diagnoses)),
+            Ending::Shutdown => {
+                // A service may have run for months, and has had events for its earlier losses.
+                let is_missed = |loss: &Loss| matches!(loss, Loss::Missed { .. });
+                let (mut earlier, mut of_stop): (Vec<_>, _) =
+                    losses.into_iter().partition(is_missed);
+                earlier.extend(returned.before_stop());
+                of_stop.extend(returned.during_stop());
+                if !earlier.is_empty() {
+                    warning = Some(history_warning(pid, &earlier));
+                }
+                if !of_stop.is_empty() {
+                    error = Some(describe(&of_stop, &diagnoses));
+                }
+            }
+            Ending::Leave | Ending::Drop | Ending::Panic => {
+                warning = Some(drop_warning(pid, ending, &describe(&all, &diagnoses)));
+            }
+        }
+        let report = FinalReport { peers, losses: all, stats, ended, failure: input.err() };
+        Conclusion { report, error, warning }
+    }
+
+    fn losses_other_than_returns(&self) -> Vec<Loss> {
+        let mut losses = self.output.losses.clone();
+        if self.stats.discarded > 0 {
+            losses.push(Loss::Discarded { count: self.stats.discarded });
+        }
+        let Ok(input) = &self.input else {
+            losses.push(Loss::Failed);
+            return losses;
+        };
+        if input.unread > 0 && !self.may_read_on(input.cause) {
+            losses.push(Loss::Unread { count: input.unread });
+        }
+        losses.extend(&input.losses);
+        losses
+    }
+
+    /// Returns whether the application is expected to read what its inbox held when it was closed.
+    fn may_read_on(&self, cause: EndCause) -> bool {
+        let has_ended_by_itself = matches!(cause, EndCause::PeersLeft | EndCause::Idle);
+        let is_plain_finish = self.ending == Ending::Finish && !self.has_drained;
+        let has_timed_out = self.output.losses.contains(&Loss::DrainTimedOut);
+        has_ended_by_itself || is_plain_finish || has_timed_out
+    }
+}
+
+fn history_warning(pid: Pid, losses: &[Loss]) -> String {
+    let losses = describe(losses, &[]);
+    format!(
+        "while server {pid} ran, some messages were not delivered, and are lost unless their sender \
+         has sent them again: {losses}"
+    )
+}
+
+fn drop_warning(pid: Pid, ending: Ending, losses: &str) -> String {
+    let advice = match ending {
+        Ending::Panic => "",
+        _ => ". Call `Server::shutdown` or `Server::finish` to get an error instead",
+    };
+    format!("server {pid} was dropped, and messages may be lost: {losses}{advice}")
+}
+
+impl Conclusion {
+    pub(super) fn into_result(self) -> Result<FinalReport, LossError> {
+        match self.error {
+            None => Ok(self.report),
+            Some(text) => Err(LossError { report: Box::new(self.report), text }),
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! Drains a server from any thread.
+
+use std::sync::{Arc, Once};
+use std::time::Duration;
+use std::{fmt, process};
+
+use crossbeam_channel::{Sender, bounded};
+
+use crate::server::outboxes::Outboxes;
+use crate::threads::ending::Stop;
+
+/// Lets another thread begin a graceful stop, usually one that waits for a signal.
+/// [`Server::drainer`](crate::Server::drainer) returns one.
+///
+/// Unlike an [`Asker`](crate::Asker), a drainer does not count as an outbox, so it never keeps the
+/// inbox from ending.
+///
+/// ```
+/// use std::thread;
+/// use std::time::Duration;
+/// use raft_cluster::{Config, Pid, Server};
+///
+/// let (mailbox, server) = Server::start(&Config::local(2), Pid::new(1))?;
+/// let drainer = server.drainer();
+/// thread::spawn(move || {
+///     // A real service first waits for SIGTERM here.
+///     drainer.drain(Duration::from_secs(8));
+/// });
+/// for envelope in &mailbox.inbox {
+///     println!("{} sent {:?}", envelope.from, envelope.msg);
+/// }
+/// server.shutdown()?;
+/// # Ok::<(), raft_cluster::BoxError>(())
+/// ```
+#[derive(Clone)]
+pub struct Drainer {
+    stop: Sender<Stop>,
+    outboxes: Arc<Outboxes>,
+    first_call: Arc<Once>,
+    /// The OS id of the process that runs the server's threads.
+    process: u32,
+}
+
+impl Drainer {
+    pub(super) fn new(stop: Sender<Stop>, outboxes: Arc<Outboxes>) -> Self {
+        Self { stop, outboxes, first_call: Arc::new(Once::new()), process: process::id() }
+    }
+
+    /// Works like [`Server::drain`](crate::Server::drain).
+    ///
+    /// If another thread is already ending the server, for example in a `finish` that waits for a
+    /// stuck peer, the `timeout` bounds that wait. If the server has ended, nothing happens.
+    pub fn drain(&self, timeout: Duration) {
+        // A forked child lacks the server's threads, and would wait for them for ever.
+        if process::id() != self.process {
+            return;
+        }
+        self.first_call.call_once(|| {
+            let placeholder = self.outboxes.open_placeholder();
+            let (done, completion) = bounded(0);
+            if self.stop.send(Stop::Drain { timeout, placeholder, done }).is_ok() {
+                // Nothing is sent on this channel. Its disconnection is the signal.
+                let _ = completion.recv();
+            }
+        });
+    }
+
+    pub(super) fn has_drained(&self) -> bool {
+        self.first_call.is_completed()
+    }
+}
+
+impl fmt::Debug for Drainer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Drainer").finish_non_exhaustive()
+    }
+}

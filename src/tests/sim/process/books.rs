@@ -1,0 +1,112 @@
+//! Balances the books of a process that has ended.
+//!
+//! A careless application looks at neither its events nor its report, so only the text of an error
+//! or a warning counts here. That text must cover each ordinary message that the process has not
+//! delivered or not read, exactly once. If there is none, the process must be quiet.
+
+use super::state::Process;
+use crate::message::Envelope;
+use crate::report::{EndCause, Loss};
+use crate::server::conclusion::Conclusion;
+use crate::tests::sim::audit::Audit;
+use crate::tests::sim::message::{Mode, Record};
+use crate::threads::ending::Ending;
+
+/// What the audit does not know about the end of a process.
+#[derive(Default)]
+pub(super) struct Books {
+    pub(super) has_timed_out: bool,
+    /// How many ordinary messages had returned when the application drained or ended the server.
+    returned_before_stop: Option<u64>,
+    /// How many ordinary messages were taken out of the inbox only after it was closed.
+    left_ordinary: u64,
+    /// How many messages of any kind were left in the inbox.
+    left_messages: u64,
+}
+
+impl Books {
+    pub(super) fn note_dropped(&mut self, unread: usize) {
+        self.left_messages += unread as u64;
+    }
+}
+
+impl Process {
+    pub(super) fn note_read(&mut self, envelope: &Envelope, audit: &mut Audit) {
+        if self.is_inbox_open() || envelope.is_question() {
+            return;
+        }
+        let record = Record::of(envelope);
+        let mode = audit.link(record.writer, self.pid).mode(record);
+        self.app.books.left_ordinary += u64::from(mode == Some(Mode::Plain));
+        self.app.books.left_messages += 1;
+    }
+
+    /// Call this before each turn of the output thread.
+    pub(super) fn note_returns_before_stop(&mut self, audit: &Audit) {
+        if self.app.drain.is_some() || self.app.ended.is_some() {
+            let returned = self.returned(audit);
+            self.app.books.returned_before_stop.get_or_insert(returned);
+        }
+    }
+
+    fn returned(&self, audit: &Audit) -> u64 {
+        audit.endings.returned.get(&self.id).copied().unwrap_or_default()
+    }
+
+    /// Checks what the application is told by the `call` that has ended its server.
+    pub(super) fn balance_books(&self, call: Ending, conclusion: &Conclusion, audit: &mut Audit) {
+        let error = conclusion.error.as_deref().unwrap_or_default();
+        let warning = conclusion.warning.as_deref().unwrap_or_default();
+        let (of_stop, history) = match call {
+            Ending::Finish | Ending::Shutdown => (error, warning),
+            _ => (warning, error),
+        };
+        let said = format!("no silent loss: {} in {call:?}: {error:?}, {warning:?}", self.id);
+        let books = &self.app.books;
+
+        let pending: u64 = self.peers().map(|peer| audit.link(self.id, peer).ordinary_pending()).sum();
+        assert_eq!(count(of_stop, "has not acknowledged"), pending, "{said}");
+        assert_eq!(of_stop.contains("drain has timed out"), books.has_timed_out, "{said}");
+
+        let returned = self.returned(audit);
+        let earlier = count(history, "returned (");
+        assert_eq!(count(of_stop, "returned (") + earlier, returned, "{said}");
+        // A removal can return messages in the very turn in which the stop begins.
+        let has_removed = self.links.iter().any(|link| link.was_removed);
+        match call {
+            Ending::Shutdown if has_removed => assert!(Some(earlier) >= books.returned_before_stop),
+            Ending::Shutdown => assert_eq!(Some(earlier), books.returned_before_stop, "{said}"),
+            _ => assert_eq!(history, "", "{said}"),
+        }
+
+        // The documentation of `Loss::Unread` states these limits.
+        let is_left_to_application = books.has_timed_out
+            || call == Ending::Finish && !self.has_drained()
+            || matches!(conclusion.report.ended, EndCause::PeersLeft | EndCause::Idle);
+        let lost = books.left_ordinary + audit.never_taken(self.id);
+        let expected = if is_left_to_application { 0..=0 } else { lost..=books.left_messages };
+        let unread = count(of_stop, "unread");
+        assert!(expected.contains(&unread), "{said}, but {expected:?} are unread");
+
+        // `check_end_of_inbox` has verified these two kinds.
+        let losses = &conclusion.report.losses;
+        let has_missed = losses.iter().any(|loss| matches!(loss, Loss::Missed { .. }));
+        let has_lost_peer = losses.iter().any(|loss| matches!(loss, Loss::PeerLost { .. }));
+        let has_lost = pending + unread + returned > earlier
+            || books.has_timed_out
+            || has_lost_peer
+            || has_missed && call != Ending::Shutdown;
+        assert_eq!(!of_stop.is_empty(), has_lost, "{said}");
+        let has_history = earlier > 0 || has_missed && call == Ending::Shutdown;
+        assert_eq!(!history.is_empty(), has_history, "{said}");
+    }
+}
+
+/// Adds up the numbers of messages in those parts of the text that contain the phrase.
+fn count(text: &str, phrase: &str) -> u64 {
+    let messages = |part: &str| {
+        let (before, _) = part.split_once(" message").unwrap();
+        before.rsplit(' ').next().unwrap().parse::<u64>().unwrap()
+    };
+    text.split([';', ':']).filter(|part| part.contains(phrase)).map(messages).sum()
+}
