@@ -74,7 +74,7 @@ impl Cluster {
         Ok(Self { config: Config::builder().entry(one).entry(two).build()? })
     }
 
-    fn add_key<'a>(&self, _pid: Pid, builder: Builder<'a>) -> Builder<'a> {
+    fn add_key(&self, _pid: Pid, builder: Builder) -> Builder {
         builder
     }
 }
@@ -90,7 +90,7 @@ impl Cluster {
         Ok(Self { config: config.build()?, keys })
     }
 
-    fn add_key<'a>(&self, pid: Pid, builder: Builder<'a>) -> Builder<'a> {
+    fn add_key(&self, pid: Pid, builder: Builder) -> Builder {
         builder.secret_key(self.keys[pid.as_u32() as usize - 1].clone())
     }
 }

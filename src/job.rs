@@ -49,8 +49,8 @@ const INBOX_CAPACITY: usize = 4_096;
 /// use raft_cluster::{Config, Envelope, Job, JobError, Pid, Recipient};
 ///
 /// /// Each server contributes a number, and learns the sum of all.
-/// fn sum(config: &Config, pid: Pid, own: u64) -> Result<u64, JobError> {
-///     Job::new(config, pid, config.pids()).run(|mailbox| {
+/// fn sum(job: Job, own: u64) -> Result<u64, JobError> {
+///     job.run(|mailbox| {
 ///         mailbox.outbox.send(Envelope::json(Recipient::Broadcast, &own)?)?;
 ///         drop(mailbox.outbox);
 ///         let mut sum = own;
@@ -63,10 +63,12 @@ const INBOX_CAPACITY: usize = 4_096;
 ///
 /// // In production, each server is a process of its own.
 /// let config = Config::local(2);
-/// thread::scope(|scope| {
-///     scope.spawn(|| assert_eq!(sum(&config, Pid::new(1), 40).unwrap(), 42));
-///     scope.spawn(|| assert_eq!(sum(&config, Pid::new(2), 2).unwrap(), 42));
-/// });
+/// let one = Job::new(&config, Pid::new(1), config.pids());
+/// let two = Job::new(&config, Pid::new(2), config.pids());
+/// let other = thread::spawn(move || sum(two, 2));
+/// assert_eq!(sum(one, 40)?, 42);
+/// assert_eq!(other.join().expect("the thread does not panic")?, 42);
+/// # Ok::<(), JobError>(())
 /// ```
 ///
 /// # Promises
@@ -107,20 +109,20 @@ const INBOX_CAPACITY: usize = 4_096;
 ///   servers can mix.
 #[derive(Clone, Debug)]
 #[must_use = "a job does nothing until `run`"]
-pub struct Job<'a> {
-    builder: Builder<'a>,
+pub struct Job {
+    builder: Builder,
     pid: Pid,
     settings: Settings,
 }
 
-impl<'a> Job<'a> {
+impl Job {
     /// Prepares to run a job as server `pid`. Every server in the configuration takes part.
     ///
     /// The `sources` are the servers that this one reads from, such as `config.pids()` for all,
     /// `[SOURCE]` in a pipeline, or `[]` for a server that only sends. A server that lists itself
     /// can send to its own pid. A broadcast goes to every server except its sender, so all of them
     /// must list the sender as a source.
-    pub fn new(config: &'a Config, pid: Pid, sources: impl AsRef<[Pid]>) -> Self {
+    pub fn new(config: &Config, pid: Pid, sources: impl AsRef<[Pid]>) -> Self {
         let settings = Settings {
             manifest: Manifest { servers: config.pids().to_vec(), run_id: None },
             sources: sources.as_ref().to_vec(),
@@ -189,7 +191,7 @@ impl<'a> Job<'a> {
     /// let job = Job::new(&config, Pid::new(1), []).options(|server| server.secret_key(key));
     /// # Ok::<(), raft_cluster::BoxError>(())
     /// ```
-    pub fn options(mut self, set: impl FnOnce(Builder<'a>) -> Builder<'a>) -> Self {
+    pub fn options(mut self, set: impl FnOnce(Builder) -> Builder) -> Self {
         self.builder = set(self.builder);
         self
     }

@@ -243,7 +243,7 @@ impl Network {
     }
 }
 
-impl Builder<'_> {
+impl Builder {
     /// Starts the server on a simulated network, without sockets and ports. A test can cause faults
     /// on this network. Requires the feature `testing`, whose [module](crate::testing) shows an
     /// example.

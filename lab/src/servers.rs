@@ -65,7 +65,7 @@ impl Servers {
     pub fn start_with(
         &self,
         pid: Pid,
-        options: impl FnOnce(Builder<'_>) -> Builder<'_>,
+        options: impl FnOnce(Builder) -> Builder,
     ) -> Result<(Mailbox, Server)> {
         let config = self.config()?;
         let mut builder = Server::builder(&config, pid);

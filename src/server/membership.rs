@@ -89,6 +89,12 @@ impl Membership {
         Self { own, current: Mutex::new(current), dialer, shared, changes, clock, scope }
     }
 
+    pub(super) fn url(&self) -> String {
+        let current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
+        // Each configuration that the server accepts lists the server itself.
+        current.config.url(self.own).unwrap_or_default().to_owned()
+    }
+
     /// Switches the server to `config`, and to the key `secret` if one is given. Blocks until the
     /// input thread and the output thread have both switched.
     pub(super) fn change(

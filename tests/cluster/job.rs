@@ -12,7 +12,7 @@ use crate::support::{Cluster, DAY, ONE, Proxy, THREE, TWO, await_connection, sta
 
 type Work<T = ()> = Result<T, BoxError>;
 
-fn job(cluster: &Cluster, pid: Pid, sources: impl AsRef<[Pid]>) -> Job<'_> {
+fn job(cluster: &Cluster, pid: Pid, sources: impl AsRef<[Pid]>) -> Job {
     Job::new(&cluster.config, pid, sources).options(|_| cluster.builder(pid))
 }
 
@@ -352,7 +352,7 @@ fn a_message_that_is_too_large_fails_the_job_and_no_later_one_is_read() {
 }
 
 /// Runs a job that must not begin, and returns its error.
-fn fail_to_begin(job: Job<'_>) -> String {
+fn fail_to_begin(job: Job) -> String {
     job.run(|_| -> Work { unreachable!("the job has begun") }).unwrap_err().to_string()
 }
 

@@ -1,6 +1,8 @@
 //! Servers that listen elsewhere than at their url, as in containers and behind NAT. A proxy stands
 //! for the router.
 
+use std::net::TcpStream;
+
 use raft_cluster::{Config, Envelope, ReconfigureError, Server, ServerEntry};
 
 use crate::support::{ONE, Proxy, TWO, builder, config, free_url, receive, start};
@@ -17,8 +19,9 @@ fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
     let old = behind(&before, &address);
     let new = behind(&after, &address);
     let (one, server_one) = start(builder(&old, ONE));
-    assert_eq!(server_one.url(), address);
+    assert_eq!(server_one.url(), before.url);
     assert_eq!(server_one.reconfigure(&new).unwrap().changed, [ONE]);
+    assert_eq!(server_one.url(), after.url);
     // Server 2 knows only the new url.
     let (two, _server_two) = start(builder(&new, TWO));
     two.outbox.send(Envelope::to(ONE, "found")).unwrap();
@@ -36,7 +39,8 @@ fn the_option_replaces_the_address_in_the_configuration() {
     let error = Server::start(&config, ONE).unwrap_err();
     assert!(error.to_string().contains("`listen`"), "{error}");
     let (_one, server) = start(builder(&config, ONE).listen(&listen));
-    assert_eq!(server.url(), listen);
+    assert_eq!(server.url(), "tcp://192.0.2.1:34465");
+    TcpStream::connect(listen.trim_start_matches("tcp://")).unwrap();
     let elsewhere = Config::builder().server(ONE, "192.0.2.2:34465").build().unwrap();
     assert_eq!(server.reconfigure(&elsewhere).unwrap().changed, [ONE]);
 

@@ -22,7 +22,7 @@ fn for_each_mistake(check: fn(&Mistake)) {
     });
 }
 
-fn configure<'a>(builder: Builder<'a>, setup: &Setup) -> Builder<'a> {
+fn configure(builder: Builder, setup: &Setup) -> Builder {
     let builder =
         builder.heartbeat(Duration::from_millis(200)).peer_timeout(Duration::from_secs(2));
     match &setup.secret_key {

@@ -9,7 +9,7 @@ use raft_cluster::{Builder, BusyPoll, Envelope, Mailbox, OnOutage, Pid, Server};
 
 use crate::support::{Cluster, ONE, TWO, await_stats, receive, shut_down, start, until_end};
 
-type Setter = fn(Builder<'_>) -> Builder<'_>;
+type Setter = fn(Builder) -> Builder;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const MAX_CAPACITY: usize = 1 << 20;

@@ -100,12 +100,12 @@ impl Cluster {
         }
     }
 
-    pub fn builder(&self, pid: Pid) -> Builder<'_> {
+    pub fn builder(&self, pid: Pid) -> Builder {
         self.builder_with(&self.config, pid)
     }
 
     /// Returns the builder of a server whose configuration differs from that of the others.
-    pub fn builder_with<'a>(&self, config: &'a Config, pid: Pid) -> Builder<'a> {
+    pub fn builder_with(&self, config: &Config, pid: Pid) -> Builder {
         match (&self.network, self.keys.get(&pid)) {
             (Some(network), _) => builder(config, pid).network(network),
             (None, Some(key)) => builder(config, pid).secret_key(key.clone()),
@@ -126,7 +126,7 @@ impl Cluster {
     /// Starts servers like [`Cluster::start_all`], but with these options.
     pub fn start_all_with<const N: usize>(
         &self,
-        options: impl Fn(Builder<'_>) -> Builder<'_>,
+        options: impl Fn(Builder) -> Builder,
     ) -> [(Mailbox, Server); N] {
         let pids = self.config.pids();
         let servers = std::array::from_fn(|at| start(options(self.builder(pids[at]))));
@@ -141,13 +141,13 @@ impl Cluster {
 
 /// Returns the builder of a server in which no peer times out. Its short
 /// heartbeat reveals a lost frame soon.
-pub fn builder(config: &Config, pid: Pid) -> Builder<'_> {
+pub fn builder(config: &Config, pid: Pid) -> Builder {
     let heartbeat = Duration::from_millis(100);
     Server::builder(config, pid).peer_timeout(DAY).heartbeat(heartbeat)
 }
 
 /// Starts a server that logs to the output of the test.
-pub fn start(builder: Builder<'_>) -> (Mailbox, Server) {
+pub fn start(builder: Builder) -> (Mailbox, Server) {
     let _guard = log_to_test();
     builder.start().unwrap()
 }

@@ -113,7 +113,7 @@ pub fn assert_echoes(mailbox: &Mailbox, ids: Range<i64>) {
     }
 }
 
-pub fn options(builder: Builder<'_>) -> Builder<'_> {
+pub fn options(builder: Builder) -> Builder {
     builder
         .heartbeat(Duration::from_millis(100))
         .peer_timeout(Duration::from_secs(1))
@@ -152,9 +152,9 @@ fn worker() -> Result<()> {
             Request::StopReading => pause = Some(READING.lock()),
             Request::ResumeReading => drop(pause.take()),
             Request::ShutDown => {
-let report = server.shutdown().unwrap_or_else(|error| *error.report);
-return respond(report.stats);
-}
+                let report = server.shutdown().unwrap_or_else(|error| *error.report);
+                return respond(report.stats);
+            }
         }
         respond(server.stats())?;
     }
