@@ -1,6 +1,9 @@
 //! The output thread alone, turn by turn.
 
+use std::fs;
 use std::sync::Arc;
+
+use tempfile::NamedTempFile;
 
 use super::packer::MAX_BATCH;
 use super::*;
@@ -217,4 +220,42 @@ fn pauses_of_this_process_do_not_count_as_blocked_time() {
     peer.handle_pause(ms(60_000), at(60_000));
     peer.publish(at(60_030));
     assert_eq!(server.shared.counters.snapshot(at(60_030)).peers[0].blocked, ms(20));
+}
+
+/// Runs the thread whenever it asks for a turn. Returns its warnings of lost messages.
+fn warnings_between(server: &mut ServerParts, mut now: Time, end: Time) -> Vec<String> {
+    let file = NamedTempFile::new().unwrap();
+    let log = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
+    let _guard = tracing::subscriber::set_default(log.finish());
+    while now <= end {
+        if let Next::Wait(wait) = server.output.turn(now) {
+            now = wait.until;
+        }
+    }
+    let lines = fs::read_to_string(file).unwrap();
+    lines.lines().filter(|line| line.contains("losing")).map(str::to_owned).collect()
+}
+
+#[test]
+fn a_running_server_warns_once_if_returned_messages_stay_unread_for_ten_seconds() {
+    let (mut server, _departures) = server(10);
+    let outbox = server.mailbox.outbox.clone();
+    outbox.send(Envelope::to(Pid::new(3), "order")).unwrap();
+    assert!(warnings_between(&mut server, at(123), at(10_122)).is_empty());
+    let warnings = warnings_between(&mut server, at(10_122), at(10_123));
+    assert!(warnings[0].contains("1 message to 3 returned"), "{warnings:?}");
+    assert!(warnings[0].contains("OnOutage::Wait"), "{warnings:?}");
+
+    outbox.send(Envelope::to(Pid::new(3), "order")).unwrap();
+    assert!(warnings_between(&mut server, at(10_123), at(60_000)).is_empty());
+}
+
+#[test]
+fn neither_a_return_that_was_read_nor_an_unread_heartbeat_causes_a_warning() {
+    let (mut server, _departures) = server(10);
+    flood(&mut server, Pid::new(3), 1);
+    server.events.try_recv().unwrap();
+    server.mailbox.outbox.send(Envelope::to(PEER, "alive").or_return()).unwrap();
+    assert!(warnings_between(&mut server, NOW, at(60_000)).is_empty());
+    assert_eq!(server.events.len(), 1);
 }

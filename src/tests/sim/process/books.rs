@@ -64,7 +64,8 @@ impl Process {
         let said = format!("no silent loss: {} in {call:?}: {error:?}, {warning:?}", self.id);
         let books = &self.app.books;
 
-        let pending: u64 = self.peers().map(|peer| audit.link(self.id, peer).ordinary_pending()).sum();
+        let pending: u64 =
+            self.peers().map(|peer| audit.link(self.id, peer).ordinary_pending()).sum();
         assert_eq!(count(of_stop, "has not acknowledged"), pending, "{said}");
         assert_eq!(of_stop.contains("drain has timed out"), books.has_timed_out, "{said}");
 
