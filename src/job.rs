@@ -99,7 +99,7 @@ const INBOX_CAPACITY: usize = 4_096;
 ///   publish its result, although the others succeed.
 /// - For each source, an inbox holds up to 4 MiB plus one message. It grows beyond that only to
 ///   resolve a deadlock, in which servers wait for each other in `send`, and none of them has read
-///   for a second.
+///   for a second. A boss that pauses for longer looks the same, so limit its outstanding tasks.
 /// - A backlog enters the inbox in portions, so `inbox.len()` and `try_iter` may see only a part of
 ///   the messages that have arrived.
 /// - An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.

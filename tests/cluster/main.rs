@@ -23,4 +23,5 @@ mod options;
 mod questions;
 mod reconfigure;
 mod rules;
+mod scrape;
 mod services;
