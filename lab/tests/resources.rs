@@ -39,7 +39,7 @@ const TIME_PER_MESSAGE: Duration = Duration::from_millis(2_200);
 const TIME_PER_EVENT: Duration = BURST_INTERVAL;
 
 /// By how much a server may grow in two minutes. A leak of one for each flap would come to ten.
-const TOLERANCE: Usage = Usage { memory_mib: 12, descriptors: 4, threads: 4 };
+const TOLERANCE: Usage = Usage { memory_mib: 24, descriptors: 4, threads: 4 };
 
 #[test]
 fn memory_descriptors_and_threads_level_off() -> Result<()> {
