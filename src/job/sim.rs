@@ -64,6 +64,11 @@ fn a_failure_ends_the_inbox_of_a_slow_reader_soon_and_without_a_gap() {
 }
 
 #[test]
+fn no_message_overtakes_the_news_of_a_gap() {
+    run_seeds(seed_count(500) / 5, |seed| simulate(seed, Scenario::draw_gap_before_burst, |_| {}));
+}
+
+#[test]
 fn a_fast_reader_gets_its_backlog_in_growing_portions() {
     run_seeds(seed_count(500) / 50, |seed| {
         simulate(seed, Scenario::draw_fast_reader, |world| {

@@ -2,13 +2,19 @@
 
 use crossbeam_channel::Sender;
 
-use super::Relay;
+use super::{Relay, Wakeup};
 use crate::job::protocol::Protocol;
 use crate::message::Envelope;
 
 impl<S> Relay<S> {
     pub(in crate::job) fn protocol(&self) -> &Protocol {
         &self.protocol
+    }
+
+    /// Wakes for an envelope, even if an event precedes it. The real wait does that if both arrive
+    /// just after it has looked for events.
+    pub(in crate::job) fn wake_for_envelope(&self) -> Option<Wakeup> {
+        self.network.inbox.try_recv().ok().map(Wakeup::Envelope)
     }
 
     /// Returns the sender of the closure's inbox, unless that is closed.

@@ -113,7 +113,10 @@ impl<'a> Process<'a> {
         if random.u8(..50) == 0 {
             self.paused_until = now + up_to(LONGEST_PAUSE, random);
         }
-        let wakeup = self.relay.wait(Duration::ZERO).unwrap();
+        let mut wakeup = if random.bool() { self.relay.wake_for_envelope() } else { None };
+        if wakeup.is_none() {
+            wakeup = self.relay.wait(Duration::ZERO).unwrap();
+        }
         let is_woken = wakeup.is_some();
         if !is_woken && now < self.wakes_at {
             return false;

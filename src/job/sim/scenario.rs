@@ -219,6 +219,14 @@ impl Scenario {
         scenario
     }
 
+    /// Draws a burst of messages whose first one is too large.
+    pub(super) fn draw_gap_before_burst(random: &mut Rng) -> Self {
+        let mut scenario = Self::burst(5, random);
+        scenario.servers[0].faults.push(Some(Fault::TooLarge));
+        scenario.expectation = Expectation::Blame(Pid::new(0), Fault::TooLarge);
+        scenario
+    }
+
     /// Draws a reader that keeps up with a burst of messages.
     pub(super) fn draw_fast_reader(random: &mut Rng) -> Self {
         Self::burst(500, random)

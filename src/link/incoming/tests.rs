@@ -378,3 +378,18 @@ fn peer_learns_that_it_is_heard_while_its_frames_wait() {
     }
     assert_eq!(reported, [500, 1_000, 1_500, 2_000, 2_500].map(at));
 }
+
+#[test]
+fn the_time_of_the_peer_goes_back_only_when_it_restarts() {
+    let stamped = |number, millis| {
+        let mut frame = heartbeat_of(number);
+        frame.header.stamp = Stamp::new(at(millis));
+        frame
+    };
+    let mut incoming = connected();
+    incoming.receive(stamped(PEER, 900), 1);
+    incoming.receive(stamped(PEER, 800), 2);
+    assert_eq!(incoming.peer_time(), at(900));
+    incoming.receive(stamped(PEER + 1, 5), 3);
+    assert_eq!(incoming.peer_time(), at(5));
+}

@@ -369,3 +369,23 @@ fn acknowledgement_is_requested_for_each_eighth_of_the_window_and_at_its_end() {
     outgoing.handle_status(&ack(4, 2)).unwrap();
     assert_eq!(sent(&mut outgoing, 4), [10]);
 }
+
+#[test]
+fn only_a_valid_last_acknowledgement_for_this_process_proves_questions_unread() {
+    let count_unread = |mut status: PeerStatus| {
+        let mut outgoing = connected();
+        outgoing.push(pair(), StreamId::QUESTIONS, None, at(1));
+        assert_eq!(sent(&mut outgoing, 1), [1]);
+        status.phase = Phase::Stopping;
+        status.received_ack.inbox = InboxState::Closed;
+        // One of the cases is rejected.
+        let _ = outgoing.handle_status(&status);
+        outgoing.poll_unread_questions().map_or(0, |unread| unread.len())
+    };
+    assert_eq!(count_unread(ack(2, 1)), 1);
+    assert_eq!(count_unread(ack(2, 9)), 0, "it acknowledges what was never sent");
+
+    let mut for_predecessor = ack(2, 1);
+    for_predecessor.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
+    assert_eq!(count_unread(for_predecessor), 0);
+}
