@@ -120,3 +120,36 @@ impl Conclusion {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixtures::OWN;
+
+    fn shut_down(input: InputReport, stats: Stats) -> Result<FinalReport, LossError> {
+        let findings = Findings {
+            pid: OWN,
+            ending: Ending::Shutdown,
+            has_drained: false,
+            output: OutputReport::default(),
+            input: Ok(input),
+            stats,
+        };
+        findings.conclude().into_result()
+    }
+
+    #[test]
+    fn the_rest_of_an_inbox_that_has_ended_by_itself_is_left_to_the_application() {
+        let unread = |cause| InputReport { unread: 3, ..InputReport::new(cause) };
+        shut_down(unread(EndCause::PeersLeft), Stats::default()).unwrap();
+        shut_down(unread(EndCause::Idle), Stats::default()).unwrap();
+        shut_down(unread(EndCause::InboxDropped), Stats::default()).unwrap_err();
+    }
+
+    #[test]
+    fn messages_that_were_discarded_as_the_outboxes_closed_fail_the_stop() {
+        let stats = Stats { discarded: 2, ..Stats::default() };
+        let error = shut_down(InputReport::new(EndCause::Shutdown), stats).unwrap_err();
+        assert_eq!(error.report.losses, [Loss::Discarded { count: 2 }]);
+    }
+}

@@ -157,6 +157,22 @@ fn a_start_that_fails_afterwards_warns_of_the_messages_that_had_waited() {
 }
 
 #[test]
+fn a_panic_during_a_drain_does_not_wait_for_a_stuck_peer() {
+    let (_guard, log) = subscribe();
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (_two, server_two)] =
+        cluster.start_all_with(|builder| builder.inbox_capacity(0).linger(Duration::ZERO));
+    one.outbox.send(Envelope::to(TWO, "a result")).unwrap();
+    await_stats(&server_two, ONE, |peer| peer.received == 1);
+    let handler = thread::spawn(move || {
+        server_one.drain(DAY);
+        panic!("this panic is part of a test");
+    });
+    await_warning(&log, "server 1 was dropped, and messages may be lost");
+    handler.join().unwrap_err();
+}
+
+#[test]
 fn unread_messages_fail_a_shutdown_and_a_finish_after_a_drain() {
     let [_one, (two, server)] = with_unread_orders();
     receive(&two);

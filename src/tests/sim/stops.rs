@@ -149,6 +149,37 @@ fn servers_that_stop_together_wait_for_each_other_only_for_the_linger_time() {
 }
 
 #[test]
+fn a_suspension_uses_up_neither_the_timeout_nor_the_wait_for_a_restart() {
+    with_quiet_servers(|world| {
+        let sender = overfill_inbox(world);
+        drain(world, ONE, LINGER * 3);
+        world.run_for(LINGER);
+        end(world, TWO, Ending::Shutdown);
+        world.expect_within(HEARTBEAT, |world| has_ended(world, TWO));
+        let now = world.now;
+        world.process(ONE).pause(now + LINGER * 4, now);
+        world.run_for(LINGER * 4 + HEARTBEAT);
+        world.start(TWO);
+        expect_delivery(world, sender);
+    });
+}
+
+#[test]
+fn heartbeats_to_a_stuck_peer_cost_a_stop_only_the_linger_time() {
+    with_quiet_servers(|world| {
+        let sender = world.process(ONE).id;
+        world.process(ONE).app.never_waits = true;
+        world.process(TWO).stop_reading();
+        while world.audit.pending(sender, TWO) == 0 {
+            world.process(ONE).app.extra_writes = 5;
+            world.run_for(HEARTBEAT / 2);
+        }
+        drain(world, ONE, DRAIN_TIMEOUT);
+        world.expect_within(LINGER + HEARTBEAT, |world| has_ended(world, ONE));
+    });
+}
+
+#[test]
 fn a_panic_does_not_use_the_timeout_of_its_drain() {
     with_quiet_servers(|world| {
         overfill_inbox(world);

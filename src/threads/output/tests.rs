@@ -259,3 +259,16 @@ fn neither_a_return_that_was_read_nor_an_unread_heartbeat_causes_a_warning() {
     assert!(warnings_between(&mut server, NOW, at(60_000)).is_empty());
     assert_eq!(server.events.len(), 1);
 }
+
+/// A new ending would get its own time for the last frames, and so outlast the deadline.
+#[test]
+fn a_late_request_does_not_restart_the_ending_of_a_drain_that_has_timed_out() {
+    let (mut server, _departures) = server(10);
+    let placeholder = server.outboxes.open_placeholder();
+    let (done, _) = crossbeam_channel::bounded(0);
+    server.stop.send(Stop::Drain { timeout: ms(100), placeholder, done }).unwrap();
+    warnings_between(&mut server, at(0), at(100));
+    server.stop.send(Stop::End(Ending::Finish)).unwrap();
+    server.output.turn(at(400));
+    assert_eq!(server.output.ending(), Some(Ending::Shutdown));
+}

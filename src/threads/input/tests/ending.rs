@@ -188,3 +188,17 @@ fn a_lost_peer_that_has_just_come_up_gets_the_linger_time_to_hear_this_server() 
     bench.end(Ending::Leave);
     assert_eq!(end_of_inbox(&mut bench, 10_000), 13_000);
 }
+
+/// Nothing wakes the thread when the application takes the last envelope.
+#[test]
+fn a_draining_inbox_ends_soon_after_its_last_envelope() {
+    let mut bench = Bench::new(&Bounds::default());
+    bench.put(1, batch(&["the last one"]));
+    bench.turn(0);
+    let (done, _) = crossbeam_channel::bounded(0);
+    bench.control.send(Control::Drain(done)).unwrap();
+    assert_eq!(bench.waits(100).timeout, Some(INBOX_POLL_INTERVAL));
+    bench.inbox.try_recv().unwrap();
+    bench.turn(102);
+    assert_eq!(bench.inbox.try_recv(), Err(TryRecvError::Disconnected));
+}
