@@ -71,8 +71,8 @@ impl Call {
         }
     }
 
-    /// Tries to complete the current stage, and blocks for at most `patience`. An answer or an error
-    /// ends the call.
+    /// Tries to complete the current stage, and blocks for at most `patience`. An answer or an
+    /// error ends the call.
     pub(crate) fn step(&mut self, patience: Duration) -> Result<Step, NoAnswer> {
         let time_left = self.times_out_at - self.questions.now();
         let patience = patience.min(time_left);
@@ -136,8 +136,8 @@ fn conclude(outcome: Outcome) -> Result<Step, NoAnswer> {
     }
 }
 
-/// Works like `send_timeout`, which would read the clock even if there is space, and would yield the
-/// processor even without any `patience`.
+/// Works like `send_timeout`, which would read the clock even if there is space, and would yield
+/// the processor even without any `patience`.
 fn send_within(
     outbox: &Sender<Envelope>,
     question: Envelope,

@@ -259,7 +259,7 @@ impl Process {
         assert_eq!(self.shared.questions.open_count(), open, "{}: open questions", self.id);
     }
 
-    /// Keeps a call that waits. Checks that its question is open only if an answer can still arrive.
+    /// Keeps a call that waits. Checks that its question is open only if an answer can arrive.
     fn keep(&mut self, question: Question, audit: &Audit) {
         let Question { id, peer, .. } = question;
         if let Some(attempt) = question.attempt.as_ref().filter(|_| question.is_open()) {

@@ -126,7 +126,7 @@ impl Process {
         has_space && !self.had_late_feedback
     }
 
-    /// Reads at most this many envelopes from the inbox, and checks how much memory they kept alive.
+    /// Reads at most this many envelopes from the inbox, and checks the memory they kept alive.
     pub(crate) fn read(&mut self, envelopes: usize, audit: &mut Audit) {
         let mut freed = 0;
         for _ in 0..envelopes {
