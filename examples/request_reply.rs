@@ -1,8 +1,8 @@
 //! Questions and answers with deadlines: `cargo run --example request_reply`.
 //!
-//! Two servers ask each other at the same time, from several threads. Then both stop gracefully, one
-//! after the other. They share a process here, so each reads its inbox on a thread. A program with
-//! one server does that in `main`, as the example `service` shows.
+//! Two servers ask each other at the same time, from several threads. Then both stop gracefully,
+//! one after the other. They share a process here, so each reads its inbox on a thread. A program
+//! with one server does that in `main`, as the example `service` shows.
 //!
 //! The thread that reads the inbox must never wait for space in an outbox. If both servers blocked
 //! while sending an answer, each could wait forever for the other to read. `Asker::answer` never

@@ -34,7 +34,8 @@ pub struct Stats {
     /// server's own as they left their outbox, and those of its peers before they entered the
     /// inbox. The latter still count as received and acknowledged.
     pub expired_questions: u64,
-    /// Answers that were not sent, because their asker no longer [waited](crate::Asker::is_awaited).
+    /// Answers that were not sent, because their asker no longer
+    /// [waited](crate::Asker::is_awaited).
     pub expired_answers: u64,
     /// Rejected frames and connections by reason.
     pub rejections: Rejections,

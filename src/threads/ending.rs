@@ -217,8 +217,8 @@ pub(super) struct AwaitedPeer<'a> {
 #[derive(Clone, Copy)]
 enum Patience {
     /// For as long as the peer is heard and has an open inbox. Otherwise for the linger time, from
-    /// its departure or from the beginning of the ending, whichever is later. Only this wait goes on
-    /// for a lost peer, which may be restarting just now.
+    /// its departure or from the beginning of the ending, whichever is later. Only this wait goes
+    /// on for a lost peer, which may be restarting just now.
     UntilDeparted,
     UntilLost,
     /// Until the peer has acknowledged nothing new for the linger time.

@@ -200,3 +200,24 @@ fn a_drain_bounds_a_finish_that_is_under_way() {
         assert!(world.audit.pending(sender, TWO) > 0);
     });
 }
+
+/// An inbox that ends by itself is left to the application, so its messages would go unreported.
+#[test]
+fn the_inbox_of_a_draining_sink_does_not_end_when_its_source_finishes() {
+    with_quiet_servers(|world| {
+        world.leave_one(TWO);
+        world.process(TWO).stop_reading();
+        world.process(ONE).write_to(TWO);
+        world.run_for(HEARTBEAT);
+        let sink = world.process(TWO).id;
+        world.process(TWO).app.busy_until = NEVER;
+        drain(world, TWO, DRAIN_TIMEOUT);
+        world.run_for(HEARTBEAT / 10);
+        end(world, ONE, Ending::Finish);
+        world.run_for(HEARTBEAT);
+
+        end(world, TWO, Ending::Shutdown);
+        world.end_within(HEARTBEAT);
+        assert!(!world.audit.endings.ended[&sink].is_quiet);
+    });
+}

@@ -29,6 +29,8 @@ pub(crate) struct Application {
     pub(super) stop: Option<Sender<Stop>>,
     /// A `Drainer`, which outlives the handle of the server.
     pub(super) drainer: Option<Sender<Stop>>,
+    /// Disconnects when the call of `drain` returns.
+    pub(super) drain_completion: Option<Receiver<()>>,
     pub(super) books: Books,
     /// An envelope that found the outbox full.
     pub(super) unsent: Option<Envelope>,
@@ -111,6 +113,11 @@ impl Application {
             || self.outbox.is_some()
             || !self.extra_outboxes.is_empty()
             || self.asking.holds_outbox()
+    }
+
+    pub(super) fn has_drain_returned(&self) -> bool {
+        let Some(completion) = &self.drain_completion else { return false };
+        completion.try_recv() == Err(TryRecvError::Disconnected)
     }
 
     /// Whether a `for` loop over the inbox would have ended.

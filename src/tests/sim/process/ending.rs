@@ -55,7 +55,8 @@ impl Process {
             return;
         };
         let placeholder = self.outboxes.open_placeholder();
-        let (done, _) = bounded(0);
+        let (done, completion) = bounded(0);
+        self.app.drain_completion = Some(completion);
         drainer.send(Stop::Drain { timeout, placeholder, done }).expect("the server runs");
         self.app.drain = Some(Draining {
             times_out_at: now + timeout,
@@ -175,6 +176,7 @@ impl Process {
             }
             EndCause::InboxDropped => assert!(self.app.inbox.is_none()),
             cause => {
+                assert!(!self.app.has_drain_returned(), "{}: {cause} during a drain", self.id);
                 assert!(!self.app.has_outbox(), "{}: the inbox ends before the outboxes", self.id);
                 self.peer_states.check_end_of_inbox(self.id, cause, self.members(), world.now);
             }
