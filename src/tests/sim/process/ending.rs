@@ -67,6 +67,11 @@ impl Process {
     }
 
     fn expect_end_within(&mut self, time: Duration, now: Time) {
+        // A real thread finds the request as soon as its process resumes. The world would not look
+        // at this process until its next step, which can be much later.
+        if now < self.paused_until {
+            self.wake_both();
+        }
         let deadline = now.max(self.paused_until) + time + END_SLACK;
         self.end_by = Some(self.end_by.map_or(deadline, |end_by| end_by.min(deadline)));
     }
