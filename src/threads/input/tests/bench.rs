@@ -16,7 +16,11 @@ pub(super) struct Script {
     frames: Receiver<Received>,
     rejections: VecDeque<Rejected>,
     calls: Sender<Call>,
+    interruptions: Receiver<Interruption>,
 }
+
+/// What another thread does in the middle of a turn, while the input thread reads frames.
+type Interruption = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Call {
@@ -26,6 +30,9 @@ pub(super) enum Call {
 
 impl Inlet for Script {
     fn receive(&mut self) -> io::Result<Option<Received>> {
+        for interrupt in self.interruptions.try_iter() {
+            interrupt();
+        }
         Ok(self.frames.try_recv().ok())
     }
 
@@ -51,6 +58,7 @@ pub(super) struct Bench {
     pub(super) feedback: Receiver<Feedback>,
     pub(super) control: Sender<Control>,
     pub(super) events: Receiver<Event>,
+    pub(super) interrupt: Sender<Interruption>,
 }
 
 /// The capacities and timeouts of a bench.
@@ -93,12 +101,14 @@ impl Bench {
 
         let (frames, arrivals) = unbounded();
         let (calls_end, calls) = unbounded();
+        let (interrupt, interruptions) = unbounded();
         let (control, control_end) = bounded(4);
         let refused = Rejected { reason: Rejection::UnlistedKey, address: None };
         let rejections = std::iter::repeat_n(refused, bounds.rejections).collect();
-        input.inlet = Box::new(Script { frames: arrivals, rejections, calls: calls_end });
+        let script = Script { frames: arrivals, rejections, calls: calls_end, interruptions };
+        input.inlet = Box::new(script);
         input.channels.control = control_end;
-        Self { input, frames, calls, inbox: mailbox.inbox, feedback, control, events }
+        Self { input, frames, calls, inbox: mailbox.inbox, feedback, control, events, interrupt }
     }
 
     pub(super) fn put(&self, sequence: u64, payload: Payload) {

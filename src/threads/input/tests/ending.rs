@@ -16,6 +16,41 @@ fn the_input_thread_ends_after_the_output_thread() {
     assert_eq!(bench.input.turn(at(1)).unwrap(), Next::End, "the output thread has ended");
 }
 
+/// The output thread of a leaving server passes on the removal of its last peer, and exits at once.
+#[test]
+fn a_change_is_applied_even_if_the_output_thread_exits_in_the_same_turn() {
+    for peer_is_up in [false, true] {
+        let mut bench = Bench::new(&Bounds::default());
+        bench.end(Ending::Leave);
+        // The thread notices the exit when it reports a new peer, or a message to acknowledge.
+        bench.put(1, Payload::HEARTBEAT);
+        if peer_is_up {
+            bench.turn(0);
+            bench.put(1, batch(&["one"]));
+            bench.turn(1);
+        }
+
+        let (done, completion) = crossbeam_channel::bounded(1);
+        let change = Change {
+            removed: vec![PEER],
+            senders: Vec::new(),
+            receivers: Vec::new(),
+            rerouted: Vec::new(),
+            keys: None,
+            done,
+        };
+        let exit = move || {
+            bench.control.send(Control::Change(change)).unwrap();
+            drop(bench.feedback);
+        };
+        bench.interrupt.send(Box::new(exit)).unwrap();
+
+        assert_eq!(bench.input.turn(at(100)).unwrap(), Next::End);
+        assert_eq!(completion.try_recv(), Ok(()));
+        assert!(!bench.input.is_inbox_open());
+    }
+}
+
 #[test]
 fn a_shutdown_closes_the_inbox_before_further_envelopes_enter() {
     let mut bench = Bench::new(&Bounds::default());
