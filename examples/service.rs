@@ -28,11 +28,13 @@ fn main() -> Result<(), BoxError> {
 
     let asker = server.asker();
     for envelope in &mailbox.inbox {
-        if !envelope.is_question() {
+        if envelope.is_question() {
+            if let Err(error) = asker.answer(&envelope, envelope.msg.to_ascii_uppercase()) {
+                eprintln!("{error}");
+            }
+        } else if envelope.msg != "thanks" {
             println!("{} sent {:?}", envelope.from, envelope.msg);
             mailbox.outbox.send(Envelope::to(envelope.from, "thanks"))?;
-        } else if let Err(error) = asker.answer(&envelope, envelope.msg.to_ascii_uppercase()) {
-            eprintln!("{error}");
         }
     }
     // Here, stop and join your other threads that use the server.

@@ -34,6 +34,21 @@ fn sigterm_ends_the_service_quietly() {
     assert_eq!(receive(&mailbox).msg, "thanks");
 }
 
+/// Otherwise two such services would thank each other for ever.
+#[test]
+fn the_service_does_not_confirm_a_confirmation() {
+    let site = Site::of(&[1, 2]);
+    let (mailbox, _server) = start(builder(&site.config(), ONE));
+    let mut service = start_service(&site);
+    mailbox.outbox.send(Envelope::to(TWO, "thanks")).unwrap();
+    mailbox.outbox.send(Envelope::to(TWO, "an order")).unwrap();
+    service.stdout.until("an order");
+
+    service.signal(Signal::TERM);
+    assert_eq!(service.finish().code, Some(0));
+    assert_eq!(mailbox.inbox.len(), 1);
+}
+
 #[test]
 fn a_panic_in_the_handler_ends_the_service() {
     let site = Site::of(&[1, 2]);
