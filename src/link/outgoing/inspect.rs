@@ -39,6 +39,12 @@ impl Outgoing {
         self.peer.inbox() == InboxState::Removed
     }
 
+    /// Returns whether this server has heard from a peer that restarted or started late, but has no
+    /// confirmation yet that its own frames reach that peer.
+    pub(crate) fn is_peer_unreached_since_start(&self) -> bool {
+        self.peer.status().is_unreached_since_start
+    }
+
     /// Returns the epoch of the mailbox's stream. It starts at 1, and increases by one each time
     /// the stream goes back to resend its unacknowledged data.
     pub(crate) fn epochs(&self) -> u32 {

@@ -166,6 +166,22 @@ fn a_peer_that_is_removed_and_added_again_has_still_finished() {
     });
 }
 
+/// The link remembers the peer's last process, which must not pass for one that has just come back.
+#[test]
+fn a_stopped_peer_that_is_removed_and_added_again_gets_the_linger_time_only_once() {
+    with_quiet_servers(|world| {
+        end(world, ONE, Ending::Shutdown);
+        world.expect_within(HEARTBEAT, |world| has_ended(world, ONE));
+        world.run_for(HEARTBEAT);
+        let now = world.now;
+        world.process(TWO).change(ONE, Change::Remove(now), now);
+        world.run_for(HEARTBEAT);
+
+        world.leave_one(TWO);
+        world.end_within(PEER_TIMEOUT + LINGER);
+    });
+}
+
 /// Server 1 rejects the frames in which server 2 revokes its removal, and ends before the next one.
 #[test]
 fn servers_that_have_removed_and_added_each_other_deliver_again() {
