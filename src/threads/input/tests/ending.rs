@@ -210,6 +210,20 @@ fn a_peer_that_crashes_and_finishes_in_its_next_process_is_no_loss() {
     assert_eq!(bench.input.outcome.losses, []);
 }
 
+/// The peer is lost after 8 s. Its goodbye and its last frame then arrive together.
+#[test]
+fn a_lost_peer_that_turns_out_to_have_finished_is_no_loss() {
+    let mut bench = Bench::new(&Bounds::default());
+    for now in (0..10_000).step_by(500) {
+        bench.waits(now);
+    }
+    bench.put_frame(in_phase(Phase::Finished, 1), Payload::GOODBYE);
+    bench.put_frame(Header { phase: Phase::Finished, ..ended(2) }, Payload::HEARTBEAT);
+    bench.end(Ending::Leave);
+    assert_eq!(end_of_inbox(&mut bench, 10_000), 10_000);
+    assert_eq!(bench.input.outcome.losses, []);
+}
+
 /// The peer is lost after 8 s. The application may react to its `Up` before it has heard us.
 #[test]
 fn a_lost_peer_that_has_just_come_up_gets_the_linger_time_to_hear_this_server() {
