@@ -201,8 +201,7 @@ pub(crate) struct Split {
     pub(crate) taken: Payload,
 }
 
-/// Describes one envelope to the predicate of [`split`], which decides whether to take the envelope
-/// out.
+/// Describes one envelope of a payload.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Slot {
     /// The envelope's position in its batch, counted from 0.
@@ -242,12 +241,16 @@ pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split 
     Split { kept: kept.take(), taken: taken.take() }
 }
 
-/// Returns the delivery options of each envelope in a payload.
-pub(crate) fn deliveries(payload: &Payload) -> impl Iterator<Item = Delivery> {
-    let single = matches!(payload.kind, Kind::Single { .. }).then_some(payload.delivery);
+/// Describes each envelope of a payload, without unpacking it.
+pub(crate) fn slots(payload: &Payload) -> impl Iterator<Item = Slot> {
+    let whole = Slot { index: 0, delivery: payload.delivery, length: payload.len() };
+    let single = matches!(payload.kind, Kind::Single { .. }).then_some(whole);
     let body = if single.is_some() { Bytes::new() } else { payload.body.clone() };
     let mut batch = Reader::new(body);
-    let batched = std::iter::from_fn(move || batch.next().map(|(head, _)| head.delivery));
+    let batched = std::iter::from_fn(move || {
+        let Head { delivery, length, .. } = batch.next_head()?;
+        Some(Slot { index: batch.slots - 1, delivery, length })
+    });
     single.into_iter().chain(batched)
 }
 
@@ -377,13 +380,20 @@ impl Reader {
     /// Returns the head and the message of the next envelope.
     #[inline(always)]
     fn next(&mut self) -> Option<(Head, Bytes)> {
+        let head = self.next_head()?;
+        Some((head, self.body.slice(self.at - head.length..self.at)))
+    }
+
+    /// Moves past the next envelope, and returns its head.
+    #[inline(always)]
+    fn next_head(&mut self) -> Option<Head> {
         loop {
             if let Some((head, rest)) = Head::read(&self.body[self.at..], self.previous_id) {
                 let start = self.body.len() - rest.len();
                 self.at = start + head.length;
                 self.slots += 1;
                 self.previous_id = head.msg_id;
-                return Some((head, self.body.slice(start..self.at)));
+                return Some(head);
             }
             if !self.skip_placeholders() {
                 return None;
