@@ -28,6 +28,7 @@ mod crashes;
 mod endings;
 mod faults;
 mod id;
+mod lasting_faults;
 mod message;
 mod mistakes;
 mod network;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use fastrand::Rng;
 
 use crate::id::Pid;
+use crate::message::Envelope;
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::faults::Fault;
@@ -328,6 +329,14 @@ impl World {
             process.add_removed_peer(healed, now);
             process.run(&mut context);
         }
+    }
+
+    /// Lets an application send an envelope at once, so that several in a row share a batch.
+    pub(super) fn send(&mut self, pid: Pid, envelope: Envelope) {
+        let at = self.newest(pid).expect("the server runs");
+        let Self { now, healed, plan, rng, network, audit, processes, .. } = self;
+        let mut context = Context { now: *now, healed: *healed, plan, rng, network, audit };
+        processes[at].send(envelope, &mut context);
     }
 
     pub(super) fn start(&mut self, pid: Pid) {

@@ -272,18 +272,3 @@ fn a_late_request_does_not_restart_the_ending_of_a_drain_that_has_timed_out() {
     server.output.turn(at(400));
     assert_eq!(server.output.ending(), Some(Ending::Shutdown));
 }
-
-#[test]
-fn a_new_process_that_closes_its_inbox_at_once_gets_a_new_linger_time() {
-    let (mut server, _departures) = server(10);
-    let mut lost_at_after_news_of = |process, now| {
-        let mut closed = news(process, Presence::Up);
-        closed.status.received_ack.inbox = InboxState::Closed;
-        server.output.dispatcher.handle_feedback(&closed);
-        server.output.turn(now);
-        server.output.dispatcher.peers()[0].awaited().absence.lost_at()
-    };
-    let first = lost_at_after_news_of(8, at(1_000));
-    assert_eq!(lost_at_after_news_of(8, at(1_200)), first);
-    assert_eq!(lost_at_after_news_of(9, at(1_500)), first + ms(500));
-}

@@ -143,7 +143,7 @@ impl Process {
             } else {
                 self.unavailable_since.entry(peer).or_insert(now);
             }
-            if link.hears_peer() && !link.is_peer_inbox_closed() {
+            if link.hears_peer() && !link.is_peer_inbox_closed() && !link.is_peer_stopping() {
                 self.departed_at.remove(&peer);
             } else {
                 self.departed_at.entry(peer).or_insert(now);

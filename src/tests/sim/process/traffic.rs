@@ -202,6 +202,13 @@ impl Process {
         self.app.unsent = Some(Envelope::to(peer, vec![0; bytes]));
     }
 
+    /// Puts an envelope into the outbox of the mailbox, which must have space.
+    pub(crate) fn send(&mut self, envelope: Envelope, world: &mut Context<'_>) {
+        self.app.unsent = Some(envelope);
+        self.write(world);
+        assert!(self.app.unsent.is_none(), "the outbox of {} is full", self.id);
+    }
+
     /// Puts an envelope in one of the additional outboxes, or opens or closes one. An envelope that
     /// finds no space is discarded.
     fn write_to_extra_outbox(&mut self, world: &mut Context<'_>) {

@@ -1,0 +1,224 @@
+//! Tests that each ending returns within its documented limit, while all peers suffer from a fault
+//! that never ends.
+//!
+//! [`Case::limit`] restates `docs/ending.md`. It uses only what the applications have done, and
+//! never the state of a link, so it cannot share a mistake with the library.
+
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::endings::{end, has_ended};
+use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
+use super::runner::{run_seeds, seeds};
+use super::services::drain;
+use super::world::World;
+use crate::id::Pid;
+use crate::link::FrameSizes;
+use crate::message::Envelope;
+use crate::threads::ending::Ending;
+use crate::transport::memory::network::Route;
+
+/// The server that ends.
+const ONE: Pid = Pid::new(1);
+
+const INBOX_CAPACITY: usize = 4;
+
+/// This exceeds all other limits, so it cannot hide a wait that is too long.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(13);
+
+/// The time that frames and threads need.
+const SLACK: Duration = Duration::from_millis(500);
+
+/// What is wrong with a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trouble {
+    Killed,
+    Stopped,
+    Frozen,
+    /// Server 1 hears the peer, but does not reach it.
+    Deaf,
+    /// Server 1 reaches the peer, but does not hear it.
+    Mute,
+    /// The peer runs, but does not read its inbox.
+    Stuck,
+    /// Each process of the peer fails just after its start, and is restarted.
+    CrashLoop,
+}
+
+/// What server 1 broadcasts, in one batch, once the trouble has begun.
+#[derive(Clone, Copy, Debug)]
+struct Traffic {
+    ordinary: usize,
+    /// How many envelopes with `or_return` follow the ordinary ones.
+    heartbeats: usize,
+}
+
+const TRAFFIC: [Traffic; 4] = [
+    Traffic { ordinary: 0, heartbeats: 0 },
+    Traffic { ordinary: 0, heartbeats: INBOX_CAPACITY + 1 },
+    Traffic { ordinary: INBOX_CAPACITY, heartbeats: 3 },
+    Traffic { ordinary: INBOX_CAPACITY + 1, heartbeats: 3 },
+];
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    trouble: Trouble,
+    traffic: Traffic,
+    drains: bool,
+    ending: Ending,
+}
+
+impl Case {
+    /// Returns how long the ending may take, or `None` if it must go on waiting.
+    fn limit(self) -> Option<Duration> {
+        let arrived = if self.trouble == Trouble::Stuck { INBOX_CAPACITY } else { 0 };
+        let lacks_ordinary = self.traffic.ordinary > arrived;
+        let is_heard = matches!(self.trouble, Trouble::Stuck | Trouble::Deaf);
+        let detection_time = match self.trouble {
+            Trouble::Stopped | Trouble::Stuck | Trouble::CrashLoop => Duration::ZERO,
+            Trouble::Killed => HEARTBEAT,
+            Trouble::Frozen | Trouble::Deaf | Trouble::Mute => PEER_TIMEOUT,
+        };
+        match self.ending {
+            Ending::Panic => Some(LINGER),
+            _ if self.drains && lacks_ordinary && is_heard => Some(DRAIN_TIMEOUT),
+            _ if self.drains && lacks_ordinary => Some(detection_time + LINGER),
+            Ending::Drop | Ending::Shutdown => Some(LINGER),
+            // The inbox stays open for a peer that may still send.
+            Ending::Leave if is_heard || self.trouble == Trouble::CrashLoop => None,
+            Ending::Finish if lacks_ordinary && self.trouble == Trouble::Stuck => None,
+            Ending::Leave | Ending::Finish => Some(detection_time + LINGER),
+        }
+    }
+
+    fn check(self, seed: u64) {
+        let mut world = World::new(seed, with_healthy_servers);
+        world.heal();
+        world.run_for(HEARTBEAT * 2);
+        for peer in peers(&world) {
+            self.trouble.begin(&mut world, peer);
+        }
+        world.run_for(HEARTBEAT / 10);
+        self.traffic.send(&mut world);
+        world.run_for(HEARTBEAT / 10);
+
+        if self.drains {
+            drain(&mut world, ONE, DRAIN_TIMEOUT);
+        }
+        match self.ending {
+            Ending::Leave => world.leave_one(ONE),
+            ending => end(&mut world, ONE, ending),
+        }
+        self.trouble.go_on_for(&mut world, self.limit().unwrap_or(DRAIN_TIMEOUT) + SLACK);
+        assert_eq!(has_ended(&world, ONE), self.limit().is_some(), "{self:?}");
+    }
+}
+
+impl Trouble {
+    fn begin(self, world: &mut World, peer: Pid) {
+        let now = world.now;
+        match self {
+            Self::Killed => world.kill(peer, NEVER),
+            Self::Stopped | Self::CrashLoop => end(world, peer, Ending::Shutdown),
+            Self::Frozen => world.process(peer).pause(NEVER, now),
+            Self::Deaf => world.network.cut(Route { from: ONE, to: peer }, NEVER),
+            Self::Mute => world.network.cut(Route { from: peer, to: ONE }, NEVER),
+            Self::Stuck => world.process(peer).stop_reading(),
+        }
+    }
+
+    /// Runs until server 1 has ended, for this long at most.
+    fn go_on_for(self, world: &mut World, time: Duration) {
+        let deadline = world.now + time;
+        while world.now < deadline && !has_ended(world, ONE) {
+            let peers = peers(world);
+            let peer = pick(&mut world.rng, &peers);
+            if self == Self::CrashLoop && has_ended(world, peer) {
+                start_and_fail(world, peer);
+            }
+            let step = up_to(&mut world.rng, HEARTBEAT);
+            world.run_for(step.min(deadline - world.now));
+        }
+    }
+}
+
+impl Traffic {
+    fn send(self, world: &mut World) {
+        for _ in 0..self.ordinary {
+            world.send(ONE, message());
+        }
+        for _ in 0..self.heartbeats {
+            world.send(ONE, message().or_return());
+        }
+    }
+}
+
+fn with_healthy_servers(plan: Plan, rng: &mut Rng) -> Plan {
+    Plan {
+        servers: pick(rng, &[2, 3, 4]),
+        inbox: INBOX_CAPACITY,
+        outbox: 8,
+        window: Some(8_000),
+        frames: FrameSizes::DEFAULT,
+        questions: false,
+        think_time: HEARTBEAT,
+        ..plan.undisturbed(rng)
+    }
+}
+
+fn peers(world: &World) -> Vec<Pid> {
+    world.plan.pids().filter(|pid| *pid != ONE).collect()
+}
+
+fn message() -> Envelope {
+    Envelope::broadcast(vec![0; 20])
+}
+
+fn start_and_fail(world: &mut World, pid: Pid) {
+    world.start(pid);
+    // With a greeting for peers that are away, the process takes seconds to end.
+    if world.rng.bool() {
+        world.send(pid, message());
+    }
+    let ending = pick(&mut world.rng, &[Ending::Drop, Ending::Panic]);
+    end(world, pid, ending);
+}
+
+fn check_each_ending(troubles: &[Trouble]) {
+    run_seeds(seeds() / 20, |seed| {
+        let mut rng = Rng::with_seed(seed);
+        for traffic in TRAFFIC {
+            let mut check = |ending, drains| {
+                let trouble = pick(&mut rng, troubles);
+                Case { trouble, traffic, drains, ending }.check(rng.u64(..));
+            };
+            check(Ending::Leave, false);
+            for ending in [Ending::Finish, Ending::Drop, Ending::Shutdown, Ending::Panic] {
+                for drains in [false, true] {
+                    check(ending, drains);
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn each_ending_keeps_its_limit_beside_peers_that_are_gone() {
+    check_each_ending(&[Trouble::Killed, Trouble::Stopped, Trouble::Frozen]);
+}
+
+#[test]
+fn each_ending_keeps_its_limit_over_one_way_links() {
+    check_each_ending(&[Trouble::Deaf, Trouble::Mute]);
+}
+
+#[test]
+fn each_ending_keeps_its_limit_beside_peers_that_do_not_read() {
+    check_each_ending(&[Trouble::Stuck]);
+}
+
+#[test]
+fn each_ending_keeps_its_limit_beside_peers_in_a_crash_loop() {
+    check_each_ending(&[Trouble::CrashLoop]);
+}
