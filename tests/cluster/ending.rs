@@ -61,7 +61,7 @@ fn finish_returns_exactly_the_messages_that_have_not_entered_a_closed_inbox() {
     let url = cluster.url(TWO);
     let diagnosis = format!("peer 2 at {url} has finished, and has closed its inbox");
     assert_eq!(error.to_string(), format!("peer 2 has not acknowledged 96 messages; {diagnosis}"));
-    assert!(error.report.peers[0].undelivered.iter().map(|envelope| envelope.msg_id).eq(4..100));
+    assert!(error.report.peers[0].undelivered().map(|envelope| envelope.msg_id).eq(4..100));
 }
 
 #[test]

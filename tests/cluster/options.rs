@@ -83,7 +83,7 @@ impl Pair {
         match finished {
             Ok(_) => assert_eq!(reading.join().unwrap(), 1),
             Err(error) => {
-                let kept = error.report.peers[0].undelivered.len();
+                let kept = error.report.peers[0].undelivered().count();
                 assert!(kept == 1 || reading.join().unwrap() == 1, "{error}");
             }
         }

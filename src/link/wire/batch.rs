@@ -254,6 +254,14 @@ pub(crate) fn slots(payload: &Payload) -> impl Iterator<Item = Slot> {
     single.into_iter().chain(batched)
 }
 
+/// Counts the ordinary envelopes of a payload, which any process of the peer may receive.
+pub(crate) fn count_ordinary(payload: &Payload) -> u64 {
+    if !payload.delivery.is_for_one_process() {
+        return payload.envelopes();
+    }
+    slots(payload).filter(|slot| !slot.delivery.is_for_one_process()).count() as u64
+}
+
 /// Iterates over the envelopes of a payload. Each message is a slice of the body.
 #[derive(Clone, Debug)]
 pub(crate) struct Envelopes {

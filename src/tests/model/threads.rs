@@ -147,7 +147,7 @@ impl Threads {
                 let ending = output.ending();
                 let is_peer_unreached_since_start = output.link().is_peer_unreached_since_start();
                 let output::OutputReport { peers, losses, .. } = output.end(now);
-                let undelivered = peers[0].undelivered.len() as u64;
+                let undelivered = peers[0].undelivered().count() as u64;
                 effects.report =
                     Some(Report { ending, is_peer_unreached_since_start, undelivered, losses });
             }

@@ -254,8 +254,7 @@ impl Dispatcher {
             let peer = sender.pid();
             let mut report = sender.end(now, &mut self.returns);
             report.diagnosis = self.counters.diagnose(peer, now);
-            let is_ordinary = |envelope: &&Envelope| !envelope.delivery.is_for_one_process();
-            let count = report.undelivered.iter().filter(is_ordinary).count() as u64;
+            let count = report.count_ordinary();
             if count > 0 {
                 outcome.losses.push(Loss::Unacknowledged { peer, count });
                 outcome.diagnoses.extend(report.diagnosis.clone());

@@ -22,7 +22,7 @@ fn shutdown_reports_messages_to_a_peer_that_never_started() {
     let report = shut_down(server_one);
     assert!(one.outbox.send(Envelope::broadcast("too late")).is_err());
     let [peer] = &report.peers[..] else { panic!("{report:?}") };
-    assert!(peer.undelivered.iter().map(|envelope| envelope.msg_id).eq(0..100));
+    assert!(peer.undelivered().map(|envelope| envelope.msg_id).eq(0..100));
     assert!(!report.losses.is_empty());
 }
 
@@ -33,7 +33,7 @@ fn a_stopped_peer_does_not_delay_a_shutdown() {
         cluster.start_all_with(|builder| builder.linger(DAY));
     shut_down(server_two);
     one.outbox.send(Envelope::to(TWO, "for your next process")).unwrap();
-    assert_eq!(shut_down(server_one).peers[0].undelivered.len(), 1);
+    assert_eq!(shut_down(server_one).peers[0].undelivered().count(), 1);
 }
 
 #[test]
@@ -45,5 +45,5 @@ fn a_running_peer_without_an_inbox_delays_neither_the_goodbye_nor_the_shutdown()
     one.outbox.send(Envelope::to(TWO, "for your next process")).unwrap();
     drop(one.outbox);
     await_event(&server_two, |event| matches!(event, Event::Left { peer: ONE, .. }));
-    assert_eq!(shut_down(server_one).peers[0].undelivered.len(), 1);
+    assert_eq!(shut_down(server_one).peers[0].undelivered().count(), 1);
 }

@@ -86,7 +86,7 @@ fn all_that_an_outbox_holds_returns_when_its_peer_stops() {
     let report = shut_down(server_one);
 
     let mut ids: Vec<_> = until_end(&two.inbox).map(|envelope| envelope.msg_id).collect();
-    ids.extend(report.peers[0].undelivered.iter().map(|envelope| envelope.msg_id));
+    ids.extend(report.peers[0].undelivered().map(|envelope| envelope.msg_id));
     for event in until_end(&events) {
         if let Event::Returned { envelope, .. } = event {
             ids.push(envelope.msg_id);

@@ -310,9 +310,11 @@ impl Process {
     /// Checks the unacknowledged envelopes of one peer, and the losses that concern it.
     fn check_report(&self, report: &PeerReport, losses: &[Loss], audit: &mut Audit) {
         let peer = report.pid;
-        assert!(report.undelivered.iter().all(|envelope| envelope.to == Recipient::Peer(peer)));
+        assert!(report.undelivered().all(|envelope| envelope.to == Recipient::Peer(peer)));
         let link = audit.link(self.id, peer);
-        link.check_undelivered(report.undelivered.iter().map(Record::of).collect());
+        link.check_undelivered(
+            report.undelivered().map(|envelope| Record::of(&envelope)).collect(),
+        );
 
         let count = link.ordinary_pending();
         let is_reported = losses.contains(&Loss::Unacknowledged { peer, count });

@@ -148,8 +148,7 @@ fn run_server(pid: Pid) -> History {
 
     let mut reported = BTreeMap::new();
     for peer in report.peers {
-        reported
-            .insert(peer.pid, peer.undelivered.iter().map(|envelope| envelope.msg_id).collect());
+        reported.insert(peer.pid, peer.undelivered().map(|envelope| envelope.msg_id).collect());
     }
     let sent = sender.join().unwrap();
     let returned = returned.join().unwrap();
