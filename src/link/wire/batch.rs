@@ -179,15 +179,12 @@ impl BatchBuilder {
 
     /// Returns the finished batch as a payload, and leaves the builder empty.
     ///
-    /// If the buffer is less than half full, its spare capacity is released. This is because the
-    /// send window limits memory by adding up the lengths of the queued payloads, and does not see
-    /// their unused capacity.
+    /// The spare capacity of the buffer is released, because the send windows and the `Returned`
+    /// events limit their memory by adding up lengths.
     pub(crate) fn take(&mut self) -> Payload {
         let mut body = std::mem::take(&mut self.body);
         self.previous_len = body.len();
-        if body.len() < body.capacity() / 2 {
-            body.shrink_to_fit();
-        }
+        body.shrink_to_fit();
         let Self { envelopes, largest, delivery, previous_len, .. } = *self;
         *self = Self { previous_len, ..Self::default() };
         payload(envelopes, largest, delivery, body.into())
@@ -214,13 +211,12 @@ pub(crate) struct Slot {
 /// Takes the envelopes that match `is_taken` out of a payload. Placeholders keep the remaining
 /// envelopes at their positions in the batch, because the peer acknowledges them by position.
 pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split {
-    if !matches!(payload.kind, Kind::Batch { .. }) {
-        let slot = Slot { index: 0, delivery: payload.delivery, length: payload.len() };
-        return if is_taken(slot) {
-            Split { kept: Payload::MARKER, taken: payload }
-        } else {
-            Split { kept: payload, taken: Payload::MARKER }
-        };
+    // A payload that stays in one piece is not copied, because the links to all peers may share it.
+    if !slots(&payload).any(&is_taken) {
+        return Split { kept: payload, taken: Payload::MARKER };
+    }
+    if slots(&payload).all(&is_taken) {
+        return Split { kept: Payload::MARKER, taken: payload };
     }
     let mut kept = BatchBuilder::default();
     let mut kept_slots = 0;

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use crossbeam_channel::{Sender, TrySendError};
 
-use crate::message::Envelope;
+use crate::message::{Envelope, detach};
 
 /// The outbox accepts any number of answers while they total fewer bytes than this.
 const MIN_BYTES: usize = 64 << 20;
@@ -40,11 +40,15 @@ impl AnswerOutbox {
 
     /// Queues the answer, unless the outbox already holds both `min_answers` answers and
     /// `MIN_BYTES` bytes.
-    pub(crate) fn try_send(&self, answer: Envelope) -> Result<(), TrySendError<Envelope>> {
+    pub(crate) fn try_send(&self, mut answer: Envelope) -> Result<(), TrySendError<Envelope>> {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.keep_newest(self.channel.len());
-        if waiting.sizes.len() >= self.min_answers && waiting.bytes >= MIN_BYTES {
-            return Err(TrySendError::Full(answer));
+        if waiting.sizes.len() >= self.min_answers {
+            if waiting.bytes >= MIN_BYTES {
+                return Err(TrySendError::Full(answer));
+            }
+            // Only its length admits this answer, so it must not keep more memory alive than that.
+            answer.msg = detach(&answer.msg);
         }
         let size = size_of::<Envelope>() + answer.msg.len();
         self.channel.try_send(answer)?;
@@ -94,5 +98,16 @@ mod tests {
     fn large_answers_are_limited_by_their_number() {
         let (sender, _receiver) = unbounded();
         assert_eq!(fill(&AnswerOutbox::new(sender, 100), 1 << 20), 100);
+    }
+
+    #[test]
+    fn only_a_limited_number_of_echoes_keep_the_batches_of_their_questions_alive() {
+        let (sender, _receiver) = unbounded();
+        let outbox = AnswerOutbox::new(sender, 4);
+        let batches: Vec<_> = (0..100).map(|_| Bytes::from(vec![0; 1_000])).collect();
+        for batch in &batches {
+            outbox.try_send(Envelope::to(PEER, batch.slice(..10))).unwrap();
+        }
+        assert_eq!(batches.iter().filter(|batch| !batch.is_unique()).count(), 4);
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use crossbeam_channel::{Receiver, TryRecvError};
 
 use crate::diagnosis::Diagnosis;
@@ -9,7 +10,7 @@ use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::frame::{Kind, Payload, StreamId};
 use crate::link::{Availability, Capacity, FRAME_OVERHEAD, Returned, Verdict};
-use crate::message::{Delivery, Envelope, Recipient, Role};
+use crate::message::{Delivery, Envelope, Recipient, Role, detach};
 use crate::report::{Loss, PeerReport};
 use crate::threads::change::Change;
 use crate::threads::control::Refusal;
@@ -426,7 +427,8 @@ impl Dispatcher {
         if !self.release(envelope) {
             return Dispatched::Single;
         }
-        let Envelope { to, msg_id, ref msg, delivery, role, .. } = *envelope;
+        let Envelope { to, msg_id, delivery, role, .. } = *envelope;
+        let msg = self.message_to_keep(envelope);
         for peer in receivers {
             let link = &mut self.peers[peer].link;
             let kind = Kind::Single { to, msg_id, role: role.sent() };
@@ -446,12 +448,19 @@ impl Dispatcher {
         Dispatched::Single
     }
 
+    /// Returns the message of an envelope that bypasses the batches, for a send window or an event.
+    /// An ending server copies nothing, because it queues whole outboxes at once.
+    fn message_to_keep(&self, envelope: &Envelope) -> Bytes {
+        if self.applies_backpressure { detach(&envelope.msg) } else { envelope.msg.clone() }
+    }
+
     /// Returns an envelope to the sender, because its recipient is not a peer, or because it is
     /// addressed to one peer but was put into the outbox for another.
     pub(super) fn return_misaddressed(&mut self, mut envelope: Envelope) {
         let Recipient::Peer(peer) = envelope.to else { return };
         self.counters.update(|stats| stats.no_such_peer += 1);
         envelope.from = self.own;
+        envelope.msg = self.message_to_keep(&envelope);
         envelope.role = envelope.role.sent();
         let reason = if peer == self.own {
             ReturnReason::SentToSelf

@@ -5,14 +5,10 @@ use std::ops::Range;
 use crate::link::FRAME_OVERHEAD;
 use crate::link::frame::Payload;
 use crate::link::wire::{BatchBuilder, ENVELOPE_OVERHEAD};
-use crate::message::Envelope;
+use crate::message::{Envelope, MIN_SINGLE};
 
 /// The largest batch of envelopes in one frame, in bytes.
-pub(crate) const MAX_BATCH: usize = 256 * 1024;
-
-/// A message of at least this many bytes is sent in a frame of its own, which avoids copying it.
-/// Smaller messages are copied into batches, because the copy is cheaper than an extra frame.
-const MIN_SINGLE: usize = MAX_BATCH / 2;
+pub(crate) const MAX_BATCH: usize = 2 * MIN_SINGLE;
 
 /// While the server is ending, only messages below this size are copied into batches. An ending
 /// server queues whole outboxes at once. Copying larger broadcasts into every peer's batch could

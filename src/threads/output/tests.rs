@@ -3,6 +3,7 @@
 use std::fs;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tempfile::NamedTempFile;
 
 use super::packer::MAX_BATCH;
@@ -87,13 +88,9 @@ fn news(number: u64, presence: Presence) -> Feedback {
 /// Fills the outbox with messages of 1 MiB, which share their memory, and lets the thread take what
 /// it can.
 fn fill_outbox(server: &mut ServerParts) {
-    let message = bytes::Bytes::from(vec![0; 1 << 20]);
+    let message = Bytes::from(vec![0; 1 << 20]);
     while server.mailbox.outbox.try_send(Envelope::to(PEER, message.clone())).is_ok() {}
     while server.output.turn(NOW) == Next::Again {}
-}
-
-fn count_returned(server: &ServerParts) -> usize {
-    server.events.try_iter().filter(|event| matches!(event, Event::Returned { .. })).count()
 }
 
 /// The quota of events is 16 MiB here, and the window takes two messages.
@@ -105,7 +102,7 @@ fn a_whole_outbox_returns_when_its_peer_goes_but_later_messages_count_against_th
     server.output.dispatcher.handle_feedback(&news(8, Presence::Down));
     while server.output.turn(NOW) == Next::Again {}
     fill_outbox(&mut server);
-    assert_eq!(count_returned(&server), 98);
+    assert_eq!(returned_messages(&server).len(), 98);
     assert_eq!(server.shared.counters.snapshot(NOW).events_missed, 100);
 }
 
@@ -118,7 +115,7 @@ fn a_flapping_peer_cannot_fill_the_memory_with_returned_messages() {
         server.output.dispatcher.handle_feedback(&news(8, Presence::Down));
         while server.output.turn(NOW) == Next::Again {}
     }
-    let returned = count_returned(&server);
+    let returned = returned_messages(&server).len();
     assert!((200..=500).contains(&returned), "{returned}");
 }
 
@@ -271,4 +268,67 @@ fn a_late_request_does_not_restart_the_ending_of_a_drain_that_has_timed_out() {
     server.stop.send(Stop::End(Ending::Finish)).unwrap();
     server.output.turn(at(400));
     assert_eq!(server.output.ending(), Some(Ending::Shutdown));
+}
+
+/// Returns the messages of all `Returned` events.
+fn returned_messages(server: &ServerParts) -> Vec<Bytes> {
+    let message = |event| match event {
+        Event::Returned { envelope, .. } => Some(envelope.msg),
+        _ => None,
+    };
+    server.events.try_iter().filter_map(message).collect()
+}
+
+#[test]
+fn all_peers_share_the_memory_of_a_returned_broadcast() {
+    let ordinary = Envelope::broadcast(vec![0; 500]);
+    let heartbeat = ordinary.clone().or_return();
+    let unbatched = ordinary.clone().for_incarnation(Incarnation::of(process(8)));
+    for envelope in [ordinary, heartbeat, unbatched] {
+        let options = ServerOptions { peers: (2..=20).map(Pid::new).collect(), ..options() };
+        let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
+        warnings_between(&mut server, at(0), at(6_000));
+        while server.events.is_empty() {
+            server.mailbox.outbox.try_send(envelope.clone()).unwrap();
+            server.output.turn(at(6_000));
+        }
+        let messages = returned_messages(&server);
+        assert_eq!(messages.len(), 19);
+        assert!(messages.iter().all(|msg| msg.as_ptr() == messages[0].as_ptr()), "{envelope:?}");
+    }
+}
+
+/// Such an envelope travels outside a batch while its process is not known to be up.
+fn reply_of(msg: Bytes) -> Envelope {
+    Envelope::to(PEER, msg).for_incarnation(Incarnation::of(process(8)))
+}
+
+#[test]
+fn a_forwarded_slice_keeps_its_batch_alive_neither_in_the_window_nor_in_an_event() {
+    let (mut server, _departures) = server(10);
+    let batch = Bytes::from(vec![0; MAX_BATCH]);
+    let queued = reply_of(batch.slice(..10));
+    let refused = queued.clone().or_return();
+    let misaddressed = Envelope::to(Pid::new(3), batch.slice(..10));
+    for envelope in [queued, refused, misaddressed] {
+        server.mailbox.outbox.send(envelope).unwrap();
+    }
+    while server.output.turn(NOW) == Next::Again {}
+    assert!(server.output.link().has_unacknowledged());
+    assert_eq!(server.events.len(), 2);
+    assert!(batch.is_unique());
+}
+
+#[test]
+fn neither_a_large_message_nor_the_outbox_of_a_stopping_server_is_copied() {
+    let (mut server, _departures) = server(10);
+    let large = Bytes::from(vec![0; MAX_BATCH / 2]);
+    server.mailbox.outbox.send(reply_of(large.clone())).unwrap();
+    server.output.turn(NOW);
+    let small = Bytes::from(vec![0; 10_000]);
+    server.mailbox.outbox.send(reply_of(small.clone())).unwrap();
+
+    let report = server.output.end(NOW);
+    let addresses = report.peers[0].undelivered().map(|envelope| envelope.msg.as_ptr());
+    assert!(addresses.eq([large.as_ptr(), small.as_ptr()]));
 }
