@@ -22,7 +22,9 @@ use crate::id::{Incarnation, Pid};
 #[cfg(feature = "tracing")]
 macro_rules! log {
     ($level:ident, $target:literal, $message:literal $(, $($fields:tt)+)?) => {
-        tracing::$level!(target: concat!("raft_cluster::", $target), $($($fields)+,)? $message)
+        $crate::trace::survive_subscriber(|| {
+            tracing::$level!(target: concat!("raft_cluster::", $target), $($($fields)+,)? $message)
+        })
     };
 }
 
@@ -39,16 +41,35 @@ macro_rules! log {
 
 pub(crate) use log;
 
-/// Logs a warning that must not go unnoticed. If no `tracing` subscriber is enabled for it, writes
-/// it to standard error instead, unless the write would block.
+/// Makes a call to the subscriber, and returns the default value if that panics.
+///
+/// The usual subscriber panics if it can write neither to stdout nor to stderr, as on a full disk.
+/// That must not end a thread of the server. The panic hook has already reported it, if it could.
+#[cfg(feature = "tracing")]
+pub(crate) fn survive_subscriber<R: Default>(call: impl FnOnce() -> R) -> R {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+    catch_unwind(AssertUnwindSafe(call)).unwrap_or_default()
+}
+
+/// Logs a warning that must not go unnoticed. If no `tracing` subscriber takes it, writes it to
+/// standard error instead, unless the write would block.
 pub(crate) fn warn_loudly(warning: &str) {
     #[cfg(feature = "tracing")]
-    if tracing::enabled!(target: "raft_cluster::server", tracing::Level::WARN) {
-        tracing::warn!(target: "raft_cluster::server", "{warning}");
+    if survive_subscriber(|| log_warning(warning)) {
         return;
     }
     // If this fails, there is no other place to report.
     let _ = write_without_waiting(io::stderr(), format!("raft-cluster: {warning}\n").as_bytes());
+}
+
+/// Returns whether a subscriber has taken the warning.
+#[cfg(feature = "tracing")]
+fn log_warning(warning: &str) -> bool {
+    let is_enabled = tracing::enabled!(target: "raft_cluster::server", tracing::Level::WARN);
+    if is_enabled {
+        tracing::warn!(target: "raft_cluster::server", "{warning}");
+    }
+    is_enabled
 }
 
 /// Writes as many bytes as the file accepts without blocking.
@@ -98,9 +119,12 @@ impl Scope {
     /// Creates the `tracing` span of a server. The span has the level `error`, so that it stays
     /// enabled at every log level.
     pub(crate) fn of_server(pid: Pid, incarnation: Incarnation) -> Self {
-        let span = tracing::error_span!(
-            target: "raft_cluster::server", "server", pid = pid.as_u32(), incarnation = %incarnation);
-        Self { span, ..Self::current() }
+        let mut scope = Self::current();
+        survive_subscriber(|| {
+            scope.span = tracing::error_span!(
+                target: "raft_cluster::server", "server", pid = pid.as_u32(), incarnation = %incarnation);
+        });
+        scope
     }
 
     /// Returns the span and the subscriber of the current thread.
@@ -115,13 +139,29 @@ impl Scope {
     /// the server. This lets a test install a subscriber for its own servers only.
     pub(crate) fn within<R>(&self, act: impl FnOnce() -> R) -> R {
         use tracing::subscriber::NoSubscriber;
-        let act = || self.span.in_scope(act);
+        let act = || self.in_span(act);
         if tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>)
             && !self.subscriber.is::<NoSubscriber>()
         {
             return tracing::dispatcher::with_default(&self.subscriber, act);
         }
         act()
+    }
+
+    /// Works like `Span::in_scope`. A subscriber can also log that a span is entered or left.
+    fn in_span<R>(&self, act: impl FnOnce() -> R) -> R {
+        survive_subscriber(|| self.span.with_subscriber(|(id, subscriber)| subscriber.enter(id)));
+        let result = act();
+        survive_subscriber(|| self.span.with_subscriber(|(id, subscriber)| subscriber.exit(id)));
+        result
+    }
+}
+
+#[cfg(feature = "tracing")]
+impl Drop for Scope {
+    fn drop(&mut self) {
+        let span = std::mem::replace(&mut self.span, tracing::Span::none());
+        survive_subscriber(|| drop(span));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The feature `tracing`: the log shows state changes with their fields, but no single messages.
 
 use std::io::{self, Write};
+use std::panic;
 use std::time::Duration;
 
 use harness::BOUND;
@@ -8,6 +9,7 @@ use raft_cluster::crossbeam_channel::{Receiver, Sender, unbounded};
 use raft_cluster::{Envelope, Pid};
 use serde_json::Value;
 use tracing::Level;
+use tracing_subscriber::fmt::format::FmtSpan;
 
 use crate::support::{Cluster, ONE, TWO, await_stats, finish, receive, shut_down, start};
 
@@ -126,4 +128,24 @@ fn single_messages_are_not_logged() {
     let lines: Vec<_> =
         lines.filter(|line| !delays.iter().any(|delay| line.contains(delay))).collect();
     assert!(lines.len() < MESSAGES / 2, "{lines:#?}");
+}
+
+/// The usual subscriber panics if it can write neither to stdout nor to stderr.
+#[test]
+fn a_subscriber_that_panics_costs_only_its_lines() {
+    for span_events in [FmtSpan::NONE, FmtSpan::NEW, FmtSpan::ACTIVE | FmtSpan::CLOSE] {
+        let full_disk =
+            || -> io::Sink { panic::resume_unwind(Box::new("no space left on device")) };
+        let subscriber = tracing_subscriber::fmt().with_writer(full_disk);
+        let subscriber = subscriber.with_max_level(Level::TRACE).with_span_events(span_events);
+        let _guard = tracing::subscriber::set_default(subscriber.finish());
+
+        let [(one, server_one), (two, server_two)] = Cluster::over_tcp(2).start_all();
+        one.outbox.send(Envelope::to(TWO, "hello")).unwrap();
+        assert_eq!(receive(&two).msg, "hello");
+        finish(server_one);
+        // This loss makes the drop warn.
+        two.outbox.send(Envelope::to(TWO, "to itself")).unwrap();
+        drop(server_two);
+    }
 }
