@@ -10,7 +10,7 @@ use raft_terminal::STDERR;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exit {
     Success = 0,
-    /// Messages were not sent or not acknowledged, a server died, or stdout could not be written.
+    /// Messages were not sent or not acknowledged, a server died, or stdin or stdout failed.
     Incomplete = 1,
     /// The arguments or the configuration are wrong, or a server could not start.
     CannotStart = 2,

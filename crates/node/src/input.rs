@@ -6,7 +6,7 @@ use std::{process, str, thread};
 use anyhow::Result;
 use raft_cluster::Pid;
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::io::{ioctl_fionread, retry_on_intr};
+use rustix::io::{Errno, ioctl_fionread, retry_on_intr};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,8 @@ use crate::threads;
 pub enum Command {
     /// Sends a line of input as a message.
     Send(Vec<u8>),
+    /// Sets the exit status, because the rest of the input cannot be read.
+    FailInput,
     /// Drops the server's outbox, so that the server ends once its peers have finished too.
     CloseOutbox,
     /// Calls `Server::finish`, which ends the server once its peers have received its messages.
@@ -49,6 +51,8 @@ pub fn start(
             // exits. Exit too, so that even `kill -9` of the parent leaves no orphans.
             process::exit(Exit::Interrupted as i32);
         }
+        // Ask early, because a closed terminal no longer counts as one.
+        let is_terminal = stdin.is_terminal();
         let is_interactive = is_interactive();
         if is_interactive {
             let key = if stay { "Ctrl-C" } else { "Ctrl-D" };
@@ -57,12 +61,13 @@ pub fn start(
             ignore_input(|| execute(Command::CloseOutbox));
             return;
         }
-        // A read fails when the terminal is closed, which also ends the input.
-        for line in stdin.split(b'\n').map_while(Result::ok) {
-            execute(Command::Send(line));
-        }
-        if stay {
-            return;
+        match send_lines(stdin, &mut execute) {
+            Err(error) if !(is_terminal && is_hangup(&error)) => {
+                warn(format_args!("cannot read stdin: {error}"));
+                execute(Command::FailInput);
+            }
+            _ if stay => return,
+            _ => {}
         }
         if runs_all || !is_interactive {
             // Stdin has ended, but the other servers may still be sending their last lines. To
@@ -74,6 +79,19 @@ pub fn start(
         execute(Command::Finish);
     })?;
     Ok(())
+}
+
+fn send_lines(input: impl BufRead, mut execute: impl FnMut(Command)) -> io::Result<()> {
+    for line in input.split(b'\n') {
+        execute(Command::Send(line?));
+    }
+    Ok(())
+}
+
+/// Returns whether a read from a terminal has failed because the terminal was closed, which is a
+/// normal end of the input.
+fn is_hangup(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
 }
 
 /// Closes the outbox without sending any lines from stdin. If stdin has data, or gets some later,

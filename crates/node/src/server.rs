@@ -53,7 +53,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     // For `--stay`, hold on to an outbox, because a server does not stop by itself while one is
     // open.
     let _open_outbox = if args.stay { Some(outbox.clone()) } else { None };
-    let has_dropped_line = read_input(
+    let has_lost_input = read_input(
         args,
         outbox,
         server.monitor(),
@@ -113,7 +113,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
         }
     };
     let mut exit = printer.ended(&report.stats).max(exit_status(&report.losses));
-    if args.stdin && has_dropped_line.load(Ordering::Relaxed) {
+    if has_lost_input.load(Ordering::Relaxed) {
         exit = exit.max(Exit::Incomplete);
     }
     Ok(exit)
@@ -149,7 +149,7 @@ fn listening_url(args: &Args, config: &Config, server: &Server) -> String {
 }
 
 /// Starts the thread that reads stdin and sends its lines to the peers. Returns a flag that is set
-/// if a line could not be sent.
+/// if stdin could not be read, or if a line of `--stdin` could not be sent.
 fn read_input(
     args: &Args,
     outbox: Sender<Envelope>,
@@ -159,21 +159,25 @@ fn read_input(
     reload: Trigger,
 ) -> Result<Arc<AtomicBool>> {
     let mut outbox = Some(outbox);
-    let has_dropped_line = Arc::new(AtomicBool::new(false));
-    let flag = Arc::clone(&has_dropped_line);
+    let has_lost_input = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_lost_input);
+    let needs_all_lines = args.stdin;
     input::start(args, HINT, move |command| match command {
         Command::Send(line) => {
             if let Err(error) = send_line(line, outbox.as_ref(), &monitor.peers()) {
-                flag.store(true, Ordering::Relaxed);
+                if needs_all_lines {
+                    flag.store(true, Ordering::Relaxed);
+                }
                 warn(error);
             }
         }
+        Command::FailInput => flag.store(true, Ordering::Relaxed),
         Command::CloseOutbox => outbox = None,
         Command::Finish => finish.fire(),
         Command::Shutdown => shutdown.fire(),
         Command::Reload => reload.fire(),
     })?;
-    Ok(has_dropped_line)
+    Ok(has_lost_input)
 }
 
 fn send_line(line: Vec<u8>, outbox: Option<&Sender<Envelope>>, peers: &[Pid]) -> Result<()> {

@@ -60,6 +60,7 @@ pub fn run(args: &Args) -> Result<Exit> {
                         }
                     }
                 }
+                Ok(Command::FailInput) => worst = worst.max(Exit::Incomplete),
                 Ok(command) => supervisor.send_to_all(&command),
                 Err(_) => commands = never(),
             },

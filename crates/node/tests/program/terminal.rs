@@ -1,5 +1,6 @@
 //! Lines that are typed at a terminal, or come from a pipe.
 
+use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -61,7 +62,8 @@ fn the_end_of_the_input_ends_a_server_whose_peer_stays() {
 fn a_server_leaves_when_its_terminal_is_closed() {
     let site = Site::of(&[1, 2]);
     let server = Terminal::server(&site, 1, &["--linger=0.2"]);
-    let Finished { code, stdout, .. } = server.hangs_up().finish();
+    let Finished { code, stdout, stderr } = server.hangs_up().finish();
+    assert!(!stderr.iter().any(|line| line.contains("cannot read")), "{stderr:#?}");
     assert_eq!(code, Some(1));
     assert!(stdout.last().unwrap().starts_with("server 1 has ended: "), "{stdout:#?}");
 }
@@ -156,6 +158,19 @@ fn a_piped_line_that_cannot_be_sent_sets_the_exit_status() {
         let mut node = in_shell(&format!("exec <<END\n{line}\nEND"), &node);
         let Finished { code, stderr, .. } = Process::spawn(&mut node).finish();
         assert_eq!(code, Some(1), "{mode} {line}: {stderr:#?}");
+    }
+}
+
+#[test]
+fn input_that_cannot_be_read_is_named_and_sets_the_exit_status() {
+    let site = Site::of(&[1]);
+    for mode in [&["--pid=1"][..], &["--all"], &["--pid=1", "--stay"]] {
+        let mut node = site.node_command(&["--stdin", "--linger=0.2"]);
+        let directory = File::open(site.directory()).unwrap();
+        let Finished { code, stderr, .. } =
+            Process::spawn(node.args(mode).stdin(directory)).finish();
+        assert_eq!(code, Some(1), "{mode:?}: {stderr:#?}");
+        assert!(stderr[0].contains("cannot read stdin: Is a directory"), "{mode:?}: {stderr:#?}");
     }
 }
 
