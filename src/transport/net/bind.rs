@@ -13,7 +13,11 @@ use super::tcp_options;
 pub(crate) const LISTEN_BACKLOG: i32 = 1_024;
 
 /// The time between two attempts to bind to an address.
-const BIND_INTERVAL: Duration = Duration::from_millis(100);
+const BIND_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long to wait for a port that is in use. A child process holds all sockets of its parent until
+/// it calls `exec`, so a server that has just ended may occupy its port for a moment longer.
+const INHERITED: Duration = Duration::from_millis(500);
 
 /// How long to wait for an IPv6 address to become available on this machine. After an interface
 /// comes up, its addresses cannot be bound for up to two seconds, while the kernel checks that no
@@ -48,15 +52,18 @@ fn parse(endpoint: &str) -> io::Result<SocketAddr> {
     Ok(SocketAddr::new(host, port))
 }
 
-/// Calls `bind`, and returns its result. If the call fails because `endpoint` is an IPv6 address
-/// that is not available on this machine yet, this function retries for a few seconds.
+/// Calls `bind`, and returns its result. Retries for a while after errors that may soon pass.
 fn when_available(endpoint: &str, bind: impl Fn() -> io::Result<()>) -> io::Result<()> {
     let is_ipv6 = endpoint.starts_with("tcp://[");
-    let deadline = Instant::now() + TENTATIVE;
+    let began = Instant::now();
     loop {
         let Err(error) = bind() else { return Ok(()) };
-        let is_missing = error.kind() == io::ErrorKind::AddrNotAvailable;
-        if !(is_missing && is_ipv6 && Instant::now() < deadline) {
+        let patience = match error.kind() {
+            io::ErrorKind::AddrInUse => INHERITED,
+            io::ErrorKind::AddrNotAvailable if is_ipv6 => TENTATIVE,
+            _ => Duration::ZERO,
+        };
+        if began.elapsed() >= patience {
             return Err(error);
         }
         thread::sleep(BIND_INTERVAL);
@@ -80,4 +87,35 @@ fn with_zone_index(endpoint: &str) -> io::Result<String> {
         let zone = address.rsplit('%').next().unwrap_or_default();
         io::Error::other(format!("this machine has no network interface `{zone}`"))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::net::TcpListener;
+
+    use harness::{free_address, within_bound};
+
+    use super::*;
+
+    #[test]
+    fn a_port_that_a_starting_child_still_holds_is_tried_again() {
+        let address = free_address();
+        let inherited = Cell::new(Some(TcpListener::bind(address).unwrap()));
+        let bind = || {
+            let bound = TcpListener::bind(address);
+            // The child calls `exec` just after the first attempt.
+            drop(inherited.take());
+            bound.map(drop)
+        };
+        when_available(&format!("tcp://{address}"), bind).unwrap();
+    }
+
+    #[test]
+    fn a_port_that_stays_in_use_is_an_error() {
+        let address = free_address();
+        let _other_server = TcpListener::bind(address).unwrap();
+        let bound = within_bound("the bind fails", move || port(&format!("tcp://{address}")));
+        assert_eq!(bound.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
 }
