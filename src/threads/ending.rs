@@ -47,19 +47,36 @@ pub(crate) enum Stop {
     Abort,
 }
 
-/// The time between `Server::drain` and the ending, in which the application handles the rest of
-/// its inbox. The protocol has no state for it: to the peers, the inbox is merely full.
+/// A call of `Server::drain`, which gives the rest of the server's life a deadline. The protocol
+/// has no state for it: to the peers, the inbox is merely full.
 pub(super) struct Drain {
-    /// When the server shuts down by itself.
+    pub(super) stage: DrainStage,
     pub(super) times_out_at: Time,
     /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
     /// the peers that this server has finished.
     _placeholder: Sender<Envelope>,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DrainStage {
+    /// The application handles the rest of its inbox. One of the next two stages follows.
+    Handling,
+    /// The application has ended the server in time.
+    Completed,
+    /// The deadline came first, so the server shuts down by itself.
+    TimedOut,
+    /// Another thread was already ending the server, so the drain only bounds that ending.
+    Late,
+}
+
 impl Drain {
-    pub(super) fn start(timeout: Duration, placeholder: Sender<Envelope>, now: Time) -> Self {
-        Self { times_out_at: now + timeout.min(FOREVER), _placeholder: placeholder }
+    pub(super) fn start(
+        stage: DrainStage,
+        timeout: Duration,
+        placeholder: Sender<Envelope>,
+        now: Time,
+    ) -> Self {
+        Self { stage, times_out_at: now + timeout.min(FOREVER), _placeholder: placeholder }
     }
 
     /// Extends the timeout by `pause`, in which the application was suspended too.
@@ -190,10 +207,6 @@ pub(super) struct Countdown {
     /// is stopping and may restart. That message cannot be revoked, so this field stays the same
     /// even if `ending` changes.
     pub(super) phase: Phase,
-    /// When the drain times out, or [`Time::NEVER`] without a drain.
-    deadline: Time,
-    /// Whether the server may wait until the `deadline`, rather than only being bounded by it.
-    is_graceful: bool,
     linger: Duration,
     began_at: Time,
     /// When the output thread learned that this server's inbox is closed. The timeout described at
@@ -230,27 +243,7 @@ enum Patience {
 
 impl Countdown {
     pub(super) fn start(ending: Ending, phase: Phase, linger: Duration, now: Time) -> Self {
-        Self {
-            ending,
-            phase,
-            deadline: Time::NEVER,
-            is_graceful: false,
-            linger,
-            began_at: now,
-            inbox_closed_at: None,
-        }
-    }
-
-    /// Gives the ending the time that the preceding drain has left. A panic does not use that time,
-    /// because the supervisor should restart the process soon.
-    pub(super) fn follow(&mut self, drain: &Drain) {
-        self.bound_by(drain);
-        self.is_graceful = self.ending != Ending::Panic;
-    }
-
-    /// Ends all waits when the drain times out.
-    pub(super) fn bound_by(&mut self, drain: &Drain) {
-        self.deadline = drain.times_out_at;
+        Self { ending, phase, linger, began_at: now, inbox_closed_at: None }
     }
 
     /// Changes how the server ends, for example because the application calls `shutdown` after it
@@ -263,7 +256,6 @@ impl Countdown {
     /// Extends the deadlines by `pause`, the time for which this server was suspended.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.began_at += pause;
-        self.deadline = self.deadline.saturating_add(pause);
         self.inbox_closed_at = self.inbox_closed_at.map(|at| at + pause);
     }
 
@@ -272,25 +264,23 @@ impl Countdown {
     pub(super) fn poll_end<'a>(
         &mut self,
         peers: impl Iterator<Item = AwaitedPeer<'a>>,
+        drain: Option<&Drain>,
         now: Time,
     ) -> Time {
         let closed_at = *self.inbox_closed_at.get_or_insert(now);
         let mut end = Time::START;
         for peer in peers {
-            end = end.max(self.gives_up_at(peer));
+            let patience = self.patience(peer, drain.map(|drain| drain.stage));
+            end = end.max(self.gives_up_at(peer, patience));
             if peer.link.lacks_confirmation_of_last_ack() {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
         }
-        end.min(self.deadline.max(self.began_at + LAST_FRAMES_TIME))
+        let deadline = drain.map_or(Time::NEVER, |drain| drain.times_out_at);
+        end.min(deadline.max(self.began_at + LAST_FRAMES_TIME))
     }
 
-    fn gives_up_at(&self, peer: AwaitedPeer<'_>) -> Time {
-        let patience = if peer.link.has_unacknowledged() {
-            self.patience_for_messages(peer.link)
-        } else {
-            self.patience_for_goodbye(peer)
-        };
+    fn gives_up_at(&self, peer: AwaitedPeer<'_>, patience: Patience) -> Time {
         let lost_at = peer.absence.lost_at();
         let stuck_at = self.began_at.max(peer.link.progressed_at()) + self.linger;
         let lingered_at = self.began_at + self.linger;
@@ -303,45 +293,39 @@ impl Countdown {
         }
     }
 
-    fn patience_for_messages(&self, link: &Outgoing) -> Patience {
+    fn patience(&self, peer: AwaitedPeer<'_>, drain: Option<DrainStage>) -> Patience {
+        let link = peer.link;
+        let has_drained = matches!(drain, Some(DrainStage::Completed | DrainStage::TimedOut));
+        // A panic does not use the time of its drain, so that the process can soon be restarted.
+        let is_graceful = has_drained && self.ending != Ending::Panic;
         // A drained server has handled messages that nobody will resend, so its results are worth
         // waiting for a peer that is stuck, or that restarts at the same time.
-        if self.is_graceful && link.has_unacknowledged_ordinary() {
+        if is_graceful && link.has_unacknowledged_ordinary() {
             return Patience::UntilDeparted;
         }
-        match self.ending {
-            Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => {
-                Patience::UntilLost
-            }
-            Ending::Leave | Ending::Finish => Patience::UntilStuck,
-            _ if link.is_peer_inbox_closed() => Patience::None,
-            _ => self.patience_for_progress(),
-        }
-    }
-
-    fn patience_for_goodbye(&self, peer: AwaitedPeer<'_>) -> Patience {
-        let link = peer.link;
-        if link.peer_process().is_none() {
+        let lacks_messages = link.has_unacknowledged();
+        if !lacks_messages && link.peer_process().is_none() {
             // The peer is probably not running, so it gets only one attempt to connect.
             return if peer.has_failed_to_connect { Patience::None } else { Patience::Linger };
         }
         let lacks_goodbye = !link.is_settled();
+        let may_acknowledge = if lacks_messages {
+            !link.is_peer_inbox_closed()
+        } else {
+            lacks_goodbye && link.hears_peer()
+        };
         match self.ending {
+            Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => {
+                Patience::UntilLost
+            }
+            Ending::Leave | Ending::Finish if lacks_messages => Patience::UntilStuck,
             // The next process of a stopping peer must also learn that this server has finished.
             Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => {
                 Patience::UntilLost
             }
-            _ if lacks_goodbye && link.hears_peer() => self.patience_for_progress(),
-            _ => Patience::None,
-        }
-    }
-
-    /// Returns how long a server that stops, rather than finishes, waits for a slow peer.
-    fn patience_for_progress(&self) -> Patience {
-        if self.ending == Ending::Drop || self.is_graceful {
-            Patience::UntilStuck
-        } else {
-            Patience::Linger
+            _ if !may_acknowledge => Patience::None,
+            _ if is_graceful || self.ending == Ending::Drop => Patience::UntilStuck,
+            _ => Patience::Linger,
         }
     }
 }

@@ -146,7 +146,7 @@ impl Threads {
                 let output = self.output.take().expect("the output thread runs");
                 let ending = output.ending();
                 let is_peer_unreached_since_start = output.link().is_peer_unreached_since_start();
-                let output::OutputReport { peers, losses, .. } = output.end(now);
+                let output::OutputReport { peers, losses, .. } = output.exit(now);
                 let undelivered = peers[0].undelivered().count() as u64;
                 effects.report =
                     Some(Report { ending, is_peer_unreached_since_start, undelivered, losses });

@@ -13,7 +13,6 @@ use crate::id::{Incarnation, Pid};
 use crate::link::frame::InboxState;
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
-use crate::message::Envelope;
 use crate::server::assembly::ServerParts;
 use crate::tests::fixtures::{PEER, asker, assemble, at, ms, options, process};
 use crate::threads::questions::deadline::Deadline;
@@ -328,7 +327,7 @@ fn neither_a_large_message_nor_the_outbox_of_a_stopping_server_is_copied() {
     let small = Bytes::from(vec![0; 10_000]);
     server.mailbox.outbox.send(reply_of(small.clone())).unwrap();
 
-    let report = server.output.end(NOW);
+    let report = server.output.exit(NOW);
     let addresses = report.peers[0].undelivered().map(|envelope| envelope.msg.as_ptr());
     assert!(addresses.eq([large.as_ptr(), small.as_ptr()]));
 }

@@ -230,7 +230,7 @@ impl Process {
         let ending = output.ending().expect("the server was ending");
         let acknowledged = output.take_acknowledged();
         let links: Vec<Outgoing> = output.links().cloned().collect();
-        let output = output.end(self.own_time(world.now));
+        let output = output.exit(self.own_time(world.now));
         self.output.due = NEVER;
         self.check_output(acknowledged, world);
         for link in &links {
