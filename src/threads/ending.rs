@@ -227,7 +227,7 @@ pub(super) struct AwaitedPeer<'a> {
 }
 
 /// How long an ending server waits for a peer.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Patience {
     /// For as long as the peer is heard and has an open inbox. Otherwise for the linger time, from
     /// its departure or from the beginning of the ending, whichever is later. Only this wait goes
@@ -329,3 +329,6 @@ impl Countdown {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,147 @@
+//! The table of how long each ending waits for a peer.
+
+use super::Patience::{Linger, UntilDeparted, UntilLost, UntilStuck};
+use super::*;
+use crate::id::Incarnation;
+use crate::link::frame::{InboxState, StreamId};
+use crate::link::{Limits, PeerStatus, Presence};
+use crate::tests::fixtures::{PEER, at, ends, ms, pack, process};
+
+const LINGER: Duration = ms(5_000);
+const NO_WAIT: Patience = Patience::None;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Peer {
+    NeverHeard,
+    /// The peer was never heard, and an attempt to connect has failed during the ending.
+    NotRunning,
+    Up,
+    Down,
+    Stopping,
+    Finished,
+}
+
+/// What the peer has not acknowledged.
+#[derive(Clone, Copy, Debug)]
+enum Lacks {
+    Goodbye,
+    Ordinary,
+    Reply,
+    Question,
+    OrReturn,
+}
+
+fn status_of(peer: Peer) -> PeerStatus {
+    let unknown = PeerStatus::awaited(at(0));
+    let up = PeerStatus { incarnation: Some(process(8)), presence: Presence::Up, ..unknown };
+    let mut closed = up;
+    closed.received_ack.inbox = InboxState::Closed;
+    match peer {
+        Peer::NeverHeard | Peer::NotRunning => unknown,
+        Peer::Up => up,
+        Peer::Down => PeerStatus { presence: Presence::Down, ..up },
+        Peer::Stopping => PeerStatus { phase: Phase::Stopping, ..closed },
+        Peer::Finished => PeerStatus { phase: Phase::Finished, ..closed },
+    }
+}
+
+fn closing_link(peer: Peer, lacks: Lacks, phase: Phase) -> Outgoing {
+    let mut link = Outgoing::new(ends(), Limits::TEST, at(0));
+    link.handle_status(&status_of(peer)).unwrap();
+    let ordinary = Envelope::to(PEER, "hello");
+    let bound = ordinary.clone().for_incarnation(Incarnation::of(process(8)));
+    let mut push = |envelope, stream| link.push(pack(&[envelope]), stream, Some(process(8)), at(0));
+    match lacks {
+        Lacks::Goodbye => {}
+        Lacks::Ordinary => push(ordinary, StreamId::of_outbox(0)),
+        Lacks::Reply => push(bound, StreamId::MAILBOX),
+        Lacks::Question => push(bound, StreamId::QUESTIONS),
+        Lacks::OrReturn => push(ordinary.or_return(), StreamId::MAILBOX),
+    }
+    link.say_goodbye(phase);
+    link
+}
+
+/// Checks the patience of `finish`, of a drop and of `shutdown`, in this order.
+#[track_caller]
+fn check(peer: Peer, lacks: Lacks, undrained: [Patience; 3], drained: [Patience; 3]) {
+    let patience = |ending: Ending, drain| {
+        let link = &closing_link(peer, lacks, ending.phase());
+        let absence = Absence::new(LINGER);
+        let has_failed_to_connect = peer == Peer::NotRunning;
+        let peer = AwaitedPeer { link, absence, departure: absence, has_failed_to_connect };
+        Countdown::start(ending, ending.phase(), LINGER, at(0)).patience(peer, drain)
+    };
+    let [plain_finish, _, plain_shutdown] = undrained;
+    assert_eq!(patience(Ending::Leave, None), plain_finish);
+    for (drain, expected) in [
+        (None, undrained),
+        (Some(DrainStage::Late), undrained),
+        (Some(DrainStage::Completed), drained),
+        (Some(DrainStage::TimedOut), drained),
+    ] {
+        let endings = [Ending::Finish, Ending::Drop, Ending::Shutdown];
+        assert_eq!(endings.map(|ending| patience(ending, drain)), expected, "{peer:?}, {drain:?}");
+        assert_eq!(patience(Ending::Panic, drain), plain_shutdown, "{peer:?}, {drain:?}");
+    }
+}
+
+#[test]
+fn a_drain_replaces_the_waits_for_ordinary_messages() {
+    for peer in [Peer::NeverHeard, Peer::NotRunning, Peer::Up, Peer::Down] {
+        check(peer, Lacks::Ordinary, [UntilLost, UntilStuck, Linger], [UntilDeparted; 3]);
+    }
+    for peer in [Peer::Stopping, Peer::Finished] {
+        check(peer, Lacks::Ordinary, [UntilLost, NO_WAIT, NO_WAIT], [UntilDeparted; 3]);
+    }
+}
+
+#[test]
+fn no_ending_waits_for_a_stuck_peer_to_take_questions_or_heartbeats() {
+    for lacks in [Lacks::Question, Lacks::OrReturn] {
+        check(Peer::Up, lacks, [UntilStuck, UntilStuck, Linger], [UntilStuck; 3]);
+    }
+}
+
+#[test]
+fn only_finish_waits_without_a_limit_for_a_reply_or_a_goodbye() {
+    for lacks in [Lacks::Reply, Lacks::Goodbye] {
+        check(
+            Peer::Up,
+            lacks,
+            [UntilLost, UntilStuck, Linger],
+            [UntilLost, UntilStuck, UntilStuck],
+        );
+    }
+}
+
+#[test]
+fn a_drain_does_not_change_the_wait_to_say_goodbye_to_a_peer_that_is_away() {
+    for (peer, expected) in [
+        (Peer::NeverHeard, [Linger; 3]),
+        (Peer::NotRunning, [NO_WAIT; 3]),
+        (Peer::Down, [UntilLost, NO_WAIT, NO_WAIT]),
+        (Peer::Stopping, [UntilLost, NO_WAIT, NO_WAIT]),
+        (Peer::Finished, [NO_WAIT; 3]),
+    ] {
+        check(peer, Lacks::Goodbye, expected, expected);
+    }
+}
+
+#[test]
+fn each_patience_ends_at_its_own_time() {
+    let countdown = Countdown::start(Ending::Finish, Phase::Finished, LINGER, at(10_000));
+    let last_progress = at(11_000);
+    let link = &Outgoing::new(ends(), Limits::TEST, last_progress);
+    for (away_since, expected) in [
+        (None, [Time::NEVER, Time::NEVER, at(16_000), at(15_000)]),
+        (Some(at(8_000)), [at(15_000), at(13_000), at(13_000), at(13_000)]),
+        (Some(at(12_000)), [at(17_000), at(17_000), at(16_000), at(15_000)]),
+    ] {
+        let absence = Absence { linger: LINGER, since: away_since };
+        let peer = AwaitedPeer { link, absence, departure: absence, has_failed_to_connect: false };
+        let gives_up_at = |patience| countdown.gives_up_at(peer, patience);
+        assert_eq!([UntilDeparted, UntilLost, UntilStuck, Linger].map(gives_up_at), expected);
+        assert_eq!(gives_up_at(NO_WAIT), Time::START);
+    }
+}
