@@ -41,7 +41,7 @@ mod stack;
 mod stop;
 mod survey;
 #[cfg(feature = "tracing")]
-mod trace;
+pub(crate) mod trace;
 mod transport_faults;
 mod wait_group;
 pub(crate) mod workers;

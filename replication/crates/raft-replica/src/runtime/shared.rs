@@ -165,7 +165,7 @@ impl Shared {
         // Log the backup when it begins rather than when it ends. Even a backup that is abandoned
         // just before its end has revealed the whole state.
         #[cfg(feature = "tracing")]
-        tracing::info!(target: super::trace::TARGET, "server {} writes a backup", self.pid);
+        super::trace::log!(info, "server {} writes a backup", self.pid);
         self.snapshots.lock().clone().ok_or(BackupError::Stopped)
     }
 
