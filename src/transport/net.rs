@@ -10,9 +10,7 @@ mod outlet;
 mod path_lock;
 pub(super) mod tcp_options;
 
-pub(super) use attempt::Attempt;
-#[cfg(feature = "tls")]
-pub(super) use attempt::endpoints;
+pub(super) use attempt::{Attempt, endpoints};
 pub(super) use connection::{Candidate, Connection, OpenError, Opener};
 pub(super) use held::{Counted, Held};
 pub(super) use launcher::Launcher;

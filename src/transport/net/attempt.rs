@@ -153,14 +153,13 @@ impl Attempt {
     /// Returns the peer's addresses in the order in which to try them, or an empty list if the
     /// lookup fails. Blocks until DNS answers.
     fn resolve(&self) -> Vec<Candidate> {
-        let mut candidates = match endpoints(&self.url) {
+        let mut candidates = match self.opener.resolve(&self.url) {
             Ok(candidates) => candidates,
             Err(error) => {
                 self.log_failure(&self.url, &error);
                 return Vec::new();
             }
         };
-        self.opener.handle_resolved(&candidates);
         let first = self.skipped % candidates.len().max(1);
         candidates.rotate_left(first);
         candidates
@@ -200,30 +199,35 @@ pub(crate) fn endpoints(url: &str) -> io::Result<Vec<Candidate>> {
         return Ok(vec![Candidate { address, url: url.to_owned(), has_alternatives: false }]);
     }
     let addresses = addresses_of(url.strip_prefix("tcp://").unwrap_or(url))?;
+    Ok(candidates_at(addresses))
+}
+
+/// Returns a candidate for each address of a name. They are sorted, with IPv4 first, because DNS
+/// may return the addresses in a different order each time.
+pub(super) fn candidates_at(mut addresses: Vec<SocketAddr>) -> Vec<Candidate> {
+    addresses.sort();
+    addresses.dedup();
     let has_alternatives = addresses.len() > 1;
     let endpoint = |at: SocketAddr| Candidate {
         address: at.into(),
         url: format!("tcp://{at}"),
         has_alternatives,
     };
-    Ok(addresses.into_iter().map(endpoint).collect())
+    addresses.into_iter().map(endpoint).collect()
 }
 
 /// Looks up a `host:port`, and blocks until DNS answers. On success, the result contains at least
-/// one address. The addresses are sorted, with IPv4 first, because DNS may return them in a
-/// different order each time.
+/// one address.
 fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
     let (host, port) = authority.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     // Remove the brackets around an IPv6 address. `to_socket_addrs` then also resolves the
     // interface name in a link-local address, such as `fe80::1%eth0`.
     let host = host.trim_matches(['[', ']']);
     let port: u16 = port.parse().map_err(io::Error::other)?;
-    let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.take(MAX_ADDRESSES).collect();
+    let addresses: Vec<_> = (host, port).to_socket_addrs()?.take(MAX_ADDRESSES).collect();
     if addresses.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     }
-    addresses.sort();
-    addresses.dedup();
     Ok(addresses)
 }
 
@@ -255,6 +259,10 @@ mod tests {
     struct Failing(ConnectionFailure);
 
     impl Opener for Failing {
+        fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>> {
+            endpoints(url)
+        }
+
         fn open(
             &self,
             _socket: Socket,

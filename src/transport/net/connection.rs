@@ -11,12 +11,11 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
 
-/// Performs the transport's handshake on new connections to one peer. The methods run on the
-/// background thread of a connection attempt, so they may block.
+/// Looks up one peer, and performs the transport's handshake on new connections to it. The methods
+/// run on the background thread of a connection attempt, so they may block.
 pub(crate) trait Opener: Send + Sync {
-    /// Called after each successful lookup of the peer's url, with all the addresses that were
-    /// found.
-    fn handle_resolved(&self, _candidates: &[Candidate]) {}
+    /// Looks up the addresses of the peer's url, and blocks until DNS answers.
+    fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>>;
 
     /// Completes a handshake within `timeout`. The caller passes a `socket` that is in blocking
     /// mode and already connected to `candidate`.

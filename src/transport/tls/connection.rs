@@ -15,7 +15,9 @@ use crate::key::Keyring;
 use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
-use crate::transport::net::{Candidate, Connection, Counted, Held, OpenError, Opener, tcp_options};
+use crate::transport::net::{
+    Candidate, Connection, Counted, Held, OpenError, Opener, endpoints, tcp_options,
+};
 use crate::transport::tls::protocol::{Client, PeerAddresses};
 
 /// Opens the TLS connections to one peer.
@@ -31,8 +33,10 @@ pub(super) struct TlsOpener {
 }
 
 impl Opener for TlsOpener {
-    fn handle_resolved(&self, candidates: &[Candidate]) {
-        self.addresses.set_resolved(self.peer, ip_addresses(candidates));
+    fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>> {
+        let candidates = endpoints(url)?;
+        self.addresses.set_resolved(self.peer, ip_addresses(&candidates));
+        Ok(candidates)
     }
 
     fn open(

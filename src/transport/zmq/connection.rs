@@ -16,7 +16,7 @@ use crate::link::frame::Frame;
 use crate::link::{next_tick, wire};
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
-use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener};
+use crate::transport::net::{Candidate, Connection, Held, OpenError, Opener, endpoints};
 
 /// The time between two checks for a lost connection. Polling is necessary because libzmq does not
 /// notify the output thread of the loss.
@@ -51,6 +51,10 @@ pub(super) struct ZmqOpener {
 }
 
 impl Opener for ZmqOpener {
+    fn resolve(&self, url: &str) -> io::Result<Vec<Candidate>> {
+        endpoints(url)
+    }
+
     fn open(
         &self,
         test_socket: Socket,
