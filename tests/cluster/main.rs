@@ -12,6 +12,7 @@ mod examples;
 mod guarantees;
 mod hostile;
 mod interop;
+mod ipv6;
 mod job;
 mod keys;
 mod listen;

@@ -318,6 +318,57 @@ fn a_new_url_takes_a_new_connection() {
     assert!(matches!(departures.try_recv(), Ok(Sent::Connect)));
 }
 
+#[test]
+fn a_connection_to_another_address_is_used_even_between_two_attempts() {
+    let mut bench = Bench::new(Remote::Closed, 7);
+    bench.run(ms(1));
+    bench.owner.report(ConnectionEvent::Made);
+    let Run { attempts, events } = bench.run(ms(1_000));
+    assert_eq!(attempts, []);
+    assert_eq!(events, [ConnectionEvent::Made]);
+}
+
+/// An outlet that reports at most one event, and signals each address that it has to skip.
+struct Skipping {
+    event: Option<ConnectionEvent>,
+    skips: Sender<()>,
+}
+
+impl Outlet for Skipping {
+    fn connect(&mut self, _timeouts: Timeouts) {}
+
+    fn poll(&mut self, _now: Time) -> Option<ConnectionEvent> {
+        self.event.take()
+    }
+
+    fn send(&mut self, _frame: Frame) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn skip_address(&mut self) {
+        self.skips.send(()).unwrap();
+    }
+
+    fn close(self: Box<Self>, _linger: Duration) {}
+}
+
+#[test]
+fn an_address_is_skipped_only_if_its_connection_never_reached_the_peer() {
+    let lost = (Some(ConnectionEvent::Lost), at(300));
+    let silent = (None, at(60_000));
+    for (event, now) in [lost, silent] {
+        for (confirmed_at, expected_skips) in [(at(0), 1), (at(200), 0)] {
+            let (sender, skips) = unbounded();
+            let outlet = Skipping { event, skips: sender };
+            let mut connector = Connector::new(Box::new(outlet), &LIMITS, 7, at(0));
+            connector.assume_connected(at(100));
+            connector.poll(confirmed_at, now);
+            assert!(!connector.is_connected());
+            assert_eq!(skips.len(), expected_skips, "{event:?}, confirmed at {confirmed_at:?}");
+        }
+    }
+}
+
 /// An outlet to a peer at the far end of a slow network.
 struct Distant {
     /// How long the two steps of an attempt take.

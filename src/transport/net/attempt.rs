@@ -308,4 +308,13 @@ mod tests {
         #[cfg(target_os = "linux")]
         assert_eq!(urls("tcp://[fe80::1%lo]:80"), ["tcp://[fe80::1%1]:80"]);
     }
+
+    #[test]
+    fn each_address_of_a_name_is_tried_once_with_ipv4_first() {
+        let answer = ["[::1]:80", "10.0.0.2:80", "10.0.0.1:80", "10.0.0.2:80"];
+        let candidates = candidates_at(answer.map(|address| address.parse().unwrap()).to_vec());
+        let urls: Vec<_> = candidates.iter().map(|candidate| &candidate.url).collect();
+        assert_eq!(urls, ["tcp://10.0.0.1:80", "tcp://10.0.0.2:80", "tcp://[::1]:80"]);
+        assert!(candidates.iter().all(|candidate| candidate.has_alternatives));
+    }
 }

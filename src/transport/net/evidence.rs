@@ -70,3 +70,31 @@ fn is_local(address: &SockAddr) -> bool {
     };
     address.as_socket().is_none_or(can_bind)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::ErrorKind::{ConnectionRefused, NetworkUnreachable, TimedOut};
+
+    use super::*;
+    use crate::stats::KeyMismatch;
+
+    #[test]
+    fn failures_are_ranked_by_how_likely_their_address_is_that_of_the_peer() {
+        let address = |text: &str| SockAddr::from(text.parse::<SocketAddr>().unwrap());
+        let local = address("127.0.0.1:4001");
+        // This address is reserved for documentation, so no machine uses it.
+        let remote = address("203.0.113.1:4001");
+        let likeliest_first = [
+            Evidence::of_handshake(&remote, ConnectionFailure::Keys(KeyMismatch::OwnKeyRejected)),
+            Evidence::of_handshake(&remote, ConnectionFailure::Unanswered),
+            Evidence::of_connect(&remote, &ConnectionRefused.into()),
+            Evidence::of_connect(&remote, &TimedOut.into()),
+            Evidence::of_handshake(&remote, ConnectionFailure::OtherServer),
+            Evidence::of_connect(&local, &ConnectionRefused.into()),
+            Evidence::of_connect(&remote, &NetworkUnreachable.into()),
+            Evidence::of_handshake(&local, ConnectionFailure::OtherServer),
+            Evidence::of_connect(&address("[::1]:4001"), &ConnectionRefused.into()),
+        ];
+        assert!(likeliest_first.is_sorted_by(|a, b| a > b), "{likeliest_first:?}");
+    }
+}

@@ -143,3 +143,6 @@ impl Outlet for NetOutlet {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

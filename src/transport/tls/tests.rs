@@ -2,7 +2,9 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::thread;
 use std::time::Duration;
 
 use tempfile::TempDir;
@@ -10,8 +12,10 @@ use tempfile::TempDir;
 use super::*;
 use crate::key::SecretKey;
 use crate::link::frame::Frame;
+use crate::stats::ConnectionFailure;
 use crate::tests::fixtures::{OWN, PEER, header, single};
 use crate::time::Time;
+use crate::transport::net::{Candidate, Opener};
 use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 
 /// The longest wait for an event.
@@ -155,5 +159,50 @@ fn a_connection_from_an_unknown_address_updates_the_addresses_of_peers() {
     while !is_known() {
         assert!(began.elapsed() < BOUND, "the url is not looked up");
         inlet.wait(Some(Duration::from_millis(1))).unwrap();
+    }
+}
+
+fn opener(url: &str) -> TlsOpener {
+    let registry = Poll::new().unwrap().registry().try_clone().unwrap();
+    let (notify, _) = bounded(1);
+    let watcher = Arc::new(Watcher::new(registry, notify));
+    let addresses = PeerAddresses::default();
+    TlsOpener { peer: PEER, url: url.to_owned(), watcher, addresses, max_held: 0 }
+}
+
+#[test]
+fn the_lookup_of_an_attempt_updates_the_addresses_of_the_peer() {
+    let opener = opener("tcp://10.0.0.2:4001");
+    opener.resolve(&opener.url).unwrap();
+    assert!(opener.addresses.contains([10, 0, 0, 2].into(), &keyring()));
+}
+
+#[test]
+fn an_address_that_leads_back_to_this_server_causes_a_rejection_only_if_it_is_the_only_one() {
+    for has_alternatives in [true, false] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("socket");
+        let url = format!("ipc://{}", path.display());
+        let peers = [(PEER, vec![SecretKey::generate().unwrap().public_key()])].into();
+        let keys = Arc::new(Keyring { secret: SecretKey::generate().unwrap(), peers });
+        let Binding { mut inlet, .. } = listen(&url, &keys, Limits::TEST).unwrap();
+        let opener = opener(&url);
+        let candidate = Candidate { has_alternatives, ..opener.resolve(&url).unwrap().remove(0) };
+
+        let attempt = thread::spawn(move || {
+            let mut stream = UnixStream::connect(path).unwrap();
+            let socket = OwnedFd::from(stream.try_clone().unwrap()).into();
+            let error = opener.open(socket, &candidate, Some(&keys), BOUND).err().unwrap();
+            // Wait until the inlet has closed the connection. It may have done so already, in which
+            // case these calls can fail.
+            let _ = stream.shutdown(Shutdown::Write);
+            let _ = stream.read_to_end(&mut Vec::new());
+            error.cause
+        });
+        while !attempt.is_finished() {
+            inlet.wait(Some(Duration::from_millis(1))).unwrap();
+        }
+        assert_eq!(attempt.join().unwrap(), ConnectionFailure::OtherServer);
+        assert_eq!(inlet.poll_rejection().is_none(), has_alternatives);
     }
 }

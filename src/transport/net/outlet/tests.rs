@@ -1,0 +1,285 @@
+//! An outlet to a peer whose name has several addresses. Each test plays DNS and the servers at
+//! those addresses, so it sees every lookup and handshake, and decides when and how they end.
+
+use std::net::{SocketAddr, TcpListener};
+
+use crossbeam_channel::{Sender, bounded, unbounded};
+use harness::{BOUND, poll, wait_until, within_bound};
+use socket2::Socket;
+
+use super::*;
+use crate::key::SecretKey;
+use crate::stats::ConnectionFailure::{Name, OtherServer, Refused, Unanswered};
+use crate::tests::fixtures::PEER;
+use crate::transport::ConnectionEvent::{Failed, Made};
+use crate::transport::net::attempt::candidates_at;
+use crate::transport::net::{OpenError, Opener};
+
+/// A step at which an attempt waits for the test.
+#[derive(Debug)]
+enum Step {
+    Lookup(Sender<Vec<SocketAddr>>),
+    Handshake(Handshake),
+}
+
+#[derive(Debug)]
+struct Handshake {
+    candidate: Candidate,
+    result: Sender<Result<(), ConnectionFailure>>,
+}
+
+impl Handshake {
+    fn succeed(self) {
+        self.result.send(Ok(())).unwrap();
+    }
+
+    fn fail(self, cause: ConnectionFailure) {
+        self.result.send(Err(cause)).unwrap();
+    }
+}
+
+/// Passes each step to the test. A step fails if the test drops it.
+struct ScriptedOpener(Sender<Step>);
+
+impl Opener for ScriptedOpener {
+    fn resolve(&self, _url: &str) -> io::Result<Vec<Candidate>> {
+        let (sender, addresses) = bounded(1);
+        self.0.send(Step::Lookup(sender)).map_err(io::Error::other)?;
+        addresses.recv().map(candidates_at).map_err(io::Error::other)
+    }
+
+    fn open(
+        &self,
+        _socket: Socket,
+        candidate: &Candidate,
+        _keys: Option<&Arc<Keyring>>,
+        _timeout: Duration,
+    ) -> Result<Box<dyn Connection>, OpenError> {
+        let (sender, result) = bounded(1);
+        let handshake = Handshake { candidate: candidate.clone(), result: sender };
+        self.0.send(Step::Handshake(handshake)).map_err(io::Error::other)?;
+        match result.recv().map_err(io::Error::other)? {
+            Ok(()) => Ok(Box::new(IdleConnection)),
+            Err(cause) => Err(OpenError { cause, source: io::Error::other("part of a test") }),
+        }
+    }
+}
+
+struct IdleConnection;
+
+impl Connection for IdleConnection {
+    fn poll(&mut self, _now: Time) -> bool {
+        true
+    }
+
+    fn poll_timeout(&self) -> Option<Time> {
+        None
+    }
+
+    fn matches(&self, _keys: &Keyring) -> bool {
+        false
+    }
+
+    fn send(&mut self, _frame: Frame) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn close(self: Box<Self>, _linger: Duration) {}
+}
+
+struct Bench {
+    outlet: NetOutlet,
+    steps: Receiver<Step>,
+    /// Two addresses that accept connections, in the order in which an attempt tries them.
+    addresses: [SocketAddr; 2],
+    _listeners: [TcpListener; 2],
+}
+
+impl Bench {
+    fn new() -> Self {
+        let (notify, _) = bounded(1);
+        Self::with_launcher(Launcher::new(notify).unwrap())
+    }
+
+    fn with_launcher(launcher: Launcher) -> Self {
+        let listeners = std::array::from_fn(|_| TcpListener::bind("127.0.0.1:0").unwrap());
+        let mut addresses = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
+        addresses.sort();
+        let (sender, steps) = unbounded();
+        let attempt = Attempt::new(PEER, "tcp://db-2:4001", Arc::new(ScriptedOpener(sender)), None);
+        Self { outlet: NetOutlet::new(attempt, launcher), steps, addresses, _listeners: listeners }
+    }
+
+    fn connect(&mut self) {
+        self.outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
+    }
+
+    #[track_caller]
+    fn expect_lookup(&self) -> Sender<Vec<SocketAddr>> {
+        let step = self.steps.recv_timeout(BOUND);
+        let Ok(Step::Lookup(lookup)) = step else { panic!("{step:?} instead of a lookup") };
+        lookup
+    }
+
+    #[track_caller]
+    fn answer_lookup(&self, addresses: &[SocketAddr]) {
+        self.expect_lookup().send(addresses.to_vec()).unwrap();
+    }
+
+    #[track_caller]
+    fn expect_handshake(&self, address: SocketAddr) -> Handshake {
+        let step = self.steps.recv_timeout(BOUND);
+        let Ok(Step::Handshake(handshake)) = step else { panic!("{step:?} is no handshake") };
+        assert_eq!(handshake.candidate.address.as_socket(), Some(address));
+        handshake
+    }
+
+    #[track_caller]
+    fn expect_event(&mut self, expected: ConnectionEvent) {
+        let event = poll("an event", || self.outlet.poll(Time::START), Option::is_some);
+        assert_eq!(event, Some(expected));
+    }
+
+    /// Makes the first connection, while the name has only this address.
+    fn find_peer_at(&mut self, address: SocketAddr) {
+        self.connect();
+        self.answer_lookup(&[address]);
+        self.expect_handshake(address).succeed();
+        self.expect_event(Made);
+    }
+
+    /// Makes an attempt that the peer's last address refuses, while the name has both addresses.
+    fn get_refused_at(&mut self, last: SocketAddr) {
+        self.connect();
+        self.expect_handshake(last).fail(Refused);
+        self.answer_lookup(&self.addresses);
+        self.expect_event(Failed(Refused));
+    }
+
+    /// Waits until the search has a result, but does not let the outlet take it.
+    fn await_end_of_search(&self) {
+        let result = self.outlet.search.as_ref().expect("a search has begun");
+        wait_until(|| !result.is_empty());
+    }
+}
+
+#[test]
+fn a_slow_lookup_delays_neither_another_peer_nor_the_shutdown() {
+    within_bound("both outlets are closed", || {
+        let mut slow = Bench::new();
+        slow.connect();
+        let _unanswered = slow.expect_lookup();
+
+        let mut other = Bench::with_launcher(slow.outlet.launcher.clone());
+        other.find_peer_at(other.addresses[0]);
+        Box::new(other.outlet).close(Duration::ZERO);
+        Box::new(slow.outlet).close(Duration::ZERO);
+    });
+}
+
+#[test]
+fn a_peer_is_found_although_its_name_did_not_exist_at_first() {
+    let mut bench = Bench::new();
+    bench.connect();
+    drop(bench.expect_lookup());
+    bench.expect_event(Failed(Name));
+    bench.find_peer_at(bench.addresses[0]);
+}
+
+#[test]
+fn a_wrong_address_is_skipped_and_the_right_one_is_reused_without_a_lookup() {
+    for cause in [OtherServer, Unanswered] {
+        let mut bench = Bench::new();
+        let [wrong, right] = bench.addresses;
+        bench.connect();
+        bench.answer_lookup(&[wrong, right]);
+        bench.expect_handshake(wrong).fail(cause);
+        bench.expect_handshake(right).succeed();
+        bench.expect_event(Made);
+
+        bench.connect();
+        bench.expect_handshake(right).succeed();
+        bench.expect_event(Made);
+    }
+}
+
+#[test]
+fn only_the_new_address_counts_once_the_name_has_moved() {
+    for (at_new_address, event) in [(Ok(()), Made), (Err(Unanswered), Failed(Unanswered))] {
+        let mut bench = Bench::new();
+        let [old, new] = bench.addresses;
+        bench.find_peer_at(old);
+
+        bench.connect();
+        bench.expect_handshake(old).fail(Refused);
+        bench.answer_lookup(&[new]);
+        bench.expect_handshake(new).result.send(at_new_address).unwrap();
+        bench.expect_event(event);
+    }
+}
+
+/// The refusals reveal a crash, so they must not wait for the search.
+#[test]
+fn a_slow_search_finds_the_peer_while_refusals_at_its_last_address_are_reported() {
+    let mut bench = Bench::new();
+    let [last, other] = bench.addresses;
+    bench.find_peer_at(last);
+    bench.get_refused_at(last);
+    let search = bench.expect_handshake(other);
+    bench.get_refused_at(last);
+    search.succeed();
+    bench.expect_event(Made);
+}
+
+#[test]
+fn a_failed_search_is_not_reported_and_is_repeated() {
+    let mut bench = Bench::new();
+    let [last, other] = bench.addresses;
+    bench.find_peer_at(last);
+    for cause in [Unanswered, OtherServer] {
+        bench.get_refused_at(last);
+        bench.expect_handshake(other).fail(cause);
+        bench.await_end_of_search();
+        assert_eq!(bench.outlet.poll(Time::START), None);
+    }
+}
+
+#[test]
+fn new_keys_discard_a_connection_that_a_search_has_made_with_the_old_ones() {
+    let mut bench = Bench::new();
+    let [last, other] = bench.addresses;
+    bench.find_peer_at(last);
+    bench.get_refused_at(last);
+    bench.expect_handshake(other).succeed();
+    bench.await_end_of_search();
+
+    let keys = Keyring { secret: SecretKey::generate().unwrap(), peers: [].into() };
+    bench.outlet.handle_keys(&Arc::new(keys));
+    assert_eq!(bench.outlet.poll(Time::START), None);
+}
+
+/// That server then reports a rejection, so the mistake is visible on both sides.
+#[test]
+fn a_wrong_server_is_not_skipped_if_all_addresses_lead_to_wrong_servers() {
+    let mut bench = Bench::new();
+    let [first, second] = bench.addresses;
+    bench.connect();
+    bench.answer_lookup(&[first, second]);
+    bench.expect_handshake(first).fail(OtherServer);
+    bench.expect_handshake(second).fail(OtherServer);
+    assert!(!bench.expect_handshake(second).candidate.has_alternatives);
+}
+
+#[test]
+fn skipping_an_address_makes_the_next_attempt_begin_with_another_one() {
+    let mut bench = Bench::new();
+    let [first, second] = bench.addresses;
+    bench.find_peer_at(first);
+    for next in [second, first] {
+        bench.outlet.skip_address();
+        bench.connect();
+        bench.answer_lookup(&[first, second]);
+        bench.expect_handshake(next).succeed();
+        bench.expect_event(Made);
+    }
+}
