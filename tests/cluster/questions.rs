@@ -1,15 +1,19 @@
 //! Requests and responses: `Asker::ask` returns the matching answer, or says why no answer
 //! arrived.
 
+mod backpressure;
+
 use std::thread;
 use std::time::Duration;
 
 use harness::{BOUND, wait_until};
-use raft_cluster::{AnswerError, AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason};
+use raft_cluster::{
+    AnswerError, AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason, Server,
+};
 
 use crate::support::{
-    Cluster, ONE, THREE, TWO, await_connection, await_stats, finish, receive, shut_down, start,
-    until_end,
+    Call, Cluster, ONE, THREE, TWO, await_connection, await_stats, finish, receive, shut_down,
+    start, until_end,
 };
 
 /// Answers questions until the inbox ends. Returns how many other envelopes arrived.
@@ -215,6 +219,64 @@ fn an_unanswered_question_returns_the_reason() {
     assert!(receive(&two).is_question());
     shut_down(server_one);
     assert!(matches!(question.join().unwrap(), Err(NoAnswer::Ended { may_have_run: true, .. })));
+}
+
+#[test]
+fn a_crash_fails_the_open_call_and_the_next_process_gets_only_later_questions() {
+    let cluster = Cluster::simulated(2);
+    // The question stays unacknowledged, so it would be resent if it were an ordinary message.
+    let [(_one, server_one), (_two, server_two)] =
+        cluster.start_all_with(|builder| builder.inbox_capacity(0));
+    let open_call = Call::start(&server_one, TWO, "before the crash");
+    await_stats(&server_two, ONE, |peer| peer.received == 1);
+    server_two.abort();
+    let error = open_call.result().unwrap_err();
+    assert!(matches!(error, NoAnswer::PeerGone { may_have_run: true, .. }), "{error}");
+
+    let later_call = call_absent_peer(&server_one);
+    let (two, server_two) = cluster.start(TWO);
+    let question = receive(&two);
+    assert_eq!(question.msg, "are you there?");
+    server_two.asker().answer(&question, "yes").unwrap();
+    later_call.result().unwrap();
+}
+
+/// Starts a call to server 2, which is not running. Returns once a later call has waited in vain.
+fn call_absent_peer(server: &Server) -> Call {
+    let call = Call::start(server, TWO, "are you there?");
+    let error = server.asker().ask(TWO, "impatient", Duration::from_millis(20)).unwrap_err();
+    assert!(matches!(error, NoAnswer::TimedOut { may_have_run: false, .. }), "{error}");
+    call
+}
+
+#[test]
+fn a_call_stops_waiting_for_an_absent_peer_that_is_removed() {
+    let cluster = Cluster::simulated(2);
+    let (_mailbox, server) = cluster.start(ONE);
+    let call = call_absent_peer(&server);
+    server.reconfigure(&cluster.only(&[ONE])).unwrap();
+    let error = call.result().unwrap_err();
+    assert!(matches!(error, NoAnswer::NoSuchPeer { pid: TWO, .. }), "{error}");
+}
+
+#[test]
+fn a_call_stops_waiting_for_an_absent_peer_at_a_shutdown() {
+    let (_mailbox, server) = Cluster::simulated(2).start(ONE);
+    let call = call_absent_peer(&server);
+    shut_down(server);
+    let error = call.result().unwrap_err();
+    assert!(matches!(error, NoAnswer::Ended { may_have_run: false, .. }), "{error}");
+}
+
+#[test]
+fn a_large_reply_in_a_further_outbox_goes_to_the_asker_and_not_to_the_inbox() {
+    let [(one, server_one), (two, server_two)] = Cluster::simulated(2).start_all();
+    let call = Call::start(&server_one, TWO, "all rows");
+    let further = server_two.outbox_to(ONE).unwrap();
+    further.send(receive(&two).reply(vec![0; 2 << 20])).unwrap();
+    further.send(Envelope::to(ONE, "news")).unwrap();
+    assert_eq!(call.result().unwrap().msg.len(), 2 << 20);
+    assert_eq!(receive(&one).msg, "news");
 }
 
 #[test]

@@ -3,14 +3,15 @@
 mod proxy;
 
 use std::collections::BTreeMap;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use harness::{BOUND, Site, free_address, poll, within_bound};
 use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
-    Builder, Config, Envelope, Event, FinalReport, LossError, Mailbox, PeerStats, Pid, Receiver,
-    Rejection, ReturnReason, SecretKey, Server, ServerEntry,
+    Builder, Bytes, Config, Envelope, Event, FinalReport, LossError, Mailbox, NoAnswer, PeerStats,
+    Pid, Receiver, Rejection, ReturnReason, SecretKey, Server, ServerEntry,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
@@ -173,6 +174,21 @@ fn log_to_test() -> Option<DefaultGuard> {
     }
     let log = tracing_subscriber::fmt().with_max_level(Level::DEBUG).with_ansi(false);
     Some(tracing::subscriber::set_default(log.with_test_writer().finish()))
+}
+
+/// A call of `ask` on a thread of its own, which does not time out within a test.
+pub struct Call(JoinHandle<Result<Envelope, NoAnswer>>);
+
+impl Call {
+    pub fn start(server: &Server, peer: Pid, msg: impl Into<Bytes>) -> Self {
+        let asker = server.asker();
+        let msg = msg.into();
+        Self(thread::spawn(move || asker.ask(peer, msg, DAY)))
+    }
+
+    pub fn result(self) -> Result<Envelope, NoAnswer> {
+        within_bound("the call returns", move || self.0.join().unwrap())
+    }
 }
 
 /// Returns the next envelope of the inbox.

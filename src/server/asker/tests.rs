@@ -1,0 +1,99 @@
+//! An asker in virtual time, without the server's threads. Nothing leaves its outboxes.
+
+use std::collections::BTreeMap;
+
+use crossbeam_channel::Receiver;
+use harness::within_bound;
+
+use super::*;
+use crate::id::Incarnation;
+use crate::message::Role;
+use crate::server::call::{Stage, Step};
+use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, ms, process};
+use crate::threads::clock::{Clock, FOREVER};
+use crate::threads::output::OutboxReceiver;
+use crate::threads::questions::deadline::{Deadline, QuestionId};
+
+const PEER_PROCESS: Incarnation = Incarnation::of(process(8));
+const TIMEOUT: Duration = Duration::from_secs(3_600);
+
+/// An asker whose peer is up, and whose outbox holds one question.
+struct Bench {
+    asker: Asker,
+    clock: VirtualClock,
+    _outbox_ends: Receiver<OutboxReceiver>,
+}
+
+impl Bench {
+    fn new() -> Self {
+        let clock = VirtualClock::new(at(0));
+        let questions = Questions::new(&[PEER], u32::MAX, Box::new(clock.clone()), Arc::default());
+        questions.set_incarnation(PEER, Some(PEER_PROCESS));
+        questions.set_acquainted(PEER, Some(PEER_PROCESS));
+        let (outboxes, _outbox_ends) = Outboxes::new(1);
+        let own_process = Incarnation::of(process(7));
+        let monitor = Monitor::new(OWN, own_process, Arc::default(), Clock::start());
+        Self { asker: Asker::new(questions, Arc::new(outboxes), monitor), clock, _outbox_ends }
+    }
+}
+
+fn received_question() -> Envelope {
+    let id = QuestionId { number: 7, deadline: Deadline::after(TIMEOUT, at(0)) };
+    let message = Envelope::to(OWN, "all rows").with_id(id.to_msg_id());
+    Envelope { role: Role::QUESTION.received(), from: PEER, incarnation: PEER_PROCESS, ..message }
+}
+
+/// Advances the call, and returns the stage in which it has blocked for as long as it may.
+fn block(call: &mut Call) -> &Stage {
+    while let Step::Advanced = call.step(FOREVER).unwrap() {}
+    call.stage()
+}
+
+/// A stage that took the whole timeout anew would block for an hour instead of a millisecond.
+#[test]
+fn all_stages_and_repeats_of_a_call_share_one_timeout() {
+    within_bound("the call times out", || {
+        let bench = Bench::new();
+        let Asker { questions, outboxes, .. } = bench.asker.clone();
+        let mut call = Call::new(Arc::clone(&questions), outboxes, PEER, "pay 5".into(), TIMEOUT);
+        bench.clock.set(at(0) + (TIMEOUT - ms(1)));
+        assert!(matches!(block(&mut call), Stage::Answer(_)));
+        questions.note_gone(PEER);
+        assert!(matches!(block(&mut call), Stage::Peer));
+        // The first copy of the question still fills the outbox.
+        questions.set_incarnation(PEER, Some(PEER_PROCESS));
+        assert!(matches!(block(&mut call), Stage::Space { .. }));
+
+        bench.clock.set(at(0) + TIMEOUT);
+        assert_eq!(call.run(), Err(NoAnswer::TIMED_OUT_UNSENT));
+    });
+}
+
+#[test]
+fn a_full_outbox_gives_the_answer_back_instead_of_blocking() {
+    let bench = Bench::new();
+    let question = received_question();
+    bench.asker.answer(&question, vec![0; 64 << 20]).unwrap();
+    let refused = bench.asker.answer(&question, "one more");
+    assert!(matches!(&refused, Err(AnswerError::Full(msg)) if msg == "one more"), "{refused:?}");
+}
+
+#[test]
+fn an_answer_to_a_removed_peer_is_not_awaited_and_is_no_error() {
+    let bench = Bench::new();
+    let question = received_question();
+    assert!(bench.asker.is_awaited(&question));
+    bench.asker.questions.remove(PEER);
+    assert!(!bench.asker.is_awaited(&question));
+    bench.asker.answer(&question, "too late").unwrap();
+}
+
+#[test]
+fn a_value_that_json_cannot_represent_is_refused() {
+    let bench = Bench::new();
+    let keyed_by_pairs = BTreeMap::from([((1, 2), 3)]);
+    let asked = bench.asker.ask_json::<u32>(PEER, &keyed_by_pairs, Duration::ZERO);
+    assert!(matches!(asked, Err(AskError::Encode(_))), "{asked:?}");
+    let answered = bench.asker.answer_json(&received_question(), &keyed_by_pairs);
+    assert!(matches!(answered, Err(AnswerError::Encode(_))), "{answered:?}");
+}
