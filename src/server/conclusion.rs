@@ -124,9 +124,13 @@ impl Conclusion {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fixtures::OWN;
+    use crate::tests::fixtures::{OWN, PEER};
 
     fn shut_down(input: InputReport, stats: Stats) -> Result<FinalReport, LossError> {
+        conclude_shutdown(input, stats).into_result()
+    }
+
+    fn conclude_shutdown(input: InputReport, stats: Stats) -> Conclusion {
         let findings = Findings {
             pid: OWN,
             ending: Ending::Shutdown,
@@ -135,7 +139,7 @@ mod tests {
             input: Ok(input),
             stats,
         };
-        findings.conclude().into_result()
+        findings.conclude()
     }
 
     #[test]
@@ -151,5 +155,17 @@ mod tests {
         let stats = Stats { discarded: 2, ..Stats::default() };
         let error = shut_down(InputReport::new(EndCause::Shutdown), stats).unwrap_err();
         assert_eq!(error.report.losses, [Loss::Discarded { count: 2 }]);
+    }
+
+    #[test]
+    fn a_lost_peer_fails_the_stop_but_missed_messages_only_cause_a_warning() {
+        let lost = Loss::PeerLost { peer: PEER };
+        let missed = Loss::Missed { peer: PEER, count: 2 };
+        let input =
+            InputReport { losses: vec![lost, missed], ..InputReport::new(EndCause::PeersLeft) };
+        let conclusion = conclude_shutdown(input, Stats::default());
+        assert_eq!(conclusion.error, Some(lost.to_string()));
+        assert_eq!(conclusion.warning, Some(history_warning(OWN, &[missed])));
+        assert_eq!(conclusion.report.losses, [lost, missed]);
     }
 }

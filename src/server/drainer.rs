@@ -75,3 +75,19 @@ impl fmt::Debug for Drainer {
         f.debug_struct("Drainer").finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use harness::within_bound;
+
+    use super::*;
+
+    #[test]
+    fn a_forked_child_does_not_wait_for_the_threads_of_its_parent() {
+        let (stop, _unread_requests) = bounded(1);
+        let (outboxes, _ends) = Outboxes::new(1);
+        let parent = process::id() + 1;
+        let drainer = Drainer { process: parent, ..Drainer::new(stop, Arc::new(outboxes)) };
+        within_bound("the drain returns", move || drainer.drain(Duration::ZERO));
+    }
+}

@@ -1,15 +1,17 @@
 //! A graceful stop: `drain`, and then `shutdown`.
 
+mod mixed;
+
 use std::thread;
 use std::time::Duration;
 
 use harness::{BOUND, wait_until, within_bound};
-use raft_cluster::{Envelope, Event, Loss, Mailbox, NoAnswer, Pid, Server};
+use raft_cluster::{AnswerError, Envelope, Event, Loss, Mailbox, NoAnswer, Pid, Server};
 
 use crate::log::{await_warning, loss_warnings, subscribe};
 use crate::support::{
-    Cluster, DAY, ONE, TWO, await_event, await_stats, fail_to_finish, finish, receive, shut_down,
-    try_shut_down, until_end,
+    Call, Cluster, DAY, ONE, TWO, await_event, await_stats, fail_to_finish, finish, receive,
+    shut_down, try_shut_down, until_end,
 };
 
 #[test]
@@ -94,6 +96,40 @@ fn the_timeout_of_a_drain_releases_a_blocked_handler() {
     });
     await_warning(&log, "server 1 shuts down, because its drain has timed out");
     assert_ne!(shut_down(server_one).losses, []);
+}
+
+#[test]
+fn further_outboxes_and_answers_fail_once_a_drain_has_timed_out() {
+    let [(one, server_one), (_two, server_two)] = Cluster::simulated(2).start_all();
+    let _call = Call::start(&server_two, ONE, "question");
+    let question = receive(&one);
+    let opened_before = server_one.outbox_to(TWO).unwrap();
+    server_one.drain(Duration::ZERO);
+    // The events end with the server's threads.
+    until_end(server_one.events()).count();
+
+    let opened_after = server_one.outbox_to(TWO).unwrap();
+    for outbox in [opened_before, opened_after] {
+        outbox.send(Envelope::to(TWO, "too late")).unwrap_err();
+    }
+    let refused = server_one.asker().answer(&question, "too late");
+    assert!(matches!(refused, Err(AnswerError::Ended)), "{refused:?}");
+}
+
+#[test]
+fn a_drainer_ends_a_finish_that_waits_for_a_stuck_peer() {
+    let [(_one, server_one), _two] = Cluster::simulated(2)
+        .start_all_with(|builder| builder.inbox_capacity(0).linger(Duration::ZERO));
+    let further = server_one.outbox_to(TWO).unwrap();
+    further.send(Envelope::to(TWO, "a result")).unwrap();
+    let drainer = server_one.drainer();
+    let events = server_one.events().clone();
+    let finishing = thread::spawn(move || fail_to_finish(server_one));
+    until_end(&events).find(|event| matches!(event, Event::Stalled { .. })).unwrap();
+
+    within_bound("the drain returns", move || drainer.drain(Duration::ZERO));
+    let losses = finishing.join().unwrap().report.losses;
+    assert!(matches!(losses[..], [Loss::Unacknowledged { count: 1, .. }]), "{losses:?}");
 }
 
 #[test]

@@ -165,6 +165,20 @@ fn a_suspension_uses_up_neither_the_timeout_nor_the_wait_for_a_restart() {
 }
 
 #[test]
+fn a_suspension_does_not_use_up_the_time_for_handling_the_inbox() {
+    with_quiet_servers(|world| {
+        world.process(ONE).app.busy_until = NEVER;
+        drain(world, ONE, LINGER * 3);
+        world.run_for(LINGER);
+        let now = world.now;
+        world.process(ONE).pause(now + LINGER * 4, now);
+        world.run_for(LINGER * 5);
+        assert!(!has_ended(world, ONE));
+        world.expect_within(LINGER + HEARTBEAT, |world| has_ended(world, ONE));
+    });
+}
+
+#[test]
 fn heartbeats_to_a_stuck_peer_cost_a_stop_only_the_linger_time() {
     with_quiet_servers(|world| {
         let sender = world.process(ONE).id;
