@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use crossbeam_channel::{SendTimeoutError, Sender, TrySendError};
+use crossbeam_channel::{Sender, TrySendError, select};
 
 use crate::id::Pid;
 use crate::message::Envelope;
@@ -105,7 +105,19 @@ impl Call {
         asked: Asked,
         patience: Duration,
     ) -> Result<Step, NoAnswer> {
-        match send_within(&outbox, question, patience) {
+        // Try first, because `select!` costs more, and reads the clock even if there is space.
+        let sent = match outbox.try_send(question) {
+            Err(TrySendError::Full(question)) if !patience.is_zero() => select! {
+                send(outbox, question) -> sent => sent.map_err(TrySendError::from),
+                // A question can fail while its outbox stays full, as when the inbox is dropped.
+                recv(asked.outcome()) -> outcome => {
+                    return conclude(outcome.map_err(|_| NoAnswer::ENDED_UNSENT)?);
+                }
+                default(patience) => Err(TrySendError::Full(question)),
+            },
+            sent => sent,
+        };
+        match sent {
             Ok(()) => {
                 self.stage = Stage::Answer(asked);
                 Ok(Step::Advanced)
@@ -134,23 +146,6 @@ fn conclude(outcome: Outcome) -> Result<Step, NoAnswer> {
         Outcome::Failed(no_answer) => Err(no_answer),
         Outcome::Unread => Ok(Step::Advanced),
     }
-}
-
-/// Works like `send_timeout`, which would read the clock even if there is space, and would yield
-/// the processor even without any `patience`.
-fn send_within(
-    outbox: &Sender<Envelope>,
-    question: Envelope,
-    patience: Duration,
-) -> Result<(), TrySendError<Envelope>> {
-    let question = match outbox.try_send(question) {
-        Err(TrySendError::Full(question)) if !patience.is_zero() => question,
-        result => return result,
-    };
-    outbox.send_timeout(question, patience).map_err(|error| match error {
-        SendTimeoutError::Timeout(question) => TrySendError::Full(question),
-        SendTimeoutError::Disconnected(question) => TrySendError::Disconnected(question),
-    })
 }
 
 #[cfg(test)]

@@ -92,6 +92,16 @@ fn blocked_calls_fail_when_their_peer_is_removed() {
 }
 
 #[test]
+fn blocked_calls_fail_when_a_message_arrives_for_a_dropped_inbox() {
+    let [(one, server_one), (two, _server_two)] =
+        Cluster::simulated(2).start_all_with(without_queues);
+    let calls = fill_outbox(&server_one);
+    drop(one.inbox);
+    two.outbox.send(Envelope::to(ONE, "news")).unwrap();
+    expect_failures(calls, |error| matches!(error, NoAnswer::Ended { .. }));
+}
+
+#[test]
 fn blocked_calls_fail_at_a_shutdown_and_are_no_loss() {
     let [(_one, server_one), _two] = Cluster::simulated(2).start_all_with(without_queues);
     let calls = fill_outbox(&server_one);
