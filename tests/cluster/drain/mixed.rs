@@ -56,7 +56,6 @@ fn a_stop_waits_for_an_ordinary_message_among_expendable_ones_in_any_outbox() {
 
         let received: Vec<_> = (0..3).map(|_| receive(&two).msg).collect();
         assert_eq!(received, ["heartbeat", "reply", "order"]);
-        thread::spawn(move || two.inbox.iter().count());
         stop.join().unwrap().unwrap();
     }
 }
