@@ -319,8 +319,7 @@ impl Countdown {
                 Patience::UntilLost
             }
             Ending::Leave | Ending::Finish if lacks_messages => Patience::UntilStuck,
-            // The next process of a stopping peer must also learn that this server has finished.
-            Ending::Leave | Ending::Finish if lacks_goodbye || link.is_peer_stopping() => {
+            Ending::Leave | Ending::Finish if lacks_goodbye || link.awaits_successor() => {
                 Patience::UntilLost
             }
             _ if !may_acknowledge => Patience::None,

@@ -109,6 +109,23 @@ fn a_peer_that_keeps_restarting_without_hearing_this_server_is_lost() {
 }
 
 #[test]
+fn finish_waits_for_the_successor_of_a_peer_that_has_had_the_goodbye() {
+    with_quiet_servers(|world| {
+        world.leave_one(ONE);
+        world.run_for(HEARTBEAT);
+        assert!(world.process(TWO).peer_states.has_finished(ONE));
+        end(world, TWO, Ending::Shutdown);
+        world.expect_within(HEARTBEAT, |world| has_ended(world, TWO));
+        end(world, ONE, Ending::Finish);
+        world.run_for(LINGER / 2);
+
+        world.start(TWO);
+        world.run_for(HEARTBEAT);
+        assert!(world.process(TWO).peer_states.has_finished(ONE));
+    });
+}
+
+#[test]
 fn a_drop_does_not_wait_for_a_peer_that_has_stopped() {
     with_quiet_servers(|world| {
         end(world, TWO, Ending::Drop);

@@ -44,6 +44,8 @@ enum Trouble {
     Stuck,
     /// Each process of the peer fails just after its start, and is restarted.
     CrashLoop,
+    /// Each process of the peer receives for a moment before it fails. No two peers are up at once.
+    ShortLived,
 }
 
 /// What server 1 broadcasts, in one batch, once the trouble has begun.
@@ -76,7 +78,9 @@ impl Case {
         let lacks_ordinary = self.traffic.ordinary > arrived;
         let is_heard = matches!(self.trouble, Trouble::Stuck | Trouble::Deaf);
         let detection_time = match self.trouble {
-            Trouble::Stopped | Trouble::Stuck | Trouble::CrashLoop => Duration::ZERO,
+            Trouble::Stopped | Trouble::Stuck | Trouble::CrashLoop | Trouble::ShortLived => {
+                Duration::ZERO
+            }
             Trouble::Killed => HEARTBEAT,
             Trouble::Frozen | Trouble::Deaf | Trouble::Mute => PEER_TIMEOUT,
         };
@@ -86,7 +90,7 @@ impl Case {
             _ if self.drains && lacks_ordinary => Some(detection_time + LINGER),
             Ending::Drop | Ending::Shutdown => Some(LINGER),
             // The inbox stays open for a peer that may still send.
-            Ending::Leave if is_heard || self.trouble == Trouble::CrashLoop => None,
+            Ending::Leave if is_heard || self.trouble.restarts() => None,
             Ending::Finish if lacks_ordinary && self.trouble == Trouble::Stuck => None,
             Ending::Leave | Ending::Finish => Some(detection_time + LINGER),
         }
@@ -116,11 +120,17 @@ impl Case {
 }
 
 impl Trouble {
+    fn restarts(self) -> bool {
+        matches!(self, Self::CrashLoop | Self::ShortLived)
+    }
+
     fn begin(self, world: &mut World, peer: Pid) {
         let now = world.now;
         match self {
             Self::Killed => world.kill(peer, NEVER),
-            Self::Stopped | Self::CrashLoop => end(world, peer, Ending::Shutdown),
+            Self::Stopped | Self::CrashLoop | Self::ShortLived => {
+                end(world, peer, Ending::Shutdown)
+            }
             Self::Frozen => world.process(peer).pause(NEVER, now),
             Self::Deaf => world.network.cut(Route { from: ONE, to: peer }, NEVER),
             Self::Mute => world.network.cut(Route { from: peer, to: ONE }, NEVER),
@@ -131,15 +141,28 @@ impl Trouble {
     /// Runs until server 1 has ended, for this long at most.
     fn go_on_for(self, world: &mut World, time: Duration) {
         let deadline = world.now + time;
-        while world.now < deadline && !has_ended(world, ONE) {
-            let peers = peers(world);
-            let peer = pick(&mut world.rng, &peers);
-            if self == Self::CrashLoop && has_ended(world, peer) {
-                start_and_fail(world, peer);
+        for peer in peers(world).into_iter().cycle() {
+            if world.now >= deadline || has_ended(world, ONE) {
+                break;
             }
-            let step = up_to(&mut world.rng, HEARTBEAT);
-            world.run_for(step.min(deadline - world.now));
+            if self.restarts() && has_ended(world, peer) {
+                self.start_and_fail(world, peer);
+            }
+            let step = up_to(&mut world.rng, HEARTBEAT / 2);
+            world.run_for(step.min(deadline.duration_since(world.now)));
         }
+    }
+
+    fn start_and_fail(self, world: &mut World, peer: Pid) {
+        world.start(peer);
+        if self == Self::ShortLived {
+            world.run_for(HEARTBEAT / 5);
+        } else if world.rng.bool() {
+            // With a greeting for peers that are away, the process takes seconds to end.
+            world.send(peer, message());
+        }
+        let ending = pick(&mut world.rng, &[Ending::Drop, Ending::Panic]);
+        end(world, peer, ending);
     }
 }
 
@@ -173,16 +196,6 @@ fn peers(world: &World) -> Vec<Pid> {
 
 fn message() -> Envelope {
     Envelope::broadcast(vec![0; 20])
-}
-
-fn start_and_fail(world: &mut World, pid: Pid) {
-    world.start(pid);
-    // With a greeting for peers that are away, the process takes seconds to end.
-    if world.rng.bool() {
-        world.send(pid, message());
-    }
-    let ending = pick(&mut world.rng, &[Ending::Drop, Ending::Panic]);
-    end(world, pid, ending);
 }
 
 fn check_each_ending(troubles: &[Trouble]) {
@@ -221,4 +234,9 @@ fn each_ending_keeps_its_limit_beside_peers_that_do_not_read() {
 #[test]
 fn each_ending_keeps_its_limit_beside_peers_in_a_crash_loop() {
     check_each_ending(&[Trouble::CrashLoop]);
+}
+
+#[test]
+fn each_ending_keeps_its_limit_beside_peers_that_restart_in_turns() {
+    check_each_ending(&[Trouble::ShortLived]);
 }

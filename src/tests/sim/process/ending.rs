@@ -298,7 +298,7 @@ impl Process {
             // The tests in `endings.rs` check the attempt to connect.
             _ if !lacks_messages && link.peer_process().is_none() => true,
             Ending::Leave | Ending::Finish if lacks_messages => is_stuck && !is_worth_any_wait,
-            Ending::Leave | Ending::Finish => link.is_settled() && !link.is_peer_stopping(),
+            Ending::Leave | Ending::Finish => link.is_settled() && !link.awaits_successor(),
             _ if link.is_settled() || !lacks_messages && !link.hears_peer() => true,
             Ending::Drop => is_stuck,
             Ending::Shutdown if self.is_graceful() => is_stuck,
