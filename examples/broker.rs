@@ -26,6 +26,9 @@ use raft_cluster::{Config, Envelope, Event, Incarnation, Mailbox, Pid, Server};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
+/// A worker's result: the square of a number, or why the question is invalid.
+type Square = std::result::Result<u64, String>;
+
 const CLIENT: Pid = Pid::new(1);
 const BROKER: Pid = Pid::new(2);
 const WORKERS: [Pid; 2] = [Pid::new(3), Pid::new(4)];
@@ -66,9 +69,13 @@ fn run_client(config: &Config) -> Result<()> {
     // server accepts no more messages, not even answers.
     let (_mailbox, server) = Server::start(config, CLIENT)?;
     let asker = server.asker();
+    if let Err(reason) = asker.ask_json::<Square>(BROKER, "seven", TIMEOUT)? {
+        println!("a worker has rejected a question: {reason}");
+    }
     let mut sum = 0;
     for number in 1..=50_u64 {
-        sum += asker.ask_json::<u64>(BROKER, &number, TIMEOUT)?;
+        let square: Square = asker.ask_json(BROKER, &number, TIMEOUT)?;
+        sum += square?;
     }
     println!("the squares of 1 to 50 add up to {sum}");
     server.shutdown()?;
@@ -131,6 +138,8 @@ fn run_broker(config: &Config) -> Result<()> {
                 }
             }
         }
+        // Drop the questions that have timed out, or they would pile up while no worker is idle.
+        waiting.retain(|question| asker.is_awaited(question));
         for (pid, worker) in workers.iter_mut().filter(|(_, worker)| worker.task.is_none()) {
             let Some(question) = waiting.pop_front() else { break };
             last_id += 1;
@@ -149,13 +158,20 @@ fn take_task(workers: &mut BTreeMap<Pid, Worker>, result: &Envelope) -> Option<T
     worker.task.take_if(|task| task.id == result.msg_id)
 }
 
-/// Runs a worker in a process of its own, and starts it again whenever it crashes.
+/// Runs a worker in a process of its own, and starts it again after each staged crash.
 fn supervise(config: &Config, pid: Pid) -> Result<()> {
     let urls = config.pids().iter().filter_map(|pid| config.url(*pid));
     let mut worker = Command::new(env::current_exe()?);
     worker.arg(pid.to_string()).args(urls);
-    while worker.status()?.code() == Some(CRASHED) {}
-    Ok(())
+    loop {
+        let status = worker.status()?;
+        if status.success() {
+            return Ok(());
+        }
+        if status.code() != Some(CRASHED) {
+            return Err(format!("worker {pid} has failed with {status}").into());
+        }
+    }
 }
 
 /// Squares numbers until the broker is gone.
@@ -170,8 +186,8 @@ fn run_worker(config: &Config, pid: Pid) -> Result<()> {
                 if tasks == 10 {
                     process::exit(CRASHED);
                 }
-                let number: u64 = task.parse_json()?;
-                mailbox.outbox.send(task.reply_json(&(number * number))?)?;
+                let result = square(&task);
+                mailbox.outbox.send(task.reply_json(&result)?)?;
             }
             // Stop once the broker is gone, even if a task is waiting: nobody would get the result.
             recv(server.events()) -> event => match event? {
@@ -182,4 +198,11 @@ fn run_worker(config: &Config, pid: Pid) -> Result<()> {
             },
         }
     }
+}
+
+/// Runs a task. The error goes to the client: if a bad task ended its worker instead, the broker
+/// would pass it on, and it would end every other worker too.
+fn square(task: &Envelope) -> Square {
+    let number: u64 = task.parse_json().map_err(|error| error.to_string())?;
+    number.checked_mul(number).ok_or_else(|| format!("{number} is too large"))
 }

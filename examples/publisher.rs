@@ -12,8 +12,10 @@ use std::error::Error;
 use std::thread;
 use std::time::Duration;
 
-use raft_cluster::crossbeam_channel::{select, tick};
-use raft_cluster::{Asker, Config, Envelope, Event, Incarnation, Mailbox, Pid, Recipient, Server};
+use raft_cluster::crossbeam_channel::{bounded, select, tick};
+use raft_cluster::{
+    Asker, Config, Envelope, Event, Incarnation, Mailbox, Pid, Receiver, Recipient, Server,
+};
 use serde::{Deserialize, Serialize};
 
 type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
@@ -41,30 +43,34 @@ impl Tally {
 fn main() -> Result<()> {
     let config = Config::local(3);
     let (mailbox, publisher) = Server::start(&config, PUBLISHER)?;
-    thread::scope(|scope| {
-        scope.spawn(|| subscribe_one_after_the_other(&config));
-        publish(&mailbox, &publisher)
-    })
+    let (running, stop) = bounded(0);
+    let subscribers = thread::spawn(move || {
+        // Both a return and a panic drop this sender, which stops the publisher.
+        let _running = running;
+        subscribe_one_after_the_other(&config)
+    });
+    publish(&mailbox, &publisher, &stop)?;
+    subscribers.join().map_err(|_| "a subscriber has panicked")?
 }
 
-fn subscribe_one_after_the_other(config: &Config) {
+fn subscribe_one_after_the_other(config: &Config) -> Result<()> {
     for pid in SUBSCRIBERS {
-        let Tally { version, votes } = subscribe(config, pid).expect("the publisher answers");
+        let Tally { version, votes } = subscribe(config, pid)?;
         println!("subscriber {pid} has counted {version} votes: {votes:?}");
         assert_eq!(votes.values().sum::<i64>(), version, "no vote is missing or counted twice");
     }
+    Ok(())
 }
 
-/// Publishes a vote every millisecond, until all subscribers have left. A subscriber that asks gets
+/// Publishes a vote every millisecond, until `stop` is disconnected. A subscriber that asks gets
 /// the current tally.
 ///
 /// One thread both publishes and answers, so a tally with `version` 7 has exactly votes 1 to 7.
-fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
+fn publish(mailbox: &Mailbox, server: &Server, stop: &Receiver<()>) -> Result<()> {
     let asker = server.asker();
     let ticks = tick(Duration::from_millis(1));
     let mut tally = Tally::default();
-    let mut subscribers = Vec::from(SUBSCRIBERS);
-    while !subscribers.is_empty() {
+    loop {
         select! {
             recv(ticks) -> _ => {
                 let vote = if tally.version % 3 == 0 { "tea" } else { "coffee" };
@@ -83,16 +89,11 @@ fn publish(mailbox: &Mailbox, server: &Server) -> Result<()> {
                     eprintln!("{error}");
                 }
             }
-            // Only `Left` matters here. Most other events report undelivered votes, but a
-            // subscriber that misses votes catches up by asking for the whole tally.
-            recv(server.events()) -> event => {
-                if let Event::Left { peer, .. } = event? {
-                    subscribers.retain(|subscriber| *subscriber != peer);
-                }
-            }
+            // Discard returned votes, because a subscriber catches up by asking for the tally.
+            recv(server.events()) -> event => drop(event?),
+            recv(stop) -> _ => return Ok(()),
         }
     }
-    Ok(())
 }
 
 /// Follows the publisher for a hundred votes.
