@@ -1,43 +1,84 @@
-//! The service of the README: `cargo run --example service -- 1`. Stop it with Ctrl-C.
+//! A service that answers questions in upper case, and prints all other messages.
 //!
-//! It reads its inbox in `main`, so a panic or an error in the handler ends the process.
+//! Run it as server 1 of `config.json`, and stop it with Ctrl-C or SIGTERM:
+//!
+//! ```text
+//! cargo run --example service -- 1
+//! ```
+//!
+//! A copy of this file needs the crates `raft-cluster` and `signal-hook`.
 
-use std::{env, thread, time::Duration};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{env, io, thread};
 
-use raft_cluster::{BoxError, Config, Envelope, Pid, Server};
+use raft_cluster::{Asker, BoxError, Config, Mailbox, Pid, Server};
 use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag::register_conditional_shutdown;
 use signal_hook::iterator::Signals;
 
-fn main() -> Result<(), BoxError> {
-    let mut signals = Signals::new([SIGINT, SIGTERM])?;
-    let config = Config::load("config.json")?;
-    let pid: Pid = env::args().nth(1).ok_or("pass a pid")?.parse()?;
-    let (mailbox, server) = Server::start(&config, pid)?;
+/// How long a graceful stop may take. Docker kills a process after 10 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-    let events = server.events().clone();
-    thread::spawn(move || {
-        for event in events {
-            eprintln!("{event}"); // such as "peer 2 is up"
+fn main() -> Result<(), BoxError> {
+    let pid: Pid = env::args().nth(1).ok_or("usage: service PID")?.parse()?;
+    let config = Config::load("config.json")?;
+    let signals = Signals::new([SIGINT, SIGTERM])?;
+    // Start the server after your own setup. It accepts messages at once, and they would be lost
+    // if the setup failed.
+    let (mailbox, server) = Server::start(&config, pid)?;
+    drain_on_signal(signals, &server)?;
+    print_events(&server);
+
+    // The main thread reads the inbox, so that a panic or an error ends the process.
+    serve(&mailbox, &server.asker())?;
+    server.shutdown()?; // fails if this stop has lost messages
+    Ok(())
+}
+
+/// Handles messages until the inbox ends.
+///
+/// This loop must not wait for a peer, or one stuck client would block all others. `answer` never
+/// waits, but `send` and `ask` can.
+fn serve(mailbox: &Mailbox, asker: &Asker) -> Result<(), BoxError> {
+    for envelope in &mailbox.inbox {
+        if envelope.is_question() {
+            let answer = envelope.msg.to_ascii_uppercase();
+            // Do not use `?` on an error that a client can cause, because it ends the service.
+            if let Err(error) = asker.answer(&envelope, answer) {
+                eprintln!("cannot answer server {}: {error}", envelope.from);
+            }
+        } else {
+            println!("{} sent {:?}", envelope.from, envelope.msg);
         }
-    });
+    }
+    Ok(())
+}
+
+/// Drains the server at the first signal, which ends the inbox after the messages that it holds.
+///
+/// A second Ctrl-C ends the process at once. A second SIGTERM does not, because the command
+/// `timeout` sends two.
+fn drain_on_signal(mut signals: Signals, server: &Server) -> io::Result<()> {
+    let is_stopping = Arc::new(AtomicBool::new(false));
+    register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
     let drainer = server.drainer();
     thread::spawn(move || {
         signals.forever().next();
-        drainer.drain(Duration::from_secs(8)); // ends the inbox
+        is_stopping.store(true, Ordering::SeqCst);
+        drainer.drain(STOP_TIMEOUT);
+        eprintln!("stopping; press Ctrl-C to quit at once");
     });
-
-    let asker = server.asker();
-    for envelope in &mailbox.inbox {
-        if envelope.is_question() {
-            if let Err(error) = asker.answer(&envelope, envelope.msg.to_ascii_uppercase()) {
-                eprintln!("{error}");
-            }
-        } else if envelope.msg != "thanks" {
-            println!("{} sent {:?}", envelope.from, envelope.msg);
-            mailbox.outbox.send(Envelope::to(envelope.from, "thanks"))?;
-        }
-    }
-    // Here, stop and join your other threads that use the server.
-    server.shutdown()?; // fails if this stop lost messages
     Ok(())
+}
+
+/// Prints events such as "peer 2 is up" in the background.
+fn print_events(server: &Server) {
+    let events = server.events().clone();
+    thread::spawn(move || {
+        for event in events {
+            eprintln!("{event}");
+        }
+    });
 }

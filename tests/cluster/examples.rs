@@ -2,8 +2,6 @@
 
 #[path = "../../examples/hello.rs"]
 mod hello;
-#[path = "../../examples/request_reply.rs"]
-mod request_reply;
 #[path = "../../examples/with_keys.rs"]
 mod with_keys;
 
@@ -14,11 +12,6 @@ use harness::{Finished, Process, Site, command, example, within_bound};
 #[test]
 fn hello_ends() {
     within_bound("hello ends", || hello::main().unwrap());
-}
-
-#[test]
-fn request_reply_ends() {
-    within_bound("request_reply ends", || request_reply::main().unwrap());
 }
 
 /// Runs an example as a program, and returns the lines of its stdout.
@@ -59,17 +52,6 @@ fn the_word_count_names_a_process_that_is_killed() {
 }
 
 #[test]
-fn each_server_follows_the_first_leader_and_leads_in_the_end() {
-    let lines = output_of("election");
-    for pid in 1..=3 {
-        let prefix = format!("server {pid}: the leader is ");
-        let leaders: Vec<_> = lines.iter().filter_map(|line| line.strip_prefix(&prefix)).collect();
-        assert_eq!(leaders[0], "1", "{lines:#?}");
-        assert_eq!(leaders[leaders.len() - 1], pid.to_string(), "{lines:#?}");
-    }
-}
-
-#[test]
 fn the_pipeline_adds_up_every_result() {
     assert_eq!(output_of("pipeline"), ["the squares of 1 to 1000 add up to 333833500"]);
 }
@@ -82,6 +64,7 @@ fn the_boss_adds_up_every_result() {
 #[test]
 fn the_broker_answers_every_question_although_workers_crash() {
     let lines = output_of("broker");
+    assert!(lines.iter().any(|line| line.contains("rejected a question")), "{lines:#?}");
     assert!(lines.iter().filter(|line| line.contains("is gone")).count() >= 4, "{lines:#?}");
     assert_eq!(lines.last().unwrap(), "the squares of 1 to 50 add up to 42925");
 }

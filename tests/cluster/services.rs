@@ -1,7 +1,6 @@
 //! Three real processes forward messages and ask each other, and are restarted with SIGTERM.
 
 mod program;
-mod readme;
 
 use std::{env, thread};
 

@@ -1,0 +1,113 @@
+//! Sends each line of its input to server 1, and loses none if that server restarts gracefully.
+//!
+//! It exits with 0 only if the whole input has entered the receiver's inbox, so it fails if Ctrl-C
+//! or SIGTERM stops it early. It cannot tell whether the receiver has crashed with lines in that
+//! inbox. If you must know that, use a `Job`.
+//!
+//! Run it as server 2 of `config.json`, with the example `service` as server 1:
+//!
+//! ```text
+//! seq 1000 | cargo run --example producer -- 2
+//! ```
+//!
+//! A copy of this file needs the crates `raft-cluster` and `signal-hook`.
+
+use std::io::{self, BufRead};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{env, thread};
+
+use raft_cluster::crossbeam_channel::{bounded, select};
+use raft_cluster::{BoxError, Config, Envelope, Mailbox, OnOutage, Pid, Sender, Server};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag::register_conditional_shutdown;
+use signal_hook::iterator::Signals;
+
+const RECEIVER: Pid = Pid::new(1);
+
+/// How long to wait for a peer that is away once the input has ended. Until then, there is no
+/// limit.
+const LINGER: Duration = Duration::from_secs(30);
+
+/// How long a graceful stop may take. Docker kills a process after 10 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+fn main() -> Result<(), BoxError> {
+    let pid: Pid = env::args().nth(1).ok_or("usage: producer PID")?.parse()?;
+    let config = Config::load("config.json")?;
+    if pid == RECEIVER || !config.pids().contains(&RECEIVER) {
+        return Err(format!("the receiver, server {RECEIVER}, must be one of the peers").into());
+    }
+    let signals = Signals::new([SIGINT, SIGTERM])?;
+    let (mailbox, server) = Server::builder(&config, pid)
+        .on_outage(OnOutage::Wait) // by default, only 8 MiB wait for a peer that is away
+        .linger(LINGER)
+        .start()?;
+    drain_on_signal(signals, &server)?;
+    print_events(&server);
+
+    produce_until_stopped(&mailbox)?;
+    // This waits until every line has arrived. It fails if a message was lost in either direction.
+    server.finish()?;
+    Ok(())
+}
+
+/// Sends the whole input. Blocks while the receiver is slow or away.
+fn produce(outbox: &Sender<Envelope>) -> Result<(), BoxError> {
+    for line in io::stdin().lock().split(b'\n') {
+        outbox.send(Envelope::to(RECEIVER, line?))?;
+    }
+    Ok(())
+}
+
+/// Runs `produce` and returns its result, or fails if a signal ends the inbox first.
+fn produce_until_stopped(mailbox: &Mailbox) -> Result<(), BoxError> {
+    // A read of stdin cannot be interrupted, so it needs a thread that is never joined.
+    let (result_sender, results) = bounded(1);
+    let outbox = mailbox.outbox.clone();
+    thread::spawn(move || {
+        let result = produce(&outbox);
+        let _ = result_sender.send(result); // fails only after a signal
+    });
+    loop {
+        select! {
+            recv(results) -> result => match result {
+                Ok(result) => return result,
+                Err(_) => return Err("the producing thread has panicked".into()),
+            },
+            recv(mailbox.inbox) -> envelope => match envelope {
+                // Discard the peers' messages, because a full inbox would block their outboxes.
+                Ok(_) => {}
+                Err(_) => return Err("stopped before the end of the input".into()),
+            },
+        }
+    }
+}
+
+/// Drains the server at the first signal, which ends the inbox after the messages that it holds.
+///
+/// A second Ctrl-C ends the process at once. A second SIGTERM does not, because the command
+/// `timeout` sends two.
+fn drain_on_signal(mut signals: Signals, server: &Server) -> io::Result<()> {
+    let is_stopping = Arc::new(AtomicBool::new(false));
+    register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
+    let drainer = server.drainer();
+    thread::spawn(move || {
+        signals.forever().next();
+        is_stopping.store(true, Ordering::SeqCst);
+        drainer.drain(STOP_TIMEOUT);
+        eprintln!("stopping; press Ctrl-C to quit at once");
+    });
+    Ok(())
+}
+
+/// Prints events such as "peer 2 is up" in the background.
+fn print_events(server: &Server) {
+    let events = server.events().clone();
+    thread::spawn(move || {
+        for event in events {
+            eprintln!("{event}");
+        }
+    });
+}

@@ -1,0 +1,122 @@
+//! A service whose worker threads share the inbox. If one worker fails, the process fails.
+//!
+//! The workers answer questions in upper case, and print all other messages. They run in parallel,
+//! so they may handle messages out of order.
+//!
+//! Run it as server 1 of `config.json`, and stop it with Ctrl-C or SIGTERM:
+//!
+//! ```text
+//! cargo run --example workers -- 1
+//! ```
+//!
+//! A copy of this file needs the crates `raft-cluster` and `signal-hook`.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use std::{env, io, thread};
+
+use raft_cluster::crossbeam_channel::bounded;
+use raft_cluster::{Asker, BoxError, Config, Mailbox, Pid, Receiver, Server};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag::register_conditional_shutdown;
+use signal_hook::iterator::Signals;
+
+const WORKERS: usize = 4;
+
+/// How long a graceful stop may take. Docker kills a process after 10 s.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+fn main() -> Result<(), BoxError> {
+    let pid: Pid = env::args().nth(1).ok_or("usage: workers PID")?.parse()?;
+    let config = Config::load("config.json")?;
+    let signals = Signals::new([SIGINT, SIGTERM])?;
+    // Start the server after your own setup. It accepts messages at once, and they would be lost
+    // if the setup failed.
+    let (mailbox, server) = Server::start(&config, pid)?;
+    drain_on_signal(signals, &server)?;
+    print_events(&server);
+
+    let results = spawn_workers(&mailbox, &server.asker());
+    // The first worker ends after a signal, or because it has failed. In both cases, the others
+    // handle the rest of the inbox.
+    let mut outcome = results.recv()?;
+    server.drain(STOP_TIMEOUT);
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    for _ in 1..WORKERS {
+        let result = match results.recv_deadline(deadline) {
+            Ok(result) => result,
+            Err(_) => Err("a worker has not stopped in time".into()),
+        };
+        outcome = outcome.and(result); // keeps the first error
+    }
+    outcome?;
+    server.shutdown()?; // fails if this stop has lost messages
+    Ok(())
+}
+
+/// Starts the workers, and returns a channel that receives the result of each. Unlike `join`, a
+/// channel can wait for whichever thread ends first, and can time out.
+fn spawn_workers(mailbox: &Mailbox, asker: &Asker) -> Receiver<Result<(), BoxError>> {
+    let (result_sender, results) = bounded(WORKERS);
+    for _ in 0..WORKERS {
+        let mailbox = mailbox.clone();
+        let asker = asker.clone();
+        let result_sender = result_sender.clone();
+        thread::spawn(move || {
+            let result = match catch_unwind(AssertUnwindSafe(|| serve(&mailbox, &asker))) {
+                Ok(result) => result,
+                Err(_) => Err("a worker has panicked".into()),
+            };
+            let _ = result_sender.send(result); // fails only if `main` has already returned
+        });
+    }
+    results
+}
+
+/// Handles messages until the inbox ends.
+///
+/// This loop must not wait for a peer, or one stuck client would block all others. `answer` never
+/// waits, but `send` and `ask` can.
+fn serve(mailbox: &Mailbox, asker: &Asker) -> Result<(), BoxError> {
+    for envelope in &mailbox.inbox {
+        if envelope.is_question() {
+            let answer = envelope.msg.to_ascii_uppercase();
+            // Do not use `?` on an error that a client can cause, because it ends the service.
+            if let Err(error) = asker.answer(&envelope, answer) {
+                eprintln!("cannot answer server {}: {error}", envelope.from);
+            }
+        } else {
+            println!("{} sent {:?}", envelope.from, envelope.msg);
+        }
+    }
+    Ok(())
+}
+
+/// Drains the server at the first signal, which ends the inbox after the messages that it holds.
+///
+/// A second Ctrl-C ends the process at once. A second SIGTERM does not, because the command
+/// `timeout` sends two.
+fn drain_on_signal(mut signals: Signals, server: &Server) -> io::Result<()> {
+    let is_stopping = Arc::new(AtomicBool::new(false));
+    register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
+    let drainer = server.drainer();
+    thread::spawn(move || {
+        signals.forever().next();
+        is_stopping.store(true, Ordering::SeqCst);
+        drainer.drain(STOP_TIMEOUT);
+        eprintln!("stopping; press Ctrl-C to quit at once");
+    });
+    Ok(())
+}
+
+/// Prints events such as "peer 2 is up" in the background.
+fn print_events(server: &Server) {
+    let events = server.events().clone();
+    thread::spawn(move || {
+        for event in events {
+            eprintln!("{event}");
+        }
+    });
+}
