@@ -31,20 +31,18 @@ impl Asker {
     /// }
     ///
     /// let config = Config::local(2);
-    /// let (mailbox, shop) = Server::start(&config, Pid::new(2))?;
-    /// let answerer = shop.asker();
-    /// thread::spawn(move || {
-    ///     for question in mailbox.inbox.iter().filter(|envelope| envelope.is_question()) {
-    ///         let Ok(Price { count, .. }) = question.parse_json() else { continue };
-    ///         if let Err(error) = answerer.answer_json(&question, &(count * 3)) {
-    ///             eprintln!("{error}");
-    ///         }
-    ///     }
-    /// });
-    ///
     /// let (_mailbox, customer) = Server::start(&config, Pid::new(1))?;
-    /// let question = Price { item: "tea".into(), count: 4 };
-    /// let price: u32 = customer.asker().ask_json(Pid::new(2), &question, Duration::from_secs(5))?;
+    /// let (mailbox, shop) = Server::start(&config, Pid::new(2))?;
+    ///
+    /// let asker = customer.asker();
+    /// let tea = Price { item: "tea".into(), count: 4 };
+    /// let call = thread::spawn(move || asker.ask_json(Pid::new(2), &tea, Duration::from_secs(5)));
+    ///
+    /// let question = mailbox.inbox.recv()?;
+    /// let Price { count, .. } = question.parse_json()?;
+    /// shop.asker().answer_json(&question, &(u64::from(count) * 3))?;
+    ///
+    /// let price: u64 = call.join().expect("the call does not panic")?;
     /// assert_eq!(price, 12);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
