@@ -85,6 +85,7 @@ jobs:
       - run: |
           mdbook build docs
           mdbook build replication/docs
+          cp -r examples target/book/
           echo '<!doctype html><meta http-equiv="refresh" content="0; url=docs/">' >target/book/index.html
         env:
           MDBOOK_OUTPUT__HTML__GIT_REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}

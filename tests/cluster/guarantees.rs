@@ -1,4 +1,4 @@
-//! The seven guarantees of the README, each in a module of its own, in the same order.
+//! The seven guarantees of `docs/sending.md`, each in a module of its own, in the same order.
 
 mod order;
 

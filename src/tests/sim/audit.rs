@@ -1,6 +1,6 @@
 //! The test oracle: tracks every envelope from its outbox to its delivery or its return.
 //!
-//! It checks the guarantees of the README. A failed check begins with the name of its guarantee.
+//! It checks the guarantees of the book. A failed check begins with the name of its guarantee.
 //!
 //! | guarantee | what is checked | where |
 //! |---|---|---|
