@@ -241,11 +241,19 @@ pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split 
 pub(crate) fn slots(payload: &Payload) -> impl Iterator<Item = Slot> {
     let whole = Slot { index: 0, delivery: payload.delivery, length: payload.len() };
     let single = matches!(payload.kind, Kind::Single { .. }).then_some(whole);
-    let body = if single.is_some() { Bytes::new() } else { payload.body.clone() };
-    let mut batch = Reader::new(body);
+    let mut body = if single.is_some() { &[] } else { &payload.body[..] };
+    let mut index = 0;
     let batched = std::iter::from_fn(move || {
-        let Head { delivery, length, .. } = batch.next_head()?;
-        Some(Slot { index: batch.slots - 1, delivery, length })
+        while let Some(rest) = body.strip_prefix(&PLACEHOLDER) {
+            body = rest;
+            index += 1;
+        }
+        // A slot has no id, so the previous one does not matter.
+        let (Head { delivery, length, .. }, rest) = Head::read(body, 0)?;
+        let slot = Slot { index, delivery, length };
+        body = &rest[length..];
+        index += 1;
+        Some(slot)
     });
     single.into_iter().chain(batched)
 }
@@ -384,20 +392,13 @@ impl Reader {
     /// Returns the head and the message of the next envelope.
     #[inline(always)]
     fn next(&mut self) -> Option<(Head, Bytes)> {
-        let head = self.next_head()?;
-        Some((head, self.body.slice(self.at - head.length..self.at)))
-    }
-
-    /// Moves past the next envelope, and returns its head.
-    #[inline(always)]
-    fn next_head(&mut self) -> Option<Head> {
         loop {
             if let Some((head, rest)) = Head::read(&self.body[self.at..], self.previous_id) {
                 let start = self.body.len() - rest.len();
                 self.at = start + head.length;
                 self.slots += 1;
                 self.previous_id = head.msg_id;
-                return Some(head);
+                return Some((head, self.body.slice(start..self.at)));
             }
             if !self.skip_placeholders() {
                 return None;
