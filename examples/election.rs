@@ -21,7 +21,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
@@ -29,7 +29,7 @@ use raft_cluster::crossbeam_channel::{at, select};
 use raft_cluster::{BoxError, Config, Envelope, Event, Pid, Recipient, Sender, Server};
 use serde::{Deserialize, Serialize};
 use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::flag::register_conditional_shutdown;
+use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
@@ -269,11 +269,13 @@ impl PersistentState {
 /// `timeout` sends two.
 fn drain_on_signal(mut signals: Signals, server: &Server) -> io::Result<()> {
     let is_stopping = Arc::new(AtomicBool::new(false));
-    register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
+    // These actions run in order, so the first Ctrl-C checks the flag before it sets it.
+    flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
+    flag::register(SIGINT, Arc::clone(&is_stopping))?;
+    flag::register(SIGTERM, is_stopping)?;
     let drainer = server.drainer();
     thread::spawn(move || {
         signals.forever().next();
-        is_stopping.store(true, Ordering::SeqCst);
         drainer.drain(STOP_TIMEOUT);
         eprintln!("stopping; press Ctrl-C to quit at once");
     });

@@ -14,14 +14,14 @@
 
 use std::io::{self, BufRead};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use std::{env, thread};
 
 use raft_cluster::crossbeam_channel::{bounded, select};
 use raft_cluster::{BoxError, Config, Envelope, Mailbox, OnOutage, Pid, Sender, Server};
 use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::flag::register_conditional_shutdown;
+use signal_hook::flag;
 use signal_hook::iterator::Signals;
 
 const RECEIVER: Pid = Pid::new(1);
@@ -91,11 +91,13 @@ fn produce_until_stopped(mailbox: &Mailbox) -> Result<(), BoxError> {
 /// `timeout` sends two.
 fn drain_on_signal(mut signals: Signals, server: &Server) -> io::Result<()> {
     let is_stopping = Arc::new(AtomicBool::new(false));
-    register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
+    // These actions run in order, so the first Ctrl-C checks the flag before it sets it.
+    flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
+    flag::register(SIGINT, Arc::clone(&is_stopping))?;
+    flag::register(SIGTERM, is_stopping)?;
     let drainer = server.drainer();
     thread::spawn(move || {
         signals.forever().next();
-        is_stopping.store(true, Ordering::SeqCst);
         drainer.drain(STOP_TIMEOUT);
         eprintln!("stopping; press Ctrl-C to quit at once");
     });

@@ -30,6 +30,7 @@ table! {
         stops_beside_a_dead_peer,
         handles_its_whole_inbox_before_it_stops,
         fails_if_its_handler_panics,
+        does_not_quit_at_the_first_ctrl_c,
         quits_at_a_second_ctrl_c,
         ignores_a_second_sigterm,
     }
@@ -43,6 +44,7 @@ table! {
         fails_if_its_handler_panics,
         #[ignore = "slow; `.ci/nightly` runs it"]
         fails_its_stop_if_one_handler_hangs,
+        does_not_quit_at_the_first_ctrl_c,
         quits_at_a_second_ctrl_c,
         ignores_a_second_sigterm,
     }
@@ -57,6 +59,7 @@ table! {
         #[ignore = "slow; `.ci/nightly` runs it"]
         fails_its_stop_if_its_last_line_is_undelivered,
         fails_if_its_input_is_unreadable,
+        does_not_quit_at_the_first_ctrl_c,
         quits_at_a_second_ctrl_c,
         #[ignore = "slow; `.ci/nightly` runs it"]
         ignores_a_second_sigterm,
@@ -70,6 +73,7 @@ table! {
         #[ignore = "slow; `.ci/nightly` runs it"]
         stops_beside_a_dead_peer,
         fails_if_its_handler_panics,
+        does_not_quit_at_the_first_ctrl_c,
         quits_at_a_second_ctrl_c,
         ignores_a_second_sigterm,
     }

@@ -150,6 +150,19 @@ pub fn fails_if_its_input_is_unreadable(program: Program) {
     assert!(finished.text().contains("Is a directory"), "{finished:?}");
 }
 
+/// This is repeated, because a race decides whether a program takes one signal for two.
+pub fn does_not_quit_at_the_first_ctrl_c(program: Program) {
+    let site = Site::of(&[1, 2]);
+    let _peer = Peer::start(&site);
+    for _ in 0..10 {
+        let running = program.start(&site);
+        running.process.stderr.until("peer 1 is up");
+        running.process.signal(Signal::INT);
+        let has_input_left = program == Program::Producer;
+        running.assert_exits_with(if has_input_left { 1 } else { 0 });
+    }
+}
+
 pub fn quits_at_a_second_ctrl_c(program: Program) {
     let site = Site::of(&[1, 2]);
     let peer = Peer::start_stuck(&site);
