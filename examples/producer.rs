@@ -26,8 +26,7 @@ use signal_hook::iterator::Signals;
 
 const RECEIVER: Pid = Pid::new(1);
 
-/// How long to wait for a peer that is away once the input has ended. Until then, there is no
-/// limit.
+/// `finish` gives up on a peer that has been away for this long. `send` waits without a limit.
 const LINGER: Duration = Duration::from_secs(30);
 
 /// How long a graceful stop may take. Docker kills a process after 10 s.
