@@ -206,6 +206,24 @@ fn a_dropped_server_delivers_everything_to_a_reader_that_makes_progress() {
     });
 }
 
+/// Returns whether the peers may count a server as lost, although each of its restarts was quick. A
+/// process that is stopped again before it has greeted them does not bring the server back.
+fn was_away_for_the_linger_time(world: &World, pid: Pid) -> bool {
+    let three_round_trips = world.plan.delay * 6;
+    let mut processes = world.audit.endings.ended.values().filter(|ended| ended.pid == pid);
+    let mut away_since = processes.next().expect("each server has run").exited_at;
+    for process in processes {
+        let back_at = process.started_at + three_round_trips;
+        if back_at >= away_since + LINGER {
+            return true;
+        }
+        if process.closed_at > back_at {
+            away_since = process.exited_at;
+        }
+    }
+    false
+}
+
 #[test]
 fn finish_succeeds_despite_clean_restarts() {
     run_seeds(seeds() / 2, |seed| {
@@ -226,7 +244,8 @@ fn finish_succeeds_despite_clean_restarts() {
             };
             finished.ending != Ending::Shutdown && others.any(is_later)
         };
-        if !ended.values().any(|it| is_cut_short(it) || has_missed_a_restart(it)) {
+        let is_any_lost = world.plan.pids().any(|pid| was_away_for_the_linger_time(&world, pid));
+        if !is_any_lost && !ended.values().any(|it| is_cut_short(it) || has_missed_a_restart(it)) {
             assert_nothing_lost(&world);
         }
     });

@@ -6,6 +6,7 @@ use crate::id::Pid;
 use crate::report::Loss;
 use crate::tests::sim::id::ProcessId;
 use crate::threads::ending::Ending;
+use crate::time::Time;
 
 /// What the checks need to know about the ends of all processes.
 #[derive(Default)]
@@ -28,6 +29,10 @@ pub(crate) struct Endings {
 pub(crate) struct Ended {
     pub(crate) pid: Pid,
     pub(crate) ending: Ending,
+    pub(crate) started_at: Time,
+    /// When the application has ended the server, and thereby closed its inbox.
+    pub(crate) closed_at: Time,
+    pub(crate) exited_at: Time,
     /// The losses in its report, other than unread messages.
     pub(crate) losses: Vec<Loss>,
     /// Whether it has ended without an error or a warning.

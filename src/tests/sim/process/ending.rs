@@ -267,7 +267,17 @@ impl Process {
         let mut losses = conclusion.report.losses;
         losses.retain(|loss| !matches!(loss, Loss::Unread { .. }));
         let receivers = self.receivers.clone();
-        let ended = Ended { pid: self.pid, ending, losses, is_quiet, diagnoses, receivers };
+        let ended = Ended {
+            pid: self.pid,
+            ending,
+            started_at: self.started,
+            closed_at: self.app.ended.map_or(world.now, |(_, at)| at),
+            exited_at: world.now,
+            losses,
+            is_quiet,
+            diagnoses,
+            receivers,
+        };
         world.audit.endings.ended.insert(self.id, ended);
     }
 
