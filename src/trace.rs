@@ -122,7 +122,9 @@ impl Scope {
         let mut scope = Self::current();
         survive_subscriber(|| {
             scope.span = tracing::error_span!(
-                target: "raft_cluster::server", "server", pid = pid.as_u32(), incarnation = %incarnation);
+                target: "raft_cluster::server", "server",
+                pid = pid.as_u32(), incarnation = %incarnation
+            );
         });
         scope
     }

@@ -26,7 +26,8 @@ fn a_server_with_a_host_name_is_reached_over_ipv4_and_ipv6() {
 fn has_ipv6() -> bool {
     let Err(error) = TcpListener::bind("[::1]:0") else { return true };
     // Unlike `eprintln!`, this bypasses the capture, which hides the output of a test that passes.
-    writeln!(io::stderr(), "SKIPPED: a test of IPv6 needs the address ::1: {error}").unwrap();
+    let notice = format!("SKIPPED: a test of IPv6 needs the address ::1: {error}\n");
+    io::stderr().write_all(notice.as_bytes()).unwrap();
     false
 }
 

@@ -129,7 +129,7 @@ impl Trouble {
         match self {
             Self::Killed => world.kill(peer, NEVER),
             Self::Stopped | Self::CrashLoop | Self::ShortLived => {
-                end(world, peer, Ending::Shutdown)
+                end(world, peer, Ending::Shutdown);
             }
             Self::Frozen => world.process(peer).pause(NEVER, now),
             Self::Deaf => world.network.cut(Route { from: ONE, to: peer }, NEVER),

@@ -99,8 +99,8 @@ fn check_returned_messages(bytes: usize, pause: Duration) {
             freed += message::free(envelope.msg);
         }
     }
-    // Two batches can be alive for a part of their messages: the one that is being read, and the one
-    // at which the quota has overflowed.
+    // Two batches can be alive for a part of their messages: the one that is being read, and the
+    // one at which the quota has overflowed.
     let batch = WINDOW / 4;
     assert!(freed <= 8 * WINDOW + 2 * batch, "bounded memory: {freed} with a pause of {pause:?}");
 }

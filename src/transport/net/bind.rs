@@ -15,8 +15,8 @@ pub(crate) const LISTEN_BACKLOG: i32 = 1_024;
 /// The time between two attempts to bind to an address.
 const BIND_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long to wait for a port that is in use. A child process holds all sockets of its parent until
-/// it calls `exec`, so a server that has just ended may occupy its port for a moment longer.
+/// How long to wait for a port that is in use. A child process holds all sockets of its parent
+/// until it calls `exec`, so a server that has just ended may occupy its port for a moment longer.
 const INHERITED: Duration = Duration::from_millis(500);
 
 /// How long to wait for an IPv6 address to become available on this machine. After an interface

@@ -138,7 +138,9 @@ impl Service {
             };
             if let Err(_error) = served {
                 #[cfg(feature = "tracing")]
-                crate::runtime::trace::log!(debug, cause = %_error, "the metrics endpoint cannot accept");
+                crate::runtime::trace::log!(
+                    debug, cause = %_error, "the metrics endpoint cannot accept"
+                );
                 thread::sleep(RETRY_INTERVAL);
             }
         }

@@ -9,8 +9,8 @@ pub(crate) const TARGET: &str = "raft_replica";
 
 /// Logs an event at a level such as `info`.
 ///
-/// The usual subscriber panics if it cannot write, as on a full disk. That must not stop the server,
-/// and the panic hook has already reported it, if it could.
+/// The usual subscriber panics if it cannot write, as on a full disk. That must not stop the
+/// server, and the panic hook has already reported it, if it could.
 macro_rules! log {
     ($level:ident, $($event:tt)+) => {{
         let log = || tracing::$level!(target: $crate::runtime::trace::TARGET, $($event)+);
