@@ -6,6 +6,10 @@ use std::time::Duration;
 /// charge, the window would not limit the number of tiny frames.
 pub(crate) const FRAME_OVERHEAD: usize = 128;
 
+/// Small payloads of one stream share a turn, up to this many bytes, both when they are sent and
+/// when they enter the inbox. Otherwise only one would pass for each large payload beside them.
+pub(crate) const TURN_BYTES: usize = 64 << 10;
+
 /// The value of [`Limits::large_message`]. It is part of the protocol, so all servers must agree.
 pub(crate) const LARGE_MESSAGE: usize = 8 << 20;
 

@@ -40,6 +40,7 @@ mod programs;
 mod readers;
 mod runner;
 mod services;
+mod snapshots;
 mod stops;
 mod world;
 

@@ -6,7 +6,7 @@ use super::congestion::{CongestionWindow, FrameStart};
 use super::send_queue::Piece;
 use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
-use crate::link::{FRAME_OVERHEAD, Limits};
+use crate::link::{FRAME_OVERHEAD, Limits, TURN_BYTES};
 use crate::time::Time;
 
 /// How long the congestion window stays reduced after an idle stream starts to send while another
@@ -66,7 +66,6 @@ impl Pacer {
         let stream = ready.find(|stream| self.has_capacity_for(streams, *stream, max_frame))?;
         let is_first = streams.flight() == 0;
 
-        streams.rotate_past(stream);
         let start = FrameStart { stream, position: streams[stream].next() };
         let is_resend = start.position < streams[stream].end_of_sent();
         let piece = streams[stream].take_next(max_frame)?;
@@ -74,7 +73,9 @@ impl Pacer {
             self.congestion.on_idle_end(now);
         }
 
-        self.bytes_since_ack_request += piece.payload.len() + FRAME_OVERHEAD;
+        let bytes = piece.payload.len() + FRAME_OVERHEAD;
+        streams.count_turn(stream, bytes, max_frame.min(TURN_BYTES));
+        self.bytes_since_ack_request += bytes;
         let is_blocked = |next| !self.has_capacity_for(streams, next, max_frame);
         let wants_ack = piece.payload.kind == Kind::Goodbye
             || self.bytes_since_ack_request >= self.congestion.ack_request_bytes()

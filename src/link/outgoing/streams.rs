@@ -13,7 +13,7 @@ use crate::stats::PeerStats;
 use crate::time::Time;
 
 /// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame
-/// each.
+/// each, or several small ones.
 ///
 /// The stream that carries the answers of `Asker` is an exception. All other streams deliver to the
 /// peer's inbox, so while that inbox is full, their unacknowledged frames fill the congestion
@@ -24,11 +24,13 @@ pub(super) struct Streams {
     queues: PerStream<SendQueue>,
     /// The stream that is next, in round-robin order, to send a frame.
     next_stream: StreamId,
+    /// How many bytes `next_stream` has already sent in its turn.
+    turn_bytes: usize,
 }
 
 impl Streams {
     pub(super) fn new() -> Self {
-        Self { queues: PerStream::default(), next_stream: StreamId::MAILBOX }
+        Self { queues: PerStream::default(), next_stream: StreamId::MAILBOX, turn_bytes: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -96,11 +98,22 @@ impl Streams {
         self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
     }
 
-    /// Records that `stream` has sent a frame, so that the following stream goes next. The stream
-    /// of `Asker` answers always goes first, so it does not change this order.
-    pub(super) fn rotate_past(&mut self, stream: StreamId) {
-        if stream != StreamId::ANSWERS {
+    /// Records that `stream` has sent a frame of `bytes`. The stream keeps its turn if its next
+    /// frame fits into what is left of `quantum` bytes. The stream of `Asker` answers always goes
+    /// first, so it does not change the order.
+    pub(super) fn count_turn(&mut self, stream: StreamId, bytes: usize, quantum: usize) {
+        if stream == StreamId::ANSWERS {
+            return;
+        }
+        let earlier = if stream == self.next_stream { self.turn_bytes } else { 0 };
+        let sent = earlier + bytes;
+        let queue = &self[stream];
+        if queue.has_unsent() && sent + queue.next_bytes(quantum) <= quantum {
+            self.next_stream = stream;
+            self.turn_bytes = sent;
+        } else {
             self.next_stream = stream.next();
+            self.turn_bytes = 0;
         }
     }
 
@@ -219,6 +232,7 @@ impl Streams {
     /// duplicates.
     pub(super) fn revive(&mut self) {
         self.next_stream = StreamId::MAILBOX;
+        self.turn_bytes = 0;
         for queue in self.queues.used_mut() {
             queue.drop_all(ReturnReason::Removed);
             queue.counts = Counts::default();
@@ -260,6 +274,7 @@ impl Streams {
     #[cfg(test)]
     pub(super) fn reset_times(&mut self, now: Time) {
         self.next_stream = StreamId::MAILBOX;
+        self.turn_bytes = 0;
         self.queues[StreamId::MAILBOX].forget_history(now);
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::event::Event;
+use crate::link::FRAME_OVERHEAD;
 use crate::link::frame::{Frame, Header, Kind, Missed, Payload, Sequence, StreamId};
 use crate::message::{Delivery, Recipient, Role};
 use crate::tests::fixtures::{OWN, PEER, at, header, ms, pack, process, single};
@@ -62,6 +63,43 @@ fn the_streams_of_a_peer_take_turns_at_a_full_inbox() {
     let stream = StreamId::of_outbox(0);
     bench.put_frame(Header { stream, ..header(1) }, batch(&["one", "two"]));
     assert_eq!(read_slowly(&mut bench, 6), ["job", "one", "job", "two", "job", "job"]);
+}
+
+/// Each small payload counts as 1 KiB, and comes from another stream or from another peer.
+#[test]
+fn small_payloads_share_a_turn_of_64_kib() {
+    const OTHER: Pid = Pid::new(3);
+    for (from, stream) in [(PEER, StreamId::of_outbox(0)), (OTHER, StreamId::MAILBOX)] {
+        let bounds =
+            Bounds { inbox: 200, window: 1 << 20, peers: &[PEER, OTHER], ..Bounds::default() };
+        let mut bench = Bench::new(&bounds);
+        // A turn of the thread reads too few frames, so let them pile up behind a full inbox.
+        bench.put(1, batch(&["filler"; 200]));
+        for sequence in 2..=3 {
+            bench.put(sequence, pack(&vec![Envelope::to(OWN, vec![0; 1_000]); 40]));
+        }
+        while bench.turn(0) == Next::Again {}
+        for sequence in 1..=100 {
+            let small = single(&[0; 1_024 - FRAME_OVERHEAD]);
+            bench.put_frame(Header { from, stream, ..header(sequence) }, small);
+        }
+        while bench.turn(0) == Next::Again {}
+        assert_eq!(bench.inbox.try_iter().count(), 200);
+
+        bench.waits(1);
+        let lengths: Vec<_> = bench.inbox.try_iter().map(|envelope| envelope.msg.len()).collect();
+        let turns: Vec<_> = lengths.chunk_by(PartialEq::eq).map(<[_]>::len).collect();
+        assert!(turns == [40, 64, 40, 36] || turns == [64, 40, 36, 40], "{turns:?}");
+    }
+}
+
+#[test]
+fn a_full_inbox_ends_a_turn_of_small_payloads() {
+    let mut bench = beside_a_backlog(batch(&["one"]));
+    for sequence in 2..=10 {
+        bench.put_frame(Header { from: Pid::new(3), ..header(sequence) }, batch(&["more"]));
+    }
+    assert_eq!(read_slowly(&mut bench, 6), ["job", "one", "job", "more", "job", "more"]);
 }
 
 #[test]

@@ -26,6 +26,23 @@ fn streams_take_turns_frame_by_frame() {
     assert_eq!(sent[..4], [(MAILBOX, 100), (OTHER, 20), (MAILBOX, 100), (OTHER, 30)]);
 }
 
+/// On a slow link, a longer turn would delay the other streams by more than a fragment does.
+#[test]
+fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
+    let frames = FrameSizes { min: 500, max: 500 };
+    let limits = Limits { frames, window: 10_000, ..outgoing().limits };
+    let mut outgoing = Outgoing::new(ends(), limits, at(0));
+    outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
+    outgoing.push(single(1_000), OTHER, None, at(0));
+    for _ in 0..10 {
+        outgoing.push(single(10), MAILBOX, None, at(0));
+    }
+    let small = (MAILBOX, 10);
+    let fragment = (OTHER, 500);
+    let sent = sent_on(&mut outgoing, 2);
+    assert_eq!(sent, [small, small, small, fragment, small, small, small]);
+}
+
 /// A peer whose inbox is full acknowledges nothing but answers.
 #[test]
 fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
