@@ -155,6 +155,15 @@ impl Streams {
         any
     }
 
+    /// Returns whether the peer has reported another envelope in its inbox since the last call.
+    pub(super) fn poll_delivery(&mut self) -> bool {
+        let mut any = false;
+        for queue in self.queues.used_mut() {
+            any |= queue.poll_delivery();
+        }
+        any
+    }
+
     /// The peer's acknowledgements may show that only part of a batch has entered its inbox.
     /// Removes that part from the batch, so that it is not resent.
     pub(super) fn cut_entered(&mut self) {

@@ -295,6 +295,21 @@ fn half_a_batch_is_progress_but_is_cut_only_for_the_next_process() {
 }
 
 #[test]
+fn a_marker_or_a_goodbye_is_progress_but_no_delivery() {
+    for (payload, is_delivery) in
+        [(pair(), true), (Payload::MARKER, false), (Payload::GOODBYE, false)]
+    {
+        let mut outgoing = connected();
+        outgoing.push(payload, MAILBOX, None, at(1));
+        assert_eq!(sent(&mut outgoing, 1), [1]);
+        outgoing.handle_status(&ack(2, 2)).unwrap();
+        assert_eq!(outgoing.progressed_at(), at(2));
+        assert_eq!(outgoing.poll_delivery(), is_delivery);
+        assert!(!outgoing.poll_delivery());
+    }
+}
+
+#[test]
 fn closed_inbox_blocks_neither_an_outbox_nor_the_goodbye() {
     let mut outgoing = connected();
     outgoing.handle_status(&stopped(InboxState::Closed, 0)).unwrap();

@@ -9,8 +9,10 @@ use fastrand::Rng;
 use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
 use super::process::Change;
 use super::runner::{run_seeds, seeds};
+use super::services::drain;
 use super::world::World;
 use crate::id::Pid;
+use crate::message::Envelope;
 use crate::report::Loss;
 use crate::threads::ending::Ending;
 use crate::time::Time;
@@ -106,6 +108,41 @@ fn a_peer_that_keeps_restarting_without_hearing_this_server_is_lost() {
             world.run_for(lifetime);
         }
     });
+}
+
+/// Server 1 is not scheduled for a moment, so it learns in one step that a process has received
+/// messages and has closed its inbox.
+#[test]
+fn an_ending_waits_for_a_peer_whose_processes_each_take_only_the_first_messages() {
+    with_quiet_servers_of(with_an_inbox_for_one_message, |world| {
+        end(world, TWO, Ending::Shutdown);
+        world.expect_within(HEARTBEAT, |world| has_ended(world, TWO));
+        for _ in 0..8 {
+            world.send(ONE, Envelope::to(TWO, vec![0; 20]));
+        }
+        let sender = world.process(ONE).id;
+        if world.rng.bool() {
+            end(world, ONE, Ending::Finish);
+        } else {
+            drain(world, ONE, LINGER * 10);
+        }
+        while world.audit.pending(sender, TWO) > 0 {
+            world.run_for(LINGER / 2);
+            assert!(!has_ended(world, ONE), "server 1 has given up");
+            world.start(TWO);
+            world.process(TWO).stop_reading();
+            let receiver = world.newest(TWO).unwrap();
+            world.expect_within(HEARTBEAT, |world| world.processes[receiver].has_unread());
+            let now = world.now;
+            world.process(ONE).pause(now + HEARTBEAT / 2, now);
+            end(world, TWO, Ending::Shutdown);
+            world.expect_within(HEARTBEAT * 2, |world| has_ended(world, TWO));
+        }
+    });
+}
+
+fn with_an_inbox_for_one_message(plan: Plan, rng: &mut Rng) -> Plan {
+    Plan { inbox: 1, outbox: 8, window: Some(8_000), questions: false, ..plan.undisturbed(rng) }
 }
 
 #[test]

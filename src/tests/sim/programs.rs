@@ -206,9 +206,10 @@ fn a_dropped_server_delivers_everything_to_a_reader_that_makes_progress() {
     });
 }
 
-/// Returns whether the peers may count a server as lost, although each of its restarts was quick. A
-/// process that is stopped again before it has greeted them does not bring the server back.
-fn was_away_for_the_linger_time(world: &World, pid: Pid) -> bool {
+/// Returns whether `peer` may count a server as lost, although each of its restarts was quick. A
+/// process does not bring the server back if it is stopped again before it has greeted the peer or
+/// received a message from it.
+fn was_away_for_the_linger_time(world: &World, pid: Pid, peer: Pid) -> bool {
     let three_round_trips = world.plan.delay * 6;
     let mut processes = world.audit.endings.ended.values().filter(|ended| ended.pid == pid);
     let mut away_since = processes.next().expect("each server has run").exited_at;
@@ -217,7 +218,7 @@ fn was_away_for_the_linger_time(world: &World, pid: Pid) -> bool {
         if back_at >= away_since + LINGER {
             return true;
         }
-        if process.closed_at > back_at {
+        if process.closed_at > back_at || process.senders.contains(&peer) {
             away_since = process.exited_at;
         }
     }
@@ -244,7 +245,11 @@ fn finish_succeeds_despite_clean_restarts() {
             };
             finished.ending != Ending::Shutdown && others.any(is_later)
         };
-        let is_any_lost = world.plan.pids().any(|pid| was_away_for_the_linger_time(&world, pid));
+        let is_lost = |pid| {
+            let mut peers = world.plan.pids().filter(|peer| *peer != pid);
+            peers.any(|peer| was_away_for_the_linger_time(&world, pid, peer))
+        };
+        let is_any_lost = world.plan.pids().any(is_lost);
         if !is_any_lost && !ended.values().any(|it| is_cut_short(it) || has_missed_a_restart(it)) {
             assert_nothing_lost(&world);
         }

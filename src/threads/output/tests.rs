@@ -10,7 +10,7 @@ use super::packer::MAX_BATCH;
 use super::*;
 use crate::event::Event;
 use crate::id::{Incarnation, Pid};
-use crate::link::frame::InboxState;
+use crate::link::frame::{InboxState, Position, Progress, StreamId};
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::server::assembly::ServerParts;
@@ -267,6 +267,62 @@ fn a_late_request_does_not_restart_the_ending_of_a_drain_that_has_timed_out() {
     server.stop.send(Stop::End(Ending::Finish)).unwrap();
     server.output.turn(at(400));
     assert_eq!(server.output.ending(), Some(Ending::Shutdown));
+}
+
+/// Lets the server finish beside a peer that starts once per second. Each process acknowledges up
+/// to `progress`, and has ended by the next turn. Returns whether the server gives up in time.
+fn gives_up_on_a_crash_loop(mut server: ServerParts, progress: impl Fn(u64) -> Progress) -> bool {
+    server.stop.send(Stop::End(Ending::Finish)).unwrap();
+    for second in 0..=options().linger.as_secs() + 1 {
+        let now = at(second * 1_000);
+        let mut feedback = news(8 + second, Presence::Up);
+        let status = &mut feedback.status;
+        status.heard_at = now;
+        status.confirmed_at = now;
+        status.is_unreached_since_start = true;
+        status.ack_to_send.inbox = InboxState::Closed;
+        server.output.dispatcher.handle_feedback(&feedback);
+        if server.output.turn(now) == Next::End {
+            return true;
+        }
+
+        let status = &mut feedback.status;
+        status.heard_at = now + ms(1);
+        status.is_unreached_since_start = false;
+        status.received_ack.of = Some(process(7));
+        status.received_ack.inbox = InboxState::Ended;
+        status.received_ack.streams[StreamId::MAILBOX] = progress(second);
+        server.output.dispatcher.handle_feedback(&feedback);
+        assert!(server.events.try_iter().all(|event| !matches!(event, Event::Rejected { .. })));
+        if server.output.turn(now + ms(1)) == Next::End {
+            return true;
+        }
+    }
+    false
+}
+
+#[test]
+fn a_crash_loop_keeps_finish_waiting_only_while_messages_enter_the_inbox() {
+    let gives_up = |messages, bytes, progress: fn(u64) -> Progress| {
+        let (server, _departures) = server(messages);
+        for _ in 0..messages {
+            server.mailbox.outbox.send(Envelope::to(PEER, vec![0; bytes])).unwrap();
+        }
+        gives_up_on_a_crash_loop(server, progress)
+    };
+    let one_more_message = |second| Progress { entered: Some(second as u32 + 1), ..Progress::NONE };
+    assert!(!gives_up(10, 10, one_more_message));
+
+    let nothing = |_| Progress::NONE;
+    assert!(gives_up(10, 10, nothing));
+
+    let first_fragments =
+        |_| Progress { next: Position { offset: 1_000, ..Position::FIRST }, ..Progress::NONE };
+    assert!(gives_up(1, 1 << 20, first_fragments));
+
+    // The first process takes a message. The others count the placeholder that it leaves.
+    let first_slot = |_| Progress { entered: Some(1), ..Progress::NONE };
+    assert!(gives_up(10, 10, first_slot));
 }
 
 /// Returns the messages of all `Returned` events.

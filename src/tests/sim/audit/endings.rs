@@ -41,6 +41,8 @@ pub(crate) struct Ended {
     pub(crate) diagnoses: Vec<String>,
     /// The last process of each peer that it knew.
     pub(crate) receivers: BTreeMap<Pid, ProcessId>,
+    /// The peers whose messages have entered its inbox.
+    pub(crate) senders: BTreeSet<Pid>,
 }
 
 impl Endings {

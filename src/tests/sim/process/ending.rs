@@ -277,6 +277,7 @@ impl Process {
             is_quiet,
             diagnoses,
             receivers,
+            senders: self.app.incarnations.keys().copied().collect(),
         };
         world.audit.endings.ended.insert(self.id, ended);
     }

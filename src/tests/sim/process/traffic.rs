@@ -308,6 +308,10 @@ impl Process {
         self.wake_both();
     }
 
+    pub(crate) fn has_unread(&self) -> bool {
+        self.app.inbox.as_ref().is_some_and(|inbox| !inbox.is_empty())
+    }
+
     /// Whether the application will never read its inbox again.
     pub(crate) fn ignores_inbox(&self) -> bool {
         self.app.ignores_inbox
