@@ -109,6 +109,9 @@ impl Connector {
     /// from this server, or came up. A new sign of life cuts the backoff short, and a connection
     /// that goes too long without one fails.
     pub(crate) fn poll(&mut self, confirmed_at: Time, now: Time) -> Option<ConnectionEvent> {
+        // The input thread may have heard the peer after the caller has read the clock. That sign
+        // of life would be newer than every attempt of this turn, and start one after another.
+        let confirmed_at = confirmed_at.min(now);
         match self.state {
             // The peer has shown a sign of life since the last attempt began, so try again at once.
             // A running attempt may be stuck on DNS, and is abandoned.

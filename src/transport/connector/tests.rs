@@ -501,3 +501,14 @@ fn attempts_are_short_again_after_a_confirmed_connection() {
     let seconds: Vec<_> = attempts.try_iter().map(|limits| limits.connect.as_secs()).collect();
     assert_eq!(seconds, [1, 2, 1, 2]);
 }
+
+/// The input thread can hear the peer after the output thread has read the clock for its turn.
+#[test]
+fn a_sign_of_life_that_is_later_than_the_turn_causes_only_one_attempt() {
+    let mut bench = Bench::new(Remote::Closed, 0);
+    for _ in 0..10 {
+        bench.connector.poll(at(6), at(5));
+        bench.answer();
+    }
+    assert_eq!(bench.departures.len(), 1);
+}
