@@ -179,12 +179,15 @@ impl BatchBuilder {
 
     /// Returns the finished batch as a payload, and leaves the builder empty.
     ///
-    /// The spare capacity of the buffer is released, because the send windows and the `Returned`
-    /// events limit their memory by adding up lengths.
+    /// The buffer is at least half full. The send windows and the unread `Returned` events add up
+    /// lengths, so they may occupy twice their limits. Shrinking every buffer would avoid that, but
+    /// fragments the heap, which costs more memory than it saves.
     pub(crate) fn take(&mut self) -> Payload {
         let mut body = std::mem::take(&mut self.body);
         self.previous_len = body.len();
-        body.shrink_to_fit();
+        if body.len() < body.capacity() / 2 {
+            body.shrink_to_fit();
+        }
         let Self { envelopes, largest, delivery, previous_len, .. } = *self;
         *self = Self { previous_len, ..Self::default() };
         payload(envelopes, largest, delivery, body.into())

@@ -102,5 +102,7 @@ fn check_returned_messages(bytes: usize, pause: Duration) {
     // Two batches can be alive for a part of their messages: the one that is being read, and the
     // one at which the quota has overflowed.
     let batch = WINDOW / 4;
-    assert!(freed <= 8 * WINDOW + 2 * batch, "bounded memory: {freed} with a pause of {pause:?}");
+    let lengths = 8 * WINDOW + 2 * batch;
+    // The buffer of a batch is at least half full.
+    assert!(freed <= 2 * lengths, "bounded memory: {freed} with a pause of {pause:?}");
 }
