@@ -4,6 +4,7 @@ mod fragments;
 mod membership;
 mod stats;
 mod streams;
+mod unacknowledged;
 
 use super::congestion::{CongestionWindow, FrameStart};
 use super::*;

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use crate::id::{Incarnation, IncarnationNumber, Pid};
 use crate::link;
-use crate::link::frame::{Kind, Payload};
+use crate::link::frame::{Kind, LastSlots, Payload};
 use crate::message::{Delivery, Envelope, Recipient, Role};
 
 /// The most bytes that an envelope in a batch takes in addition to its message.
@@ -126,7 +126,8 @@ pub(super) fn decode_batch(whole: Bytes) -> Option<Payload> {
 fn payload(envelopes: u32, largest: usize, delivery: Delivery, body: Bytes) -> Payload {
     let whole_len = u32::try_from(body.len()).unwrap_or(u32::MAX);
     let largest = u32::try_from(largest).unwrap_or(u32::MAX);
-    Payload { kind: Kind::Batch { envelopes }, whole_len, largest, delivery, body }
+    let kind = Kind::Batch { envelopes };
+    Payload { kind, whole_len, largest, delivery, last_slots: LastSlots::NONE, body }
 }
 
 /// A batch under construction.
@@ -134,10 +135,12 @@ fn payload(envelopes: u32, largest: usize, delivery: Delivery, body: Bytes) -> P
 pub(crate) struct BatchBuilder {
     body: Vec<u8>,
     envelopes: u32,
+    placeholders: u32,
     /// The length of the longest message, in bytes.
     largest: usize,
     /// The delivery options of all envelopes, combined.
     delivery: Delivery,
+    last_slots: LastSlots,
     /// The id of the last envelope.
     previous_id: i64,
     /// The length of the previous batch, in bytes. The builder reserves this much memory when it
@@ -163,9 +166,14 @@ impl BatchBuilder {
         head.write(&mut self.body, self.previous_id);
         self.body.extend_from_slice(msg);
         self.previous_id = head.msg_id;
+        self.last_slots.note(self.slots(), head.delivery);
         self.envelopes += 1;
         self.largest = self.largest.max(msg.len());
         self.delivery = self.delivery.or(head.delivery);
+    }
+
+    fn slots(&self) -> u32 {
+        self.envelopes + self.placeholders
     }
 
     /// The length of the body, in bytes.
@@ -188,9 +196,9 @@ impl BatchBuilder {
         if body.len() < body.capacity() / 2 {
             body.shrink_to_fit();
         }
-        let Self { envelopes, largest, delivery, previous_len, .. } = *self;
+        let Self { envelopes, largest, delivery, last_slots, previous_len, .. } = *self;
         *self = Self { previous_len, ..Self::default() };
-        payload(envelopes, largest, delivery, body.into())
+        Payload { last_slots, ..payload(envelopes, largest, delivery, body.into()) }
     }
 }
 
@@ -222,7 +230,6 @@ pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split 
         return Split { kept: Payload::MARKER, taken: payload };
     }
     let mut kept = BatchBuilder::default();
-    let mut kept_slots = 0;
     let mut taken = BatchBuilder::default();
     let mut rest = Reader::new(payload.body);
     while let Some((head, msg)) = rest.next() {
@@ -231,11 +238,11 @@ pub(crate) fn split(payload: Payload, is_taken: impl Fn(Slot) -> bool) -> Split 
             taken.append(head, &msg);
             continue;
         }
-        for _ in kept_slots..index {
+        while kept.slots() < index {
             kept.body.extend_from_slice(&PLACEHOLDER);
+            kept.placeholders += 1;
         }
         kept.append(head, &msg);
-        kept_slots = rest.slots;
     }
     Split { kept: kept.take(), taken: taken.take() }
 }
@@ -261,10 +268,13 @@ pub(crate) fn slots(payload: &Payload) -> impl Iterator<Item = Slot> {
     single.into_iter().chain(batched)
 }
 
-/// Counts the ordinary envelopes of a payload, which any process of the peer may receive.
+/// Counts the ordinary envelopes of an outgoing payload, which any process of the peer may receive.
 pub(crate) fn count_ordinary(payload: &Payload) -> u64 {
     if !payload.delivery.is_for_one_process() {
         return payload.envelopes();
+    }
+    if payload.last_slots.ordinary.is_none() {
+        return 0;
     }
     slots(payload).filter(|slot| !slot.delivery.is_for_one_process()).count() as u64
 }

@@ -7,6 +7,7 @@ use fastrand::Rng;
 
 use super::*;
 use crate::id::Incarnation;
+use crate::link::frame::LastSlots;
 use crate::message::Envelope;
 use crate::tests::fixtures::{OWN, PEER, ends, for_each_seed, header, pack, process};
 
@@ -69,8 +70,11 @@ fn any_frame(rng: &mut Rng) -> Frame {
 #[test]
 fn decoding_reverses_encoding() {
     for_each_seed(|rng| {
-        let frame = any_frame(rng);
+        let mut frame = any_frame(rng);
         let header = encode_header(&frame.header, &frame.payload);
+        if matches!(frame.payload.kind, Kind::Batch { .. }) {
+            frame.payload.last_slots = LastSlots::NONE;
+        }
         assert_eq!(decode(&header, frame.payload.body.clone()), Ok(frame));
     });
 }

@@ -1,0 +1,119 @@
+//! Which kinds of envelopes the peer still lacks. That decides how long an ending server waits.
+
+use fastrand::Rng;
+
+use super::*;
+use crate::link::wire::slots;
+use crate::tests::fixtures::{for_each_seed, pack, process};
+
+fn ordinary() -> Envelope {
+    Envelope::broadcast("order")
+}
+
+fn heartbeat() -> Envelope {
+    ordinary().or_return()
+}
+
+fn reply() -> Envelope {
+    ordinary().for_incarnation(Incarnation::of(process(PEER)))
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Lacks {
+    ordinary: bool,
+    worth_any_wait: bool,
+}
+
+impl Lacks {
+    const HEARTBEATS: Self = Self { ordinary: false, worth_any_wait: false };
+    const REPLIES: Self = Self { ordinary: false, worth_any_wait: true };
+    const ORDINARY: Self = Self { ordinary: true, worth_any_wait: true };
+
+    fn of(outgoing: &Outgoing) -> Self {
+        Self {
+            ordinary: outgoing.has_unacknowledged_ordinary(),
+            worth_any_wait: outgoing.has_unacknowledged_worth_any_wait(),
+        }
+    }
+
+    /// Looks at each envelope that the link would report if it ended now.
+    fn by_scanning(mut outgoing: Outgoing) -> Self {
+        outgoing.cut_entered();
+        let payloads: Vec<_> = outgoing.into_undelivered().map(|it| it.payload).collect();
+        let deliveries = || payloads.iter().flat_map(slots).map(|slot| slot.delivery);
+        Self {
+            ordinary: deliveries().any(|delivery| !delivery.is_for_one_process()),
+            worth_any_wait: deliveries().any(|delivery| !delivery.never_waits()),
+        }
+    }
+}
+
+/// Sends the batches, and lets this many envelopes of the first one enter the peer's inbox.
+fn lacks_after(entered: u32, batches: &[Payload]) -> Lacks {
+    let mut outgoing = connected();
+    for batch in batches {
+        outgoing.push(batch.clone(), MAILBOX, Some(process(PEER)), at(1));
+    }
+    sent(&mut outgoing, 1);
+    outgoing.handle_status(&stopped(InboxState::Open, entered)).unwrap();
+    Lacks::of(&outgoing)
+}
+
+#[test]
+fn the_slots_that_have_entered_the_inbox_are_skipped_only_in_the_oldest_batch() {
+    let mixed = pack(&[ordinary(), heartbeat(), heartbeat()]);
+    assert_eq!(lacks_after(2, &[mixed.clone(), pack(&[heartbeat()])]), Lacks::HEARTBEATS);
+    assert_eq!(lacks_after(2, &[mixed.clone(), mixed]), Lacks::ORDINARY);
+}
+
+/// An ending server asks in each turn, and its windows can hold millions of envelopes.
+#[test]
+fn the_answers_do_not_need_the_bodies_of_the_batches() {
+    let mixed = pack(&[ordinary(), reply(), heartbeat()]);
+    let unreadable = [Payload { body: vec![0xff; mixed.len()].into(), ..mixed }];
+    assert_eq!(lacks_after(0, &unreadable), Lacks::ORDINARY);
+    assert_eq!(lacks_after(1, &unreadable), Lacks::REPLIES);
+    assert_eq!(lacks_after(2, &unreadable), Lacks::HEARTBEATS);
+}
+
+fn any_payload(rng: &mut Rng) -> Payload {
+    let any_envelope = |rng: &mut Rng| {
+        let envelope = rng.choice([ordinary(), reply(), heartbeat(), reply().or_return()]).unwrap();
+        Envelope { msg: vec![0; rng.usize(..100)].into(), ..envelope }
+    };
+    if rng.u8(..4) == 0 {
+        let Envelope { delivery, msg, .. } = any_envelope(rng);
+        return Payload::single(fixtures::single(&msg).kind, delivery, msg);
+    }
+    let envelopes: Vec<_> = (0..rng.usize(1..5)).map(|_| any_envelope(rng)).collect();
+    pack(&envelopes)
+}
+
+#[test]
+fn the_answers_stay_exact_while_batches_are_acknowledged_cut_and_split() {
+    for_each_seed(|rng| {
+        let mut outgoing = connected();
+        let mut status = ack(1, 1);
+        for _ in 0..40 {
+            let queue = &outgoing.streams[MAILBOX];
+            let progress = &mut status.received_ack.streams[MAILBOX];
+            match rng.u8(..10) {
+                0..3 => outgoing.push(any_payload(rng), MAILBOX, status.incarnation, at(1)),
+                3..5 if queue.is_in_flight() => {
+                    let next = Position::start_of(queue.base().next());
+                    *progress = Progress { next, ..Progress::NONE };
+                }
+                5..8 => progress.entered = Some(rng.u32(..5)),
+                8 => status.received_ack.inbox = InboxState::Closed,
+                _ => {
+                    let restarted = status.incarnation.map(|old| process(old.to_wire() + 1));
+                    let max_message = rng.u32(50..=100);
+                    status = PeerStatus { incarnation: restarted, max_message, ..ack(1, 1) };
+                }
+            }
+            outgoing.handle_status(&status).unwrap();
+            sent(&mut outgoing, 1);
+            assert_eq!(Lacks::of(&outgoing), Lacks::by_scanning(outgoing.clone()));
+        }
+    });
+}
