@@ -1,5 +1,7 @@
 //! The output thread alone, turn by turn.
 
+mod deadlock;
+
 use std::fs;
 use std::sync::Arc;
 
@@ -218,10 +220,10 @@ fn pauses_of_this_process_do_not_count_as_blocked_time() {
     assert_eq!(server.shared.counters.snapshot(at(60_030)).peers[0].blocked, ms(20));
 }
 
-/// Runs the thread whenever it asks for a turn. Returns its warnings of lost messages.
+/// Runs the thread whenever it asks for a turn. Returns its loud warnings.
 fn warnings_between(server: &mut ServerParts, mut now: Time, end: Time) -> Vec<String> {
     let file = NamedTempFile::new().unwrap();
-    let log = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
+    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap());
     let _guard = tracing::subscriber::set_default(log.finish());
     while now <= end {
         if let Next::Wait(wait) = server.output.turn(now) {
@@ -229,7 +231,8 @@ fn warnings_between(server: &mut ServerParts, mut now: Time, end: Time) -> Vec<S
         }
     }
     let lines = fs::read_to_string(file).unwrap();
-    lines.lines().filter(|line| line.contains("losing")).map(str::to_owned).collect()
+    let is_loud = |line: &&str| line.contains("WARN raft_cluster::server");
+    lines.lines().filter(is_loud).map(str::to_owned).collect()
 }
 
 #[test]

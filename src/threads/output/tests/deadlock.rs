@@ -1,0 +1,186 @@
+//! The warning about a peer that is up, but takes no messages.
+
+use super::*;
+use crate::link::OnOutage;
+
+/// A server whose peer is heard once per second, and acknowledges only what a test tells it to.
+struct Bench {
+    server: ServerParts,
+    _departures: Departures,
+    status: PeerStatus,
+    now: Time,
+    reads_events: bool,
+}
+
+impl Bench {
+    fn new() -> Self {
+        Self::with_heartbeat(Limits::TEST.heartbeat)
+    }
+
+    fn with_heartbeat(heartbeat: Duration) -> Self {
+        let limits = Limits { heartbeat, on_outage: OnOutage::Wait, ..Limits::TEST };
+        let options = ServerOptions { limits, outbox_capacity: 100, linger: HOUR, ..options() };
+        let (server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
+        let mut status = news(8, Presence::Up).status;
+        status.received_ack.of = Some(process(7));
+        let mut bench = Self { server, _departures, status, now: at(0), reads_events: false };
+        bench.run(1);
+        bench
+    }
+
+    /// Sends more than the window takes.
+    fn block_outbox(&mut self) {
+        while self.server.mailbox.outbox.try_send(Envelope::to(PEER, vec![0; 1_000])).is_ok() {}
+    }
+
+    fn end(&mut self, ending: Ending) {
+        self.server.stop.send(Stop::End(ending)).unwrap();
+    }
+
+    /// Returns the warnings.
+    fn run(&mut self, seconds: u64) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for _ in 0..seconds {
+            let status = PeerStatus { heard_at: self.now, confirmed_at: self.now, ..self.status };
+            self.server.output.dispatcher.handle_feedback(&Feedback { peer: PEER, status });
+            warnings.extend(warnings_between(&mut self.server, self.now, self.now + ms(999)));
+            self.now += ms(1_000);
+            while self.reads_events && self.server.events.try_recv().is_ok() {}
+        }
+        warnings
+    }
+
+    #[track_caller]
+    fn assert_quiet_for(&mut self, seconds: u64) {
+        assert_eq!(self.run(seconds), [""; 0]);
+    }
+
+    #[track_caller]
+    fn expect_warning_after(&mut self, seconds: u64) -> String {
+        self.assert_quiet_for(seconds);
+        let [warning] = self.run(1).try_into().expect("one warning");
+        warning
+    }
+
+    fn acknowledge_one_batch(&mut self) {
+        let next = &mut self.status.received_ack.streams[StreamId::MAILBOX].next;
+        next.sequence = next.sequence.next();
+    }
+}
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+#[test]
+fn a_server_warns_once_if_a_peer_blocks_its_outbox_for_ten_seconds() {
+    let mut bench = Bench::new();
+    bench.assert_quiet_for(20);
+    bench.block_outbox();
+    let warning = bench.expect_warning_after(10);
+    for part in ["peer 2", "deadlock", "another thread", "slow or draining"] {
+        assert!(warning.contains(part), "{warning}");
+    }
+    bench.acknowledge_one_batch();
+    bench.assert_quiet_for(30);
+}
+
+#[test]
+fn a_peer_holds_up_finish_with_ordinary_messages_but_not_with_heartbeats() {
+    let message = Envelope::to(PEER, "hello");
+    for (envelope, warnings) in [(message.clone(), 1), (message.or_return(), 0)] {
+        let mut bench = Bench::new();
+        bench.server.mailbox.outbox.send(envelope).unwrap();
+        bench.assert_quiet_for(20);
+        bench.end(Ending::Finish);
+        bench.assert_quiet_for(10);
+        assert_eq!(bench.run(1).len(), warnings);
+    }
+}
+
+#[test]
+fn an_acknowledgement_restarts_the_ten_seconds() {
+    let mut bench = Bench::new();
+    bench.block_outbox();
+    bench.end(Ending::Finish);
+    bench.assert_quiet_for(9);
+    bench.acknowledge_one_batch();
+    bench.expect_warning_after(10);
+}
+
+#[test]
+fn the_ten_seconds_count_only_while_the_peer_is_back_with_an_open_inbox() {
+    let troubles: [fn(&mut PeerStatus); 3] = [
+        |status| status.presence = Presence::Down,
+        |status| status.is_unreached_since_start = true,
+        |status| {
+            status.phase = Phase::Stopping;
+            status.received_ack.inbox = InboxState::Closed;
+        },
+    ];
+    for begin_trouble in troubles {
+        let mut bench = Bench::new();
+        let healthy = bench.status;
+        bench.block_outbox();
+        bench.assert_quiet_for(5);
+        begin_trouble(&mut bench.status);
+        bench.assert_quiet_for(30);
+        bench.status = PeerStatus { incarnation: Some(process(9)), ..healthy };
+        bench.expect_warning_after(10);
+    }
+}
+
+#[test]
+fn a_pause_of_this_process_does_not_count() {
+    let mut bench = Bench::new();
+    bench.assert_quiet_for(20);
+    bench.block_outbox();
+    bench.assert_quiet_for(4);
+    bench.now += HOUR;
+    bench.assert_quiet_for(5);
+    assert_eq!(bench.run(2).len(), 1);
+}
+
+#[test]
+fn an_application_that_reads_the_event_is_not_warned_however_late_the_event_comes() {
+    for heartbeat in [1_000, 10_000, 15_000].map(ms) {
+        let mut bench = Bench::with_heartbeat(heartbeat);
+        bench.reads_events = true;
+        bench.block_outbox();
+        bench.assert_quiet_for(60);
+    }
+}
+
+#[test]
+fn a_dropped_event_causes_the_warning_even_if_all_others_are_read() {
+    let mut bench = Bench::new();
+    let peer = &mut bench.server.output.dispatcher.peers_mut()[0];
+    while bench.server.shared.counters.snapshot(bench.now).events_missed == 0 {
+        peer.note_stall(true, bench.now);
+        peer.note_stall(true, bench.now + ms(1_000));
+        peer.note_stall(false, bench.now + ms(1_000));
+    }
+    bench.block_outbox();
+    bench.assert_quiet_for(2);
+    bench.reads_events = true;
+    bench.expect_warning_after(8);
+}
+
+#[test]
+fn a_server_that_is_stopping_does_not_warn() {
+    for ending in [Ending::Drop, Ending::Shutdown, Ending::Panic] {
+        let mut bench = Bench::new();
+        bench.block_outbox();
+        bench.assert_quiet_for(9);
+        bench.end(ending);
+        bench.assert_quiet_for(30);
+    }
+
+    let mut bench = Bench::new();
+    bench.block_outbox();
+    bench.assert_quiet_for(9);
+    let placeholder = bench.server.outboxes.open_placeholder();
+    let (done, _) = crossbeam_channel::bounded(0);
+    bench.server.stop.send(Stop::Drain { timeout: HOUR, placeholder, done }).unwrap();
+    bench.assert_quiet_for(30);
+    bench.end(Ending::Finish);
+    bench.assert_quiet_for(30);
+}
