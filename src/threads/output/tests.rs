@@ -390,3 +390,17 @@ fn neither_a_large_message_nor_the_outbox_of_a_stopping_server_is_copied() {
     let addresses = report.peers[0].undelivered().map(|envelope| envelope.msg.as_ptr());
     assert!(addresses.eq([large.as_ptr(), small.as_ptr()]));
 }
+
+/// Otherwise the application could not resend it, because no process of the peer would match.
+#[test]
+fn an_undelivered_reply_still_names_the_process_that_it_was_meant_for() {
+    let (mut server, _departures) = server(10);
+    server.output.dispatcher.handle_feedback(&news(8, Presence::Up));
+    server.mailbox.outbox.send(reply_of("reply".into())).unwrap();
+    server.output.turn(NOW);
+
+    let report = server.output.exit(NOW);
+    let reply = report.peers[0].undelivered().next().unwrap();
+    assert!(reply.delivery.is_for_incarnation());
+    assert_eq!(reply.bound_to, Incarnation::of(process(8)));
+}
