@@ -160,10 +160,12 @@ fn fragmented(faults: Faults) -> Scope {
 }
 
 #[test]
-#[ignore = "takes half a minute; `.ci/nightly` runs it"]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn link_keeps_its_promises_under_each_fault() {
     check(scope(Faults::Restarts));
     check(scope(Faults::Partitions));
+    // It takes two envelopes to show that they stay in order.
+    check(Scope { envelopes: 2, ..scope(Faults::Partitions) });
     check(fragmented(Faults::Partitions));
     check(Scope { frames: [2, 1], ..scope(Faults::LateFrame) });
     check(scope(Faults::Leaving));
@@ -172,7 +174,6 @@ fn link_keeps_its_promises_under_each_fault() {
 #[test]
 #[ignore = "takes more than a minute"]
 fn link_keeps_its_promises_in_a_wider_scope() {
-    check(Scope { envelopes: 2, ..scope(Faults::Partitions) });
     check(Scope { frames: [2, 1], reads_at_once: false, ..scope(Faults::LateFrame) });
     check(Scope { frames: [2, 1], ..scope(Faults::Restarts) });
     check(Scope { epochs: 3, reads_at_once: false, ..scope(Faults::Restarts) });
