@@ -3,6 +3,9 @@
 //!
 //! No term has two leaders, because a leader needs the votes of a majority, and each server votes
 //! once per term. A leader that is frozen or cut off may not know yet that a later term has begun.
+//! There is no pre-vote (Ongaro's thesis, §9.6), so a follower that returns from a partition can
+//! depose a healthy leader. Every server of `config.json` counts towards the quorum, even a client
+//! that never votes.
 //!
 //! Run it once for each server of `config.json`. If that lists three servers, you can kill, freeze
 //! or restart the leader, and the other two elect a new one:

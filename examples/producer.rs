@@ -4,6 +4,9 @@
 //! or SIGTERM stops it early. It cannot tell whether the receiver has crashed with lines in that
 //! inbox. If you must know that, use a `Job`.
 //!
+//! If any peer has just stopped or crashed, the program can wait 30 s for it before it exits,
+//! although all lines have arrived. That is because `finish` says goodbye to every peer.
+//!
 //! Run it as server 2 of `config.json`, with the example `service` as server 1:
 //!
 //! ```text
