@@ -2,7 +2,8 @@
 //!
 //! It exits with 0 only if the whole input has entered the receiver's inbox, so it fails if Ctrl-C
 //! or SIGTERM stops it early. It cannot tell whether the receiver has crashed with lines in that
-//! inbox. If you must know that, use a `Job`.
+//! inbox. If you must know that, use a `Job`. Nor can it tell whether the program that writes its
+//! input has failed, so use the shell's `set -o pipefail`.
 //!
 //! If any peer has just stopped or crashed, the program can wait 30 s for it before it exits,
 //! although all lines have arrived. That is because `finish` says goodbye to every peer.
@@ -17,7 +18,7 @@
 
 use std::io::{self, BufRead};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{env, thread};
 
@@ -41,15 +42,20 @@ fn main() -> Result<(), BoxError> {
     if pid == RECEIVER || !config.pids().contains(&RECEIVER) {
         return Err(format!("the receiver, server {RECEIVER}, must be one of the peers").into());
     }
+    let is_stopping = flag_signals()?;
     let signals = Signals::new([SIGINT, SIGTERM])?;
     let (mailbox, server) = Server::builder(&config, pid)
         .on_outage(OnOutage::Wait) // by default, only 8 MiB wait for a peer that is away
         .linger(LINGER)
         .start()?;
-    drain_on_signal(signals, &server)?;
+    drain_on_signal(signals, &server);
     print_events(&server);
 
     produce_until_stopped(&mailbox)?;
+    // Ctrl-C also ends the program that writes to our pipe, which looks like the end of the input.
+    if is_stopping.load(Ordering::SeqCst) {
+        return Err("stopped before the end of the input".into());
+    }
     // This waits until every line has arrived. It fails if a message was lost in either direction.
     server.finish()?;
     Ok(())
@@ -87,23 +93,27 @@ fn produce_until_stopped(mailbox: &Mailbox) -> Result<(), BoxError> {
     }
 }
 
-/// Drains the server at the first signal, which ends the inbox after the messages that it holds.
+/// Returns a flag that the first signal sets.
 ///
 /// A second Ctrl-C ends the process at once. A second SIGTERM does not, because the command
 /// `timeout` sends two.
-fn drain_on_signal(mut signals: Signals, server: &Server) -> io::Result<()> {
+fn flag_signals() -> io::Result<Arc<AtomicBool>> {
     let is_stopping = Arc::new(AtomicBool::new(false));
     // These actions run in order, so the first Ctrl-C checks the flag before it sets it.
     flag::register_conditional_shutdown(SIGINT, 128 + SIGINT, Arc::clone(&is_stopping))?;
     flag::register(SIGINT, Arc::clone(&is_stopping))?;
-    flag::register(SIGTERM, is_stopping)?;
+    flag::register(SIGTERM, Arc::clone(&is_stopping))?;
+    Ok(is_stopping)
+}
+
+/// Drains the server at the first signal, which ends the inbox after the messages that it holds.
+fn drain_on_signal(mut signals: Signals, server: &Server) {
     let drainer = server.drainer();
     thread::spawn(move || {
         signals.forever().next();
         drainer.drain(STOP_TIMEOUT);
         eprintln!("stopping; press Ctrl-C to quit at once");
     });
-    Ok(())
 }
 
 /// Prints events such as "peer 2 is up" in the background.

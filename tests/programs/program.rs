@@ -101,12 +101,17 @@ impl Running {
         self.process.stderr.until("slow or away");
     }
 
+    /// Ends the input of `producer`.
+    pub fn end_input(&mut self) {
+        self.input = None;
+    }
+
     /// Ends the input of `producer`, or sends SIGTERM to any other program. It must exit with 0,
     /// and must not have reported a loss.
     #[track_caller]
     pub fn assert_stops_cleanly(mut self) {
         match self.program {
-            Program::Producer => self.input = None,
+            Program::Producer => self.end_input(),
             _ => self.process.signal(Signal::TERM),
         }
         let finished = self.assert_exits_with(0);

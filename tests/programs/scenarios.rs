@@ -150,6 +150,22 @@ pub fn fails_if_its_input_is_unreadable(program: Program) {
     assert!(finished.text().contains("Is a directory"), "{finished:?}");
 }
 
+/// Ctrl-C reaches a whole pipeline, so it also ends the program that writes the input. This is
+/// repeated, because a race decides whether `producer` first notices its drain or the end of its
+/// input.
+pub fn fails_if_a_signal_also_ends_its_input(program: Program) {
+    let site = Site::of(&[1, 2]);
+    let peer = Peer::start(&site);
+    for signal in [Signal::INT, Signal::TERM].repeat(10) {
+        let mut running = program.start(&site);
+        running.assert_works(&peer);
+        running.process.signal(signal);
+        running.end_input();
+        let finished = running.assert_exits_with(1);
+        assert!(finished.text().contains("stopped before the end of the input"), "{finished:?}");
+    }
+}
+
 /// This is repeated, because a race decides whether a program takes one signal for two.
 pub fn does_not_quit_at_the_first_ctrl_c(program: Program) {
     let site = Site::of(&[1, 2]);
