@@ -22,6 +22,19 @@ fn a_vote_survives_a_crash() {
     assert!(gets_vote(&rival, 2_000));
 }
 
+#[test]
+fn a_candidates_vote_for_itself_survives_a_crash() {
+    let site = Site::of(&[1, 2, 3]);
+    let mut candidate = Program::Election.start(&site);
+    candidate.process.stdout.until("term 1: campaigning");
+    candidate.process.kill();
+
+    let _candidate = Program::Election.start(&site);
+    let rival = Peer::start(&site);
+    assert!(!gets_vote(&rival, 1));
+    assert!(gets_vote(&rival, 1_000));
+}
+
 /// Returns whether the program votes for the candidate before it moves on to a later term.
 fn gets_vote(candidate: &Peer, term: u64) -> bool {
     // The program loses its responses until it knows that the candidate is up. This message
