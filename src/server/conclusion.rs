@@ -37,7 +37,10 @@ impl Findings {
         let OutputReport { mut peers, returned, mut diagnoses, .. } = output;
         peers.sort_by_key(|peer| stats.peers.iter().position(|listed| listed.pid == peer.pid));
         for diagnosis in input.iter().flat_map(|input| &input.diagnoses) {
-            if !diagnoses.contains(diagnosis) {
+            // The two threads end at different times, so their diagnoses can differ in
+            // `refused_for`, which the text does not show.
+            let text = diagnosis.to_string();
+            if !diagnoses.iter().any(|other| other.to_string() == text) {
                 diagnoses.push(diagnosis.clone());
             }
         }
@@ -123,8 +126,12 @@ impl Conclusion {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::tests::fixtures::{OWN, PEER};
+    use crate::diagnosis::{Clues, Condition, Diagnosis};
+    use crate::stats::ConnectionFailure;
+    use crate::tests::fixtures::{OWN, PEER, at};
 
     fn shut_down(input: InputReport, stats: Stats) -> Result<FinalReport, LossError> {
         conclude_shutdown(input, stats).into_result()
@@ -167,5 +174,54 @@ mod tests {
         assert_eq!(conclusion.error, Some(lost.to_string()));
         assert_eq!(conclusion.warning, Some(history_warning(OWN, &[missed])));
         assert_eq!(conclusion.report.losses, [lost, missed]);
+    }
+
+    #[test]
+    fn a_diagnosis_is_named_once_although_the_peer_has_refused_for_longer_at_the_end() {
+        let earlier = diagnose(ConnectionFailure::Refused, Some(Duration::from_secs(1)));
+        let later = diagnose(ConnectionFailure::Refused, Some(Duration::from_secs(2)));
+        let text = later.to_string();
+        let error = error_of_finish(earlier, later);
+        assert_eq!(error.matches(&text).count(), 1, "{error}");
+    }
+
+    #[test]
+    fn both_diagnoses_of_a_peer_are_named_if_the_cause_has_changed() {
+        let earlier = diagnose(ConnectionFailure::Unanswered, None);
+        let later = diagnose(ConnectionFailure::Refused, Some(Duration::ZERO));
+        let both = format!("{later}; {earlier}");
+        let error = error_of_finish(earlier, later);
+        assert!(error.ends_with(&both), "{error}");
+    }
+
+    fn diagnose(failure: ConnectionFailure, refused_for: Option<Duration>) -> Diagnosis {
+        let now = at(10_000);
+        let mut clues = Clues::new();
+        clues.note_attempt(Err(failure), refused_for, now);
+        clues.diagnose(PEER, Condition::NeverAnswered, None, now)
+    }
+
+    /// Returns the error for a peer that was lost when the inbox ended, and that had not
+    /// acknowledged a message when the server ended.
+    fn error_of_finish(at_inbox_end: Diagnosis, at_end: Diagnosis) -> String {
+        let input = InputReport {
+            losses: vec![Loss::PeerLost { peer: PEER }],
+            diagnoses: vec![at_inbox_end],
+            ..InputReport::new(EndCause::PeersLeft)
+        };
+        let output = OutputReport {
+            losses: vec![Loss::Unacknowledged { peer: PEER, count: 1 }],
+            diagnoses: vec![at_end],
+            ..OutputReport::default()
+        };
+        let findings = Findings {
+            pid: OWN,
+            ending: Ending::Finish,
+            has_drained: false,
+            output,
+            input: Ok(input),
+            stats: Stats::default(),
+        };
+        findings.conclude().error.unwrap()
     }
 }
