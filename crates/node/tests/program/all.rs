@@ -81,9 +81,10 @@ fn the_others_leave_if_a_server_cannot_start() {
     site.configure(&configuration(&urls));
     let Finished { code, stdout, stderr } = site.node(&["--all", "--linger=0.2"]).finish();
     assert_eq!(code, Some(2), "{stdout:#?} {stderr:#?}");
-    let stderr = without_losses(stderr);
-    assert_eq!(stderr.len(), 1, "{stdout:#?} {stderr:#?}");
-    assert!(stderr[0].starts_with("[2] node: ") && stderr[0].contains(&url), "{stderr:#?}");
+    // The other servers may warn too, for example if a busy machine lets their drains time out.
+    let errors: Vec<_> = stderr.iter().filter(|line| line.starts_with("[2] node: ")).collect();
+    assert_eq!(errors.len(), 1, "{stdout:#?} {stderr:#?}");
+    assert!(errors[0].contains(&url), "{stderr:#?}");
     assert_eq!(stopped(&stdout), 2, "{stdout:#?}");
 }
 

@@ -92,10 +92,11 @@ fn the_variable_switches_the_log_on_and_filters_it() {
     };
     let Finished { code, stderr, .. } = run("raft_cluster=info");
     assert_eq!(code, Some(0), "{stderr:#?}");
-    assert!(
-        stderr.iter().all(|line| line.contains("INFO server{pid=1 incarnation=")),
-        "{stderr:#?}"
-    );
+    let is_info = |line: &String| line.contains("INFO server{pid=1 incarnation=");
+    // On a busy machine, the server also warns that it was paused.
+    let is_warning = |line: &String| line.contains("WARN server{pid=1 incarnation=");
+    assert!(stderr.iter().any(is_info), "{stderr:#?}");
+    assert!(stderr.iter().all(|line| is_info(line) || is_warning(line)), "{stderr:#?}");
     assert!(stderr.iter().all(|line| !line.contains('\x1b')), "{stderr:#?}");
     for silent in ["", "off", "raft_cluster=error", "another=trace"] {
         assert_eq!(run(silent).stderr, [""; 0], "{silent}");

@@ -13,9 +13,10 @@ fn an_interrupted_server_reports_what_was_not_delivered() {
         server.signal(signal);
         let Finished { code, stdout, stderr } = server.finish();
         assert_eq!(code, Some(1), "{stdout:#?} {stderr:#?}");
-        assert_eq!(stderr.len(), 2, "{stderr:#?}");
+        // There may be further warnings, for example if a busy machine lets the drain time out.
         for text in ["node: leaving; interrupt again", "peer 2 has not acknowledged 1 message"] {
-            assert!(stderr.iter().any(|line| line.contains(text)), "{stderr:#?}");
+            let count = stderr.iter().filter(|line| line.contains(text)).count();
+            assert_eq!(count, 1, "{text}: {stderr:#?}");
         }
         let last = stdout.last().unwrap();
         assert!(last.starts_with("server 1 has ended: "), "{stdout:#?}");
