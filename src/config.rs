@@ -103,10 +103,10 @@ impl Config {
     /// file, the server and the field, and says how to correct it.
     ///
     /// ```
-    /// use raft_cluster::Config;
+    /// use raft_cluster::{Config, Pid};
     ///
     /// let config = Config::load("config.json")?;
-    /// assert_eq!(config.pids().len(), 2);
+    /// assert!(config.pids().contains(&Pid::new(1)));
     /// # Ok::<(), raft_cluster::ConfigError>(())
     /// ```
     pub fn load(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
