@@ -6,7 +6,7 @@ use super::congestion::{CongestionWindow, FrameStart};
 use super::send_queue::Piece;
 use super::streams::Streams;
 use crate::link::frame::{Acknowledgement, Kind, StreamId};
-use crate::link::{FRAME_OVERHEAD, Limits, TURN_BYTES};
+use crate::link::{FRAME_OVERHEAD, Limits};
 use crate::time::Time;
 
 /// How long the congestion window stays reduced after an idle stream starts to send while another
@@ -74,7 +74,7 @@ impl Pacer {
         }
 
         let bytes = piece.payload.len() + FRAME_OVERHEAD;
-        streams.count_turn(stream, bytes, max_frame.min(TURN_BYTES));
+        streams.count_turn(stream, bytes, max_frame);
         self.bytes_since_ack_request += bytes;
         let is_blocked = |next| !self.has_capacity_for(streams, next, max_frame);
         let wants_ack = piece.payload.kind == Kind::Goodbye

@@ -6,14 +6,14 @@ use super::counts::Counts;
 use super::send_queue::{Returned, SendQueue, Undelivered};
 use crate::event::ReturnReason;
 use crate::id::IncarnationNumber;
-use crate::link::Limits;
 use crate::link::frame::{Acknowledgement, Payload, Position, StreamId};
 use crate::link::per_stream::PerStream;
+use crate::link::{Limits, TURN_BYTES};
 use crate::stats::PeerStats;
 use crate::time::Time;
 
 /// The queues of all streams to one peer. Streams with unsent payloads send round-robin, one frame
-/// each, or several small ones.
+/// each, or several small ones beside a large one.
 ///
 /// The stream that carries the answers of `Asker` is an exception. All other streams deliver to the
 /// peer's inbox, so while that inbox is full, their unacknowledged frames fill the congestion
@@ -99,22 +99,34 @@ impl Streams {
     }
 
     /// Records that `stream` has sent a frame of `bytes`. The stream keeps its turn if its next
-    /// frame fits into what is left of `quantum` bytes. The stream of `Asker` answers always goes
-    /// first, so it does not change the order.
-    pub(super) fn count_turn(&mut self, stream: StreamId, bytes: usize, quantum: usize) {
+    /// frame fits into what is left of its [quantum](Self::quantum). The stream of `Asker` answers
+    /// always goes first, so it does not change the order.
+    pub(super) fn count_turn(&mut self, stream: StreamId, bytes: usize, max_frame: usize) {
         if stream == StreamId::ANSWERS {
             return;
         }
         let earlier = if stream == self.next_stream { self.turn_bytes } else { 0 };
         let sent = earlier + bytes;
         let queue = &self[stream];
-        if queue.has_unsent() && sent + queue.next_bytes(quantum) <= quantum {
+        let sent_after_next = sent + queue.next_bytes(max_frame);
+        if queue.has_unsent() && sent_after_next <= self.quantum(stream, max_frame) {
             self.next_stream = stream;
             self.turn_bytes = sent;
         } else {
             self.next_stream = stream.next();
             self.turn_bytes = 0;
         }
+    }
+
+    /// Returns how many bytes `stream` may send in one turn: as many as the largest frame that waits
+    /// in a competing stream, up to [`TURN_BYTES`].
+    ///
+    /// A fixed quantum would let hundreds of tiny messages go before a single question. Beside a
+    /// slow reader, the congestion window admits them one by one, and the question would time out.
+    fn quantum(&self, stream: StreamId, max_frame: usize) -> usize {
+        let rivals = self.queues.onwards(stream).skip(1).filter(|it| it.competes_with(stream));
+        let largest = rivals.map(|rival| self[rival].next_bytes(max_frame)).max();
+        largest.unwrap_or(0).min(TURN_BYTES)
     }
 
     /// Makes sure that the peer learns how many envelopes this server has dropped. The count

@@ -40,7 +40,21 @@ fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     let small = (MAILBOX, 10);
     let fragment = (OTHER, 500);
     let sent = sent_on(&mut outgoing, 2);
-    assert_eq!(sent, [small, small, small, fragment, small, small, small]);
+    assert_eq!(sent, [small, small, small, small, fragment, small, small, small, small]);
+}
+
+/// If the peer reads slowly, each acknowledgement makes space for only one small frame, so a turn of
+/// many would take very long.
+#[test]
+fn a_small_frame_waits_for_only_one_frame_of_a_busy_stream() {
+    let mut outgoing = connected();
+    for _ in 0..20 {
+        outgoing.push(single(10), MAILBOX, None, at(0));
+    }
+    sent_on(&mut outgoing, 2);
+    outgoing.push(single(10), OTHER, None, at(3));
+    outgoing.handle_status(&ack(4, 3)).unwrap();
+    assert!(sent_on(&mut outgoing, 4).contains(&(OTHER, 10)));
 }
 
 /// A peer whose inbox is full acknowledges nothing but answers.
