@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// How long a peer that could receive must block an outbox, without acknowledging anything, before
-/// it counts as stuck.
+/// How long a peer that could receive must keep the application waiting, without acknowledging
+/// anything, before it counts as stuck.
 pub(super) const STUCK_AFTER: Duration = Duration::from_secs(10);
 
 /// Measures how long a peer blocks outboxes, and decides when to tell the application with a
@@ -19,13 +19,19 @@ pub(super) struct Stall {
     /// How long the peer has blocked outboxes in total, not counting a block that still lasts.
     before: Duration,
     reported: bool,
-    /// Since when the peer has been blocking an outbox although it is up with an open inbox.
-    able_since: Option<Time>,
+    /// Since when an outbox or `finish` has waited for the peer while it was up with an open inbox.
+    waiting_since: Option<Time>,
 }
 
 impl Stall {
     pub(super) fn new(stall_after: Duration) -> Self {
-        Self { stall_after, since: None, before: Duration::ZERO, reported: false, able_since: None }
+        Self {
+            stall_after,
+            since: None,
+            before: Duration::ZERO,
+            reported: false,
+            waiting_since: None,
+        }
     }
 
     /// Records whether the peer currently blocks an outbox.
@@ -38,12 +44,16 @@ impl Stall {
         }
     }
 
-    /// Records whether the peer can receive. Call this after each [`measure`](Self::measure).
-    pub(super) fn note_ability(&mut self, can_receive: bool, now: Time) {
-        if can_receive && self.since.is_some() {
-            self.able_since.get_or_insert(now);
+    pub(super) fn is_blocking(&self) -> bool {
+        self.since.is_some()
+    }
+
+    /// Records whether the application currently waits for the peer although that could receive.
+    pub(super) fn measure_wait(&mut self, is_waiting: bool, now: Time) {
+        if is_waiting {
+            self.waiting_since.get_or_insert(now);
         } else {
-            self.able_since = None;
+            self.waiting_since = None;
         }
     }
 
@@ -51,7 +61,7 @@ impl Stall {
     pub(super) fn is_stuck(&self, progressed_at: Time, now: Time) -> bool {
         // With a very long heartbeat interval, leave the application time to read `Stalled`.
         let patience = STUCK_AFTER.max(self.stall_after.saturating_mul(2));
-        self.able_since.is_some_and(|since| now - since.max(progressed_at) >= patience)
+        self.waiting_since.is_some_and(|since| now - since.max(progressed_at) >= patience)
     }
 
     /// Returns whether to report the peer as stalled now.
@@ -87,7 +97,7 @@ impl Stall {
     /// towards how long the peer has been blocking an outbox.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.since = self.since.map(|since| since + pause);
-        self.able_since = self.able_since.map(|since| since + pause);
+        self.waiting_since = self.waiting_since.map(|since| since + pause);
     }
 }
 

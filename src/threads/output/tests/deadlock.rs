@@ -97,6 +97,17 @@ fn a_peer_holds_up_finish_with_ordinary_messages_but_not_with_heartbeats() {
 }
 
 #[test]
+fn a_server_that_has_dropped_its_outboxes_is_held_up_only_once_it_calls_finish() {
+    let mut bench = Bench::new();
+    bench.server.mailbox.outbox.send(Envelope::to(PEER, "hello")).unwrap();
+    bench.server.mailbox.outbox = crossbeam_channel::bounded(0).0;
+    bench.assert_quiet_for(30);
+    assert_eq!(bench.server.output.ending(), Some(Ending::Leave));
+    bench.end(Ending::Finish);
+    bench.expect_warning_after(10);
+}
+
+#[test]
 fn an_acknowledgement_restarts_the_ten_seconds() {
     let mut bench = Bench::new();
     bench.block_outbox();
