@@ -118,8 +118,8 @@ impl Streams {
         }
     }
 
-    /// Returns how many bytes `stream` may send in one turn: as many as the largest frame that waits
-    /// in a competing stream, up to [`TURN_BYTES`].
+    /// Returns how many bytes `stream` may send in one turn: as many as the largest frame that
+    /// waits in a competing stream, up to [`TURN_BYTES`].
     ///
     /// A fixed quantum would let hundreds of tiny messages go before a single question. Beside a
     /// slow reader, the congestion window admits them one by one, and the question would time out.

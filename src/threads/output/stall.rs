@@ -48,7 +48,7 @@ impl Stall {
         self.since.is_some()
     }
 
-    /// Records whether the application currently waits for the peer although that could receive.
+    /// Records whether the application currently waits for a peer that could receive.
     pub(super) fn measure_wait(&mut self, is_waiting: bool, now: Time) {
         if is_waiting {
             self.waiting_since.get_or_insert(now);

@@ -43,8 +43,8 @@ fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     assert_eq!(sent, [small, small, small, small, fragment, small, small, small, small]);
 }
 
-/// If the peer reads slowly, each acknowledgement makes space for only one small frame, so a turn of
-/// many would take very long.
+/// If the peer reads slowly, each acknowledgement makes space for only one small frame, so a turn
+/// of many would take very long.
 #[test]
 fn a_small_frame_waits_for_only_one_frame_of_a_busy_stream() {
     let mut outgoing = connected();
