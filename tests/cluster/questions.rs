@@ -199,9 +199,10 @@ fn an_unanswered_question_returns_the_reason() {
     let error = |pid| asker.ask(pid, "you?", BOUND).unwrap_err().to_string();
     assert_eq!(error(THREE), "server 3 is not in the configuration of this server");
     assert_eq!(error(ONE), "server 1 cannot ask itself");
-    let too_large = asker.ask(TWO, vec![0; 1_001], BOUND);
-    assert!(too_large.as_ref().is_err_and(|error| !error.may_have_run()));
-    let Err(NoAnswer::Returned { reason, .. }) = too_large else { panic!("{too_large:?}") };
+    let too_large = asker.ask(TWO, vec![0; 1_001], BOUND).unwrap_err();
+    assert!(!too_large.may_have_run());
+    let NoAnswer::Returned { pid: TWO, reason, .. } = too_large else { panic!("{too_large}") };
+    assert_eq!(too_large.to_string(), format!("the question to peer 2 was returned: {reason}"));
     assert!(matches!(reason, ReturnReason::TooLarge { limit: 1_000, .. }), "{reason:?}");
 
     let ask = |asker: &Asker| {
@@ -231,7 +232,9 @@ fn a_crash_fails_the_open_call_and_the_next_process_gets_only_later_questions() 
     await_stats(&server_two, ONE, |peer| peer.received == 1);
     server_two.abort();
     let error = open_call.result().unwrap_err();
-    assert!(matches!(error, NoAnswer::PeerGone { may_have_run: true, .. }), "{error}");
+    assert!(matches!(error, NoAnswer::PeerGone { pid: TWO, may_have_run: true, .. }), "{error}");
+    let beginning = "peer 2 became unavailable during the call; peer 2 at ";
+    assert!(error.to_string().starts_with(beginning), "{error}");
 
     let later_call = call_absent_peer(&server_one);
     let (two, server_two) = cluster.start(TWO);
@@ -245,7 +248,9 @@ fn a_crash_fails_the_open_call_and_the_next_process_gets_only_later_questions() 
 fn call_absent_peer(server: &Server) -> Call {
     let call = Call::start(server, TWO, "are you there?");
     let error = server.asker().ask(TWO, "impatient", Duration::from_millis(20)).unwrap_err();
-    assert!(matches!(error, NoAnswer::TimedOut { may_have_run: false, .. }), "{error}");
+    assert!(matches!(error, NoAnswer::TimedOut { pid: TWO, may_have_run: false, .. }), "{error}");
+    let beginning = "there was no answer from peer 2 in time; peer 2 at ";
+    assert!(error.to_string().starts_with(beginning), "{error}");
     call
 }
 

@@ -198,12 +198,12 @@ impl Process {
     fn check_failure(&self, question: &Question, no_answer: &NoAnswer, now: Time) {
         let Question { id, peer, until, .. } = *question;
         let has_cause = match (no_answer, &question.attempt) {
-            (NoAnswer::TimedOut { .. }, _) => now >= until,
+            (NoAnswer::TimedOut { pid, .. }, _) => *pid == peer && now >= until,
             (NoAnswer::NoSuchPeer { .. }, None) => self.link(peer).was_removed,
-            (NoAnswer::PeerGone { .. }, Some(attempt)) => {
-                attempt.returned || self.is_gone(peer, attempt)
+            (NoAnswer::PeerGone { pid, .. }, Some(attempt)) => {
+                *pid == peer && (attempt.returned || self.is_gone(peer, attempt))
             }
-            (NoAnswer::Returned { .. }, Some(attempt)) => attempt.returned,
+            (NoAnswer::Returned { pid, .. }, Some(attempt)) => *pid == peer && attempt.returned,
             // The outboxes close before the inbox does.
             (NoAnswer::Ended { .. }, Some(Attempt { is_sent: false, .. })) => {
                 self.output.logic.as_ref().is_none_or(|output| output.ending().is_some())
