@@ -3,7 +3,7 @@
 use super::*;
 use crate::link::OnOutage;
 
-/// A server whose peer is heard once per second, and acknowledges only what a test tells it to.
+/// A server whose peers are heard once per second, and acknowledge only what a test tells them to.
 struct Bench {
     server: ServerParts,
     _departures: Departures,
@@ -14,12 +14,13 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        Self::with_heartbeat(Limits::TEST.heartbeat)
+        Self::with(vec![PEER], Limits::TEST.heartbeat)
     }
 
-    fn with_heartbeat(heartbeat: Duration) -> Self {
+    fn with(peers: Vec<Pid>, heartbeat: Duration) -> Self {
         let limits = Limits { heartbeat, on_outage: OnOutage::Wait, ..Limits::TEST };
-        let options = ServerOptions { limits, outbox_capacity: 100, linger: HOUR, ..options() };
+        let options =
+            ServerOptions { peers, limits, outbox_capacity: 100, linger: HOUR, ..options() };
         let (server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
         let mut status = news(8, Presence::Up).status;
         status.received_ack.of = Some(process(7));
@@ -42,7 +43,9 @@ impl Bench {
         let mut warnings = Vec::new();
         for _ in 0..seconds {
             let status = PeerStatus { heard_at: self.now, confirmed_at: self.now, ..self.status };
-            self.server.output.dispatcher.handle_feedback(&Feedback { peer: PEER, status });
+            for &peer in &self.server.shared.options.peers {
+                self.server.output.dispatcher.handle_feedback(&Feedback { peer, status });
+            }
             warnings.extend(warnings_between(&mut self.server, self.now, self.now + ms(999)));
             self.now += ms(1_000);
             while self.reads_events && self.server.events.try_recv().is_ok() {}
@@ -76,11 +79,21 @@ fn a_server_warns_once_if_a_peer_blocks_its_outbox_for_ten_seconds() {
     bench.assert_quiet_for(20);
     bench.block_outbox();
     let warning = bench.expect_warning_after(10);
-    for part in ["peer 2", "deadlock", "another thread", "slow or draining"] {
-        assert!(warning.contains(part), "{warning}");
-    }
+    let text = "server 1 waits for peer 2, which is up, but has acknowledged nothing for 10 s. \
+                That peer may be slow or draining, which needs no action. Or it may not be \
+                reading, as in a deadlock where both wait to send: then read each inbox while \
+                another thread sends, or use a `Job`";
+    assert!(warning.contains(text), "{warning}");
     bench.acknowledge_one_batch();
     bench.assert_quiet_for(30);
+}
+
+#[test]
+fn a_healthy_peer_later_in_the_list_does_not_hide_the_stuck_one() {
+    let mut bench = Bench::with(vec![PEER, Pid::new(3)], Limits::TEST.heartbeat);
+    bench.block_outbox();
+    let warning = bench.expect_warning_after(10);
+    assert!(warning.contains("waits for peer 2,"), "{warning}");
 }
 
 #[test]
@@ -153,7 +166,7 @@ fn a_pause_of_this_process_does_not_count() {
 #[test]
 fn an_application_that_reads_the_event_is_not_warned_however_late_the_event_comes() {
     for heartbeat in [1_000, 10_000, 15_000].map(ms) {
-        let mut bench = Bench::with_heartbeat(heartbeat);
+        let mut bench = Bench::with(vec![PEER], heartbeat);
         bench.reads_events = true;
         bench.block_outbox();
         bench.assert_quiet_for(60);
