@@ -108,7 +108,9 @@ impl Trouble {
             Self::Restarted(Mistake::Key) => &["its key differs"],
             Self::Suspended => &["it has fallen silent", "but nothing comes back"],
             Self::Partition => &["attempts to connect time out"],
-            Self::Drops => &["does not hear this server: attempts to connect time out"],
+            Self::Drops => {
+                &["does not hear this server: attempts to connect time out, so a firewall"]
+            }
             Self::Rejects | Self::WrongUrl(Url::ClosedPort) => {
                 &["does not hear this server: it runs, but connections are refused"]
             }
