@@ -354,6 +354,19 @@ fn waiting_envelopes_of_a_replaced_process_are_discarded() {
     assert_eq!(bench.inbox.recv().unwrap().msg, "of the other");
 }
 
+#[test]
+fn a_restart_discards_the_rest_of_a_batch_from_a_further_outbox() {
+    let mut bench = Bench::new(&Bounds { inbox: 1, ..Bounds::default() });
+    let stream = StreamId::of_outbox(0);
+    let old = Header { incarnation: process(8), stream, ..header(1) };
+    bench.put_frame(old, batch(&["entered", "waiting"]));
+    assert!(bench.is_full(0));
+
+    let restarted = Header { incarnation: process(9), ..old };
+    bench.put_frame(restarted, batch(&["after the restart"]));
+    assert_eq!(read_slowly(&mut bench, 2), ["entered", "after the restart"]);
+}
+
 /// The answer does not enter the inbox, but it takes a slot of the batch.
 #[test]
 fn a_process_that_returns_continues_where_it_was_without_duplicates() {

@@ -66,6 +66,25 @@ fn the_slots_that_have_entered_the_inbox_are_skipped_only_in_the_oldest_batch() 
     assert_eq!(lacks_after(2, &[mixed.clone(), mixed]), Lacks::ORDINARY);
 }
 
+#[test]
+fn a_restarted_peer_gets_no_reply_from_a_batch_that_has_partly_entered_its_old_inbox() {
+    for first in [ordinary(), reply()] {
+        let mut outgoing = connected();
+        let batch = pack(&[first, reply(), ordinary()]);
+        outgoing.push(batch, MAILBOX, Some(process(PEER)), at(1));
+        assert_eq!(sent(&mut outgoing, 1), [1]);
+        let mut first_has_entered = ack(2, 1);
+        first_has_entered.received_ack.streams[MAILBOX].entered = Some(1);
+        outgoing.handle_status(&first_has_entered).unwrap();
+
+        outgoing.handle_status(&restarted(ack(3, 1))).unwrap();
+        let resent = data_frames(&mut outgoing, 3).next().unwrap();
+        let indexes: Vec<_> = slots(&resent.payload).map(|slot| slot.index).collect();
+        assert_eq!(indexes, [2], "only the last envelope is for the new process");
+        assert_eq!(dropped(&mut outgoing), [ReturnReason::Restarted]);
+    }
+}
+
 /// An ending server asks in each turn, and its windows can hold millions of envelopes.
 #[test]
 fn the_answers_do_not_need_the_bodies_of_the_batches() {
