@@ -32,6 +32,7 @@ fn normalised(url: &str) -> Option<String> {
 }
 
 #[test]
+#[ignore = "users may edit config.json; `.ci/run` runs it"]
 fn the_shipped_file_has_two_servers_and_no_warnings() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("config.json");
     let config = Config::load(path).unwrap();
