@@ -14,6 +14,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::{retry_on_intr, write};
 
 use crate::id::{Incarnation, Pid};
 
@@ -85,10 +86,11 @@ fn write_without_waiting(file: impl AsFd, mut bytes: &[u8]) -> io::Result<()> {
 
     while !bytes.is_empty() {
         let mut files = [PollFd::new(&file, PollFlags::OUT)];
-        if poll(&mut files, Some(&Timespec::default()))? == 0 {
+        if retry_on_intr(|| poll(&mut files, Some(&Timespec::default())))? == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        let written = rustix::io::write(&file, &bytes[..bytes.len().min(PIECE)])?;
+        let piece = &bytes[..bytes.len().min(PIECE)];
+        let written = retry_on_intr(|| write(&file, piece))?;
         bytes = &bytes[written..];
     }
     Ok(())
@@ -195,6 +197,16 @@ mod tests {
     fn a_warning_does_not_wait_for_the_lock_of_stderr() {
         let _lock = io::stderr().lock();
         within_bound("the warning is written", || warn_loudly("this is only a test"));
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_signal_does_not_cut_a_warning_short() {
+        harness::with_system_faults(&["poll:EINTR:50"], || {
+            let file = tempfile::tempfile().unwrap();
+            write_without_waiting(&file, &[7; 100_000]).unwrap();
+            assert_eq!(file.metadata().unwrap().len(), 100_000);
+        });
     }
 
     #[test]

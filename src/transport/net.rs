@@ -3,6 +3,7 @@
 mod attempt;
 pub(super) mod bind;
 mod connection;
+mod deadline;
 mod evidence;
 mod held;
 mod launcher;
@@ -12,6 +13,7 @@ pub(super) mod tcp_options;
 
 pub(super) use attempt::{Attempt, endpoints};
 pub(super) use connection::{Candidate, Connection, OpenError, Opener};
+pub(super) use deadline::DeadlineReader;
 pub(super) use held::{Counted, Held};
 pub(super) use launcher::Launcher;
 pub(super) use outlet::NetOutlet;

@@ -1,7 +1,7 @@
 //! Hostile input: a server rejects it, reports an event, and keeps serving its peers.
 //!
-//! The decoder and the link are fuzzed in `fuzz/`. Attacks on the handshake, with and without
-//! keys, are in `lab/tests/hostile`.
+//! The decoder of frames is fuzzed in `fuzz/`. Attacks on the handshake, with and without keys, are
+//! in `lab/tests/hostile`.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -45,6 +45,7 @@ fn a_connection_that_does_not_speak_zmtp_is_closed() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "no signal interrupts this test")]
 fn malformed_messages_are_rejected() {
     let cluster = Cluster::over_tcp(2);
     let servers = cluster.start_all();

@@ -1,11 +1,12 @@
 //! Servers that listen elsewhere than at their url, as in containers and behind NAT. A proxy stands
 //! for the router.
 
+use std::fs;
 use std::net::TcpStream;
 
 use raft_cluster::{Config, Envelope, ReconfigureError, Server, ServerEntry};
 
-use crate::support::{ONE, Proxy, TWO, builder, config, free_url, receive, start};
+use crate::support::{Cluster, ONE, Proxy, TWO, builder, config, free_url, receive, start};
 
 #[test]
 fn a_running_server_gets_another_url_if_it_listens_at_the_same_address() {
@@ -48,6 +49,18 @@ fn the_option_replaces_the_address_in_the_configuration() {
     assert!(error.to_string().contains("\"eth0\""), "{error}");
 }
 
+#[test]
+fn a_file_at_the_path_of_the_socket_survives_and_fails_the_start() {
+    for cluster in Cluster::with_each_transport(1) {
+        let path = cluster.url(ONE).trim_start_matches("ipc://");
+        fs::write(path, "precious").unwrap();
+        let error = format!("{:?}", cluster.builder(ONE).start().unwrap_err());
+        assert!(error.contains(&format!("`{path}` is in the way")), "{error}");
+        assert!(!error.contains("another program"), "{error}");
+        assert_eq!(fs::read_to_string(path).unwrap(), "precious");
+    }
+}
+
 /// Landlock restricts the calling thread, and the threads that it starts.
 #[test]
 #[cfg(target_os = "linux")]
@@ -67,7 +80,7 @@ fn a_server_starts_in_a_sandbox_without_any_files() {
             io::stderr().write_all(notice).unwrap();
             return Ok(());
         }
-        assert!(std::fs::File::open("/dev/null").is_err(), "the sandbox is in force");
+        assert!(fs::File::open("/dev/null").is_err(), "the sandbox is in force");
         Server::start(&config, ONE).map(drop)
     });
     confined.join().unwrap().unwrap();
@@ -78,8 +91,6 @@ fn a_server_starts_in_a_sandbox_without_any_files() {
 #[cfg(target_os = "linux")]
 fn the_kernel_runs_a_keepalive_timer_for_each_accepted_connection() {
     use std::net::SocketAddrV4;
-
-    use crate::support::Cluster;
 
     const ESTABLISHED: &str = "01";
     const KEEPALIVE_TIMER: &str = "02:";
@@ -94,7 +105,7 @@ fn the_kernel_runs_a_keepalive_timer_for_each_accepted_connection() {
             let ticks = u64::from_str_radix(timer.strip_prefix(KEEPALIVE_TIMER)?, 16).unwrap();
             (local == address).then_some(ticks / 100)
         };
-        std::fs::read_to_string("/proc/net/tcp").unwrap().lines().filter_map(timer_of).collect()
+        fs::read_to_string("/proc/net/tcp").unwrap().lines().filter_map(timer_of).collect()
     }
 
     for cluster in [Cluster::over_tcp(3), Cluster::over_tcp(3).with_keys()] {

@@ -26,3 +26,4 @@ mod reconfigure;
 mod rules;
 mod scrape;
 mod services;
+mod system_faults;

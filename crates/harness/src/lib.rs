@@ -3,6 +3,7 @@
 //! - A [`Site`] is a temporary directory with the configuration and the data of one cluster.
 //! - A [`Process`] is a child process whose output a test reads line by line.
 //! - A [`BlockedOutput`] and a `ThreadLimit` put a process under pressure.
+//! - `with_system_faults` makes the system calls of a test misbehave.
 //! - [`mistakes`] prepares clusters that are misconfigured.
 //! - [`promtool`] tests the alert rules and dashboards of the documentation.
 //! - [`seeds`] selects and runs the seeds of the simulations.
@@ -26,11 +27,15 @@ mod address;
 mod blocked;
 pub mod mistakes;
 mod open_files;
+#[cfg(target_os = "linux")]
+mod preload;
 mod process;
 mod programs;
 pub mod promtool;
 pub mod seeds;
 mod site;
+#[cfg(target_os = "linux")]
+mod system_faults;
 #[cfg(target_os = "linux")]
 mod thread_limit;
 mod wait;
@@ -43,6 +48,8 @@ pub use self::open_files::raise_open_file_limit;
 pub use self::process::{Finished, Lines, Process, status_field};
 pub use self::programs::{command, example, in_shell, wrap};
 pub use self::site::{Site, configuration};
+#[cfg(target_os = "linux")]
+pub use self::system_faults::with_system_faults;
 #[cfg(target_os = "linux")]
 pub use self::thread_limit::ThreadLimit;
 pub use self::wait::{BOUND, poll, try_poll, wait_until, within_bound};

@@ -3,41 +3,35 @@
 use std::fs;
 use std::process::Command;
 
+use crate::preload::PreloadedLibrary;
 use crate::process::Process;
-use crate::site::Site;
 use crate::wait::wait_until;
 
 /// Makes the start of a thread fail, as the controller `pids` of a cgroup does.
 ///
 /// This preloads a library, because a cgroup needs root, and `RLIMIT_NPROC` does not bind root and
 /// counts all processes of any other user.
-pub struct ThreadLimit(Site);
+pub struct ThreadLimit(PreloadedLibrary);
 
 impl ThreadLimit {
     /// Compiles the library. At first, the limit is too high to matter.
     pub fn compile() -> Self {
-        let site = Site::empty();
-        site.write("limit.c", include_str!("thread_limit.c"));
-        let mut compiler = site.command("cc");
-        compiler.args(["-shared", "-fPIC", "-o", "limit.so", "limit.c", "-ldl"]);
-        let compiled = Process::spawn(&mut compiler).finish();
-        assert_eq!(compiled.code, Some(0), "{compiled:?}");
-        let limit = Self(site);
+        let limit = Self(PreloadedLibrary::compile(include_str!("thread_limit.c")));
         limit.set(10_000);
         limit
     }
 
     /// Subjects the processes of a command to this limit.
     pub fn apply(&self, command: &mut Command) {
-        command.env("LD_PRELOAD", self.0.path("limit.so"));
-        command.env("THREAD_LIMIT", self.0.path("limit"));
+        self.0.apply(command);
+        command.env("THREAD_LIMIT", self.0.site.path("limit"));
     }
 
     /// Sets how many threads a process may run in addition to its main thread. Threads that run
     /// already continue.
     pub fn set(&self, threads: usize) {
-        let new = self.0.write("limit.new", threads.to_string());
-        fs::rename(new, self.0.path("limit")).unwrap();
+        let new = self.0.site.write("limit.new", threads.to_string());
+        fs::rename(new, self.0.site.path("limit")).unwrap();
     }
 
     /// Runs a command with a limit of 0, 1, 2 and more threads, until it prints `started` on

@@ -5,6 +5,8 @@
 //! loopback. Receivers check each message, and the library must receive all acknowledgements in the
 //! end. Connecting does not count.
 
+#![expect(clippy::disallowed_methods, reason = "raw libzmq is the baseline")]
+
 mod batching;
 mod contender;
 mod endpoint;

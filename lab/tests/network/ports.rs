@@ -62,6 +62,7 @@ fn messages_wait_while_another_zmq_socket_holds_the_port() -> Result<()> {
 /// Binds a socket of libzmq, and reports each connection that it accepts.
 #[test]
 #[ignore = "the test above runs it as the other program"]
+#[expect(clippy::disallowed_methods, reason = "no signal interrupts this program")]
 fn worker() -> Result<()> {
     let Some((kind, address)) = worker::role::<(usize, SocketAddr)>()? else { return Ok(()) };
     let context = zmq::Context::new();

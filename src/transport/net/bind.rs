@@ -1,16 +1,18 @@
 //! Binds a listening socket to its address.
 
+use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::os::unix::fs::FileTypeExt;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use socket2::{Domain, Socket, Type};
+use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::tcp_options;
 
 /// How many connections may wait to be accepted.
-pub(crate) const LISTEN_BACKLOG: i32 = 1_024;
+const LISTEN_BACKLOG: i32 = 1_024;
 
 /// The time between two attempts to bind to an address.
 const BIND_INTERVAL: Duration = Duration::from_millis(10);
@@ -24,8 +26,38 @@ const INHERITED: Duration = Duration::from_millis(500);
 /// other machine uses them (duplicate address detection).
 const TENTATIVE: Duration = Duration::from_secs(3);
 
+/// Returns a non-blocking socket that listens on `endpoint`. For an `ipc://` url, the caller must
+/// hold the [lock](super::PathLock) of its path.
+pub(crate) fn listen(endpoint: &str) -> io::Result<Socket> {
+    let socket = match endpoint.strip_prefix("ipc://") {
+        Some(path) => bind_path(path)?,
+        None => bind_port(endpoint)?,
+    };
+    socket.set_nonblocking(true)?;
+    socket.listen(LISTEN_BACKLOG)?;
+    Ok(socket)
+}
+
+/// Binds a Unix socket to `path`. Replaces a socket file that is already there, because the path's
+/// lock proves that its server is no longer running. Any other file is left alone.
+fn bind_path(path: &str) -> io::Result<Socket> {
+    // If the path cannot be examined, `bind` fails too, and says why.
+    if let Ok(file) = fs::symlink_metadata(path) {
+        if !file.file_type().is_socket() {
+            let message = format!(
+                "`{path}` is in the way, and is not a socket: move it, or change the server's url"
+            );
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
+        }
+        fs::remove_file(path)?;
+    }
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.bind(&SockAddr::unix(path)?)?;
+    Ok(socket)
+}
+
 /// Returns a TCP socket that is bound to `endpoint`, and does not listen yet.
-pub(crate) fn port(endpoint: &str) -> io::Result<Socket> {
+fn bind_port(endpoint: &str) -> io::Result<Socket> {
     let address = parse(&with_zone_index(endpoint)?)?;
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     if address.is_ipv6() {
@@ -115,7 +147,7 @@ mod tests {
     fn a_port_that_stays_in_use_is_an_error() {
         let address = free_address();
         let _other_server = TcpListener::bind(address).unwrap();
-        let bound = within_bound("the bind fails", move || port(&format!("tcp://{address}")));
+        let bound = within_bound("the bind fails", move || listen(&format!("tcp://{address}")));
         assert_eq!(bound.unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 }

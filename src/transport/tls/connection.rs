@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use socket2::Socket;
 
@@ -16,7 +16,7 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
 use crate::transport::net::{
-    Candidate, Connection, Counted, Held, OpenError, Opener, endpoints, tcp_options,
+    Candidate, Connection, Counted, DeadlineReader, Held, OpenError, Opener, endpoints, tcp_options,
 };
 use crate::transport::tls::protocol::{Client, PeerAddresses};
 
@@ -79,25 +79,12 @@ impl Opener for TlsOpener {
 /// Runs the TLS handshake, and blocks until each side has accepted the other's key. Fails if this
 /// takes longer than `timeout`.
 fn handshake(socket: &Socket, client: &mut Client, timeout: Duration) -> io::Result<()> {
-    let deadline = Instant::now() + timeout;
+    let mut reader = DeadlineReader::new(socket, timeout);
     socket.set_write_timeout(Some(timeout))?;
     let mut buffer = [0; 4_096];
     while !client.is_confirmed() {
         send_output(socket, client)?;
-        let left = deadline.saturating_duration_since(Instant::now());
-        // Treat less than a millisecond as expired. A very short socket timeout could be rounded
-        // down to zero, which means "wait forever".
-        if left < Duration::from_millis(1) {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
-        match socket.set_read_timeout(Some(left)) {
-            // On macOS, setting any socket option fails once the peer has closed the connection.
-            // Ignore that error and read anyway. A read on a closed connection cannot block, and it
-            // may return the TLS alert that says why the peer rejected this server.
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
-            result => result?,
-        }
-        let len = stream::read(socket, &mut buffer)?;
+        let len = stream::read(&mut reader, &mut buffer)?;
         client.handle_bytes(&buffer[..len])?;
     }
     Ok(())

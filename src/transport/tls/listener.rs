@@ -1,12 +1,10 @@
 //! The socket on which a server with TLS listens for its peers.
 
-use std::fs;
 use std::io;
 use std::net::IpAddr;
-use std::os::unix::fs::FileTypeExt;
 use std::time::{Duration, Instant};
 
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::Socket;
 
 use crate::trace::log;
 use crate::transport::net::{PathLock, bind};
@@ -48,12 +46,7 @@ impl Listener {
     /// If an IPv6 address is not assigned to the machine yet, this waits a few seconds for it.
     pub(super) fn bind(endpoint: &str) -> io::Result<Self> {
         let lock = PathLock::take(endpoint)?;
-        let socket = match endpoint.strip_prefix("ipc://") {
-            Some(path) => bind_path(path)?,
-            None => bind::port(endpoint)?,
-        };
-        socket.set_nonblocking(true)?;
-        socket.listen(bind::LISTEN_BACKLOG)?;
+        let socket = bind::listen(endpoint)?;
         Ok(Self { socket, state: State::Drained, _lock: lock })
     }
 
@@ -109,16 +102,4 @@ impl Listener {
             }
         };
     }
-}
-
-/// Binds a Unix socket to `path`, and first removes any socket file that is already there. The
-/// caller must hold the path's lock, which proves that such a file was left behind by a server that
-/// is no longer running.
-fn bind_path(path: &str) -> io::Result<Socket> {
-    if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
-        fs::remove_file(path)?;
-    }
-    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.bind(&SockAddr::unix(path)?)?;
-    Ok(socket)
 }

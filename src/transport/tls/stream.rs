@@ -13,7 +13,7 @@ const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 const SEND_FLAGS: SendFlags = SendFlags::empty();
 
 /// Reads at least one byte. Fails with `UnexpectedEof` if the other side closed the connection.
-pub(super) fn read(mut socket: &Socket, buffer: &mut [u8]) -> io::Result<usize> {
+pub(super) fn read(mut socket: impl Read, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         match socket.read(buffer) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),

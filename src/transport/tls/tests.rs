@@ -178,6 +178,22 @@ fn the_lookup_of_an_attempt_updates_the_addresses_of_the_peer() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_handshake_times_out_although_every_read_is_interrupted() {
+    harness::with_system_faults(&["recv:EINTR:100"], || {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        let opener = opener(&format!("tcp://{address}"));
+        let candidate = opener.resolve(&opener.url).unwrap().remove(0);
+        let socket = TcpStream::connect(address).unwrap().into();
+        let timeout = Duration::from_millis(50);
+        let open = move || opener.open(socket, &candidate, Some(&keyring()), timeout).err();
+        let error = harness::within_bound("the handshake times out", open).unwrap();
+        assert_eq!(error.cause, ConnectionFailure::Unanswered);
+    });
+}
+
+#[test]
 fn an_address_that_leads_back_to_this_server_causes_a_rejection_only_if_it_is_the_only_one() {
     for has_alternatives in [true, false] {
         let folder = tempfile::tempdir().unwrap();

@@ -3,13 +3,12 @@
 use std::io;
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use socket2::Socket;
 
 use super::identity;
-use super::shared;
-use super::socket::{MAX_FIRST_PART, set_common, whole_millis};
+use super::socket::{MAX_FIRST_PART, ZmqSocket};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
@@ -80,47 +79,46 @@ impl Opener for ZmqOpener {
 /// single part. The body of a larger frame becomes a second part, which libzmq sends without
 /// copying it.
 struct ZmqConnection {
-    socket: zmq::Socket,
+    socket: ZmqSocket,
     held: Held,
     /// The time of the next check whether the connection still exists.
     check_at: Time,
-    /// Set by a successful send, and cleared by a failed one or by `poll`'s periodic check for a
-    /// lost connection. If it is set, that check assumes that the connection is open, which saves a
-    /// system call.
+    /// Whether a frame was sent since the last check for a lost connection. If so, the next check
+    /// assumes that the connection is open, which saves a system call.
     has_sent: bool,
+    /// Whether a send has failed. The socket may then hold a header without its body, and would
+    /// take the next frame for that body, so it must not be used again.
+    is_lost: bool,
 }
 
 impl ZmqConnection {
     /// Connects, and blocks until the handshake of libzmq is complete.
     fn open(context: &zmq::Context, url: &str, held: Held, timeout: Duration) -> io::Result<Self> {
-        let socket = context.socket(zmq::DEALER)?;
-        set_common(&socket)?;
-        socket.set_ipv6(url.starts_with("tcp://["))?;
-        socket.set_sndhwm(SEND_HWM)?;
+        let socket = ZmqSocket::new(context, zmq::DEALER)?;
+        let options = socket.options();
+        options.set_ipv6(url.starts_with("tcp://["))?;
+        options.set_sndhwm(SEND_HWM)?;
         // This connection only carries frames to the peer, which sends nothing back on it. Limit
         // incoming messages anyway, so that an unrelated program at this address cannot fill this
         // server's memory.
-        socket.set_rcvhwm(1)?;
-        socket.set_maxmsgsize(MAX_RECEIVED)?;
+        options.set_rcvhwm(1)?;
+        options.set_maxmsgsize(MAX_RECEIVED)?;
         // Make the socket writable only while it is connected, and disable libzmq's automatic
         // reconnection. The `Connector` decides when to reconnect.
-        socket.set_immediate(true)?;
-        socket.set_reconnect_ivl(-1)?;
+        options.set_immediate(true)?;
+        options.set_reconnect_ivl(-1)?;
         socket.connect(url)?;
         // As a side effect, `is_writable` processes libzmq's pending internal commands for the
         // socket. After that, the socket's descriptor becomes readable only when the handshake
-        // completes or the connection is lost, so the poll below waits for exactly these two
+        // completes or the connection is lost, so the wait below ends for exactly these two
         // outcomes.
-        if !is_writable(&socket)? {
-            let descriptor = zmq::PollItem::from_fd(socket.get_fd()?, zmq::POLLIN);
-            if zmq::poll(&mut [descriptor], whole_millis(timeout))? == 0 {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            if !is_writable(&socket)? {
+        if !socket.is_writable()? {
+            socket.wait_until(Instant::now() + timeout)?;
+            if !socket.is_writable()? {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-        Ok(Self { socket, held, check_at: Time::START, has_sent: false })
+        Ok(Self { socket, held, check_at: Time::START, has_sent: false, is_lost: false })
     }
 
     /// Returns whether the connection is still open. A socket stops being writable when it loses
@@ -128,7 +126,7 @@ impl ZmqConnection {
     /// counts as open while large frames are queued. Small frames are not tracked, so a queue
     /// filled only with small frames looks like a lost connection.
     fn is_open(&self) -> bool {
-        !self.held.is_empty() || is_writable(&self.socket).unwrap_or(false)
+        !self.held.is_empty() || self.socket.is_writable().unwrap_or(false)
     }
 
     /// Queues a frame in libzmq. Silently drops the frame if [too many
@@ -141,16 +139,16 @@ impl ZmqConnection {
             return Ok(());
         }
         let sent = if is_shared {
-            self.socket.send(&header[..], zmq::DONTWAIT | zmq::SNDMORE)
+            self.socket.send_first_part(&[&header])
         } else {
-            self.socket.send(one_part(&header, &body), zmq::DONTWAIT)
+            self.socket.send(&[&header, &body])
         };
         match sent {
             Err(zmq::Error::EAGAIN) if !self.held.is_empty() => return Ok(()),
             sent => sent?,
         }
         if is_shared {
-            shared::send(&mut self.socket, body, &self.held)?;
+            self.socket.send_last_part(&body, &self.held)?;
         }
         Ok(())
     }
@@ -158,6 +156,9 @@ impl ZmqConnection {
 
 impl Connection for ZmqConnection {
     fn poll(&mut self, now: Time) -> bool {
+        if self.is_lost {
+            return false;
+        }
         if now < self.check_at {
             return true;
         }
@@ -167,7 +168,7 @@ impl Connection for ZmqConnection {
     }
 
     fn poll_timeout(&self) -> Option<Time> {
-        Some(self.check_at)
+        Some(if self.is_lost { Time::START } else { self.check_at })
     }
 
     fn matches(&self, _keys: &Keyring) -> bool {
@@ -175,11 +176,12 @@ impl Connection for ZmqConnection {
     }
 
     fn send(&mut self, frame: Frame) -> io::Result<()> {
-        let sent = self.try_send(frame);
-        self.has_sent = sent.is_ok();
-        if sent.is_err() {
-            self.check_at = Time::START;
+        if self.is_lost {
+            return Err(io::ErrorKind::NotConnected.into());
         }
+        let sent = self.try_send(frame);
+        self.has_sent = true;
+        self.is_lost = sent.is_err();
         sent
     }
 
@@ -187,17 +189,6 @@ impl Connection for ZmqConnection {
         let millis = i32::try_from(linger.as_millis()).unwrap_or(i32::MAX);
         // Let libzmq send the queued frames for up to `linger` after the socket is dropped. If
         // setting that option fails, libzmq discards them at once.
-        let _ = self.socket.set_linger(millis);
+        let _ = self.socket.options().set_linger(millis);
     }
-}
-
-fn one_part(header: &[u8], body: &[u8]) -> zmq::Message {
-    let mut part = zmq::Message::with_size(header.len() + body.len());
-    part[..header.len()].copy_from_slice(header);
-    part[header.len()..].copy_from_slice(body);
-    part
-}
-
-fn is_writable(socket: &zmq::Socket) -> io::Result<bool> {
-    Ok(socket.get_events()?.contains(zmq::POLLOUT))
 }

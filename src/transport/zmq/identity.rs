@@ -15,6 +15,7 @@ use std::time::Duration;
 use socket2::Socket;
 
 use crate::id::Pid;
+use crate::transport::net::DeadlineReader;
 
 const GREETING_LEN: usize = 64;
 
@@ -28,22 +29,22 @@ pub(super) fn of(pid: Pid) -> Vec<u8> {
 }
 
 /// Begins libzmq's handshake on `socket`, and returns whether the other end is server `pid`. Blocks
-/// until the other end answers, or a read exceeds `timeout`.
+/// until the other end answers, but at most for `timeout`.
 pub(super) fn is_listener(pid: Pid, mut socket: &Socket, timeout: Duration) -> io::Result<bool> {
     let mut greeting = GREETING.to_vec();
     greeting.resize(GREETING_LEN, 0);
-    socket.set_read_timeout(Some(timeout))?;
     socket.write_all(&greeting)?;
 
     // The other end sends its own greeting, and then the ZMTP command READY: a byte of flags, a
     // length byte, and a body that ends with the socket's identity.
+    let mut reader = DeadlineReader::new(socket, timeout);
     let mut head = [0; GREETING_LEN + 2];
-    socket.read_exact(&mut head)?;
+    reader.read_exact(&mut head)?;
     let [signature, .., length] = head;
     if signature != GREETING[0] {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "another program listens there"));
     }
     let mut ready = vec![0; length.into()];
-    socket.read_exact(&mut ready)?;
+    reader.read_exact(&mut ready)?;
     Ok(ready.ends_with(&of(pid)))
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::identity;
 use super::listener::{Listener, peer_address};
 use super::shared;
-use super::socket::{MAX_FIRST_PART, next_part};
+use super::socket::MAX_FIRST_PART;
 use super::waker::ZmqWaker;
 use crate::id::Pid;
 use crate::link::frame::Frame;
@@ -51,20 +51,20 @@ impl ZmqInlet {
             let (header, body) = first.split_at(first.len().min(HEADER_LEN));
             return Ok(wire::decode(header, Bytes::copy_from_slice(body)));
         }
-        let body = next_part(self.listener.socket())?;
+        let body = self.listener.socket().receive()?;
         if !body.get_more() {
             return Ok(wire::decode(first, shared::into_bytes(body)));
         }
-        while next_part(self.listener.socket())?.get_more() {}
+        while self.listener.socket().receive()?.get_more() {}
         Ok(Err(DecodeError::Parts))
     }
 }
 
 impl Inlet for ZmqInlet {
     fn receive(&mut self) -> io::Result<Option<Received>> {
-        let first = match self.listener.socket().recv_msg(zmq::DONTWAIT) {
+        let first = match self.listener.socket().receive() {
             Ok(first) => first,
-            Err(zmq::Error::EAGAIN | zmq::Error::EINTR) => return Ok(None),
+            Err(zmq::Error::EAGAIN) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
         let frame = self.receive_frame(&first)?;

@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::monitor::SocketMonitor;
-use super::shared;
-use super::socket::{poll, set_common};
+use super::socket::{ZmqSocket, poll};
 use super::waker::ZmqWaker;
 use crate::rejection::Rejection;
 use crate::spawn::spawn;
@@ -30,7 +29,7 @@ const THREADS: usize = 4;
 /// A bound socket on which the input thread can wait.
 pub(super) struct Listener {
     _context: Arc<zmq::Context>,
-    socket: zmq::Socket,
+    socket: ZmqSocket,
     monitor: SocketMonitor,
     waker: ZmqWaker,
     /// Keeps other servers from using the path of an `ipc://` url. Declared last, so that the path
@@ -50,25 +49,18 @@ impl Listener {
     ) -> io::Result<Self> {
         check_free_descriptors()?;
         check_free_threads(THREADS)?;
-        let mut socket = context.socket(zmq::DEALER)?;
-        set_common(&socket)?;
-        set_options(&socket)?;
+        let mut socket = ZmqSocket::new(&context, zmq::DEALER)?;
+        set_options(socket.options())?;
         let monitor = SocketMonitor::start(&context, &socket)?;
         let lock = PathLock::take(endpoint)?;
-        if endpoint.starts_with("ipc://") {
-            socket.set_backlog(bind::LISTEN_BACKLOG)?;
-            socket.bind(endpoint)?;
-        } else {
-            // The bundled libzmq ignores its keepalive options, so it gets a socket that has them.
-            let listener = bind::port(endpoint)?;
-            listener.set_nonblocking(true)?;
-            listener.listen(bind::LISTEN_BACKLOG)?;
-            shared::bind(&mut socket, endpoint, listener.into())?;
-        }
+        // Do not let libzmq open the listening socket. It would delete any file at the path of an
+        // `ipc://` url, and the bundled libzmq ignores its keepalive options.
+        let listener = bind::listen(endpoint)?;
+        socket.bind(endpoint, listener.into())?;
         Ok(Self { _context: context, socket, monitor, waker: waker.clone(), _lock: lock })
     }
 
-    pub(super) fn socket(&self) -> &zmq::Socket {
+    pub(super) fn socket(&self) -> &ZmqSocket {
         &self.socket
     }
 
@@ -87,11 +79,8 @@ impl Listener {
     /// read all pending messages, and call `poll_rejection` until it returns `None`. Otherwise, a
     /// new message or event may not end the wait.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        let mut items = [
-            self.waker.poll_item(),
-            self.monitor.poll_item()?,
-            zmq::PollItem::from_fd(self.socket.get_fd()?, zmq::POLLIN),
-        ];
+        let mut items =
+            [self.waker.poll_item(), self.monitor.poll_item()?, self.socket.poll_item()?];
         poll(&mut items, timeout)?;
         let [waker, monitor, _socket] = items;
         if waker.is_readable() {
@@ -109,10 +98,7 @@ impl Listener {
 
     /// Closes all connections, and releases the address.
     fn unbind(&mut self) -> io::Result<()> {
-        // Ask libzmq for the endpoint's name, which may differ from the one passed to `bind`. For
-        // example, libzmq replaces `*` by an address.
-        let name = self.socket.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;
-        self.socket.unbind(&name)?;
+        self.socket.unbind()?;
         self.monitor.await_closed(CLOSE_TIMEOUT)
     }
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use zmq::SocketEvent;
 
-use super::socket::{next_part, poll};
+use super::socket::ZmqSocket;
 
 /// The in-process address at which libzmq reports on the listening socket, for example on a failed
 /// handshake. A fixed name is enough: the name is local to a libzmq context, and a context has at
@@ -17,7 +17,7 @@ const EVENTS: i32 = SocketEvent::HANDSHAKE_FAILED_PROTOCOL as i32 | SocketEvent:
 
 /// Receives libzmq's events for the listening socket.
 pub(super) struct SocketMonitor {
-    events: zmq::Socket,
+    events: ZmqSocket,
     /// Whether `events` may have something to read. While this is false, `next_event` skips the
     /// read, which saves a system call. The flag stays true until a read finds nothing, because the
     /// file descriptor of `events` is edge-triggered, and signals new events only after such a
@@ -27,11 +27,10 @@ pub(super) struct SocketMonitor {
 
 impl SocketMonitor {
     /// Starts the monitor of a socket, which must not be bound yet.
-    pub(super) fn start(context: &zmq::Context, socket: &zmq::Socket) -> io::Result<Self> {
+    pub(super) fn start(context: &zmq::Context, socket: &ZmqSocket) -> io::Result<Self> {
         socket.monitor(ENDPOINT, EVENTS)?;
-        let events = context.socket(zmq::PAIR)?;
-        events.set_linger(0)?;
-        events.set_rcvhwm(0)?;
+        let events = ZmqSocket::new(context, zmq::PAIR)?;
+        events.options().set_rcvhwm(0)?;
         events.connect(ENDPOINT)?;
         Ok(Self { events, is_ready: true })
     }
@@ -39,7 +38,7 @@ impl SocketMonitor {
     /// Stops the monitor. The caller must do this before closing the socket. Otherwise libzmq's I/O
     /// thread could block forever while it tries to report an event to a monitor that no longer
     /// reads.
-    pub(super) fn stop(socket: &zmq::Socket) {
+    pub(super) fn stop(socket: &ZmqSocket) {
         // Replace the monitor by one that subscribes to no events. An error is harmless, because
         // libzmq stops the old monitor before it sets up the new one.
         let _ = socket.monitor(&format!("{ENDPOINT}-none"), 0);
@@ -56,19 +55,15 @@ impl SocketMonitor {
         let deadline = Instant::now() + timeout;
         loop {
             self.rearm();
-            let left = deadline.saturating_duration_since(Instant::now());
             if self.skip_to(SocketEvent::CLOSED) {
                 return Ok(());
             }
-            if left.is_zero() {
-                return Err(io::ErrorKind::TimedOut.into());
-            }
-            poll(&mut [self.poll_item()?], Some(left))?;
+            self.events.wait_until(deadline)?;
         }
     }
 
-    pub(super) fn poll_item(&self) -> io::Result<zmq::PollItem<'static>> {
-        Ok(zmq::PollItem::from_fd(self.events.get_fd()?, zmq::POLLIN))
+    pub(super) fn poll_item(&self) -> zmq::Result<zmq::PollItem<'static>> {
+        self.events.poll_item()
     }
 
     pub(super) fn rearm(&mut self) {
@@ -91,11 +86,11 @@ impl SocketMonitor {
         if !self.is_ready {
             return None;
         }
-        let Ok(message) = self.events.recv_msg(zmq::DONTWAIT) else {
+        let Ok(message) = self.events.receive() else {
             self.is_ready = false;
             return None;
         };
-        let _endpoint = next_part(&self.events).ok()?;
+        let _endpoint = self.events.receive().ok()?;
         let kind = u16::from_ne_bytes(*message.first_chunk()?);
         Some(SocketEvent::from_raw(kind))
     }

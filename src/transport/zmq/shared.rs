@@ -2,8 +2,7 @@
 
 use std::ffi::{c_int, c_void};
 use std::io;
-use std::mem;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::panic::{self, AssertUnwindSafe};
 
 use bytes::Bytes;
@@ -45,7 +44,8 @@ struct Lent {
 /// Sends `body` as the last part of a message, without copying it. The body's bytes are counted in
 /// `held` until libzmq releases the body.
 #[allow(unsafe_code, reason = "only libzmq's C interface accepts shared memory")]
-pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Result<()> {
+#[expect(clippy::disallowed_methods, reason = "`ZmqSocket` repeats this function")]
+pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> zmq::Result<()> {
     let data = body.as_ptr();
     let len = body.len();
     let hint = Box::into_raw(Box::new(Lent { _counted: held.count(len), _body: body }));
@@ -75,12 +75,12 @@ pub(super) fn send(socket: &mut zmq::Socket, body: Bytes, held: &Held) -> io::Re
             hint.cast::<c_void>(),
         );
         if rc == -1 {
-            let error = io::Error::last_os_error();
+            let error = zmq::Error::from_raw(zmq_sys::zmq_errno());
             drop(Box::from_raw(hint));
             return Err(error);
         }
         if zmq_sys::zmq_msg_send(&mut message, socket.as_mut_ptr(), zmq::DONTWAIT) == -1 {
-            let error = io::Error::last_os_error();
+            let error = zmq::Error::from_raw(zmq_sys::zmq_errno());
             zmq_sys::zmq_msg_close(&mut message);
             return Err(error);
         }
@@ -97,9 +97,9 @@ unsafe extern "C" fn release(_data: *mut c_void, hint: *mut c_void) {
     let _ = panic::catch_unwind(AssertUnwindSafe(|| drop(lent)));
 }
 
-/// Makes `socket` accept its connections from `listener`, which already listens on `endpoint`.
+/// Makes the next `bind` of `socket` take over `listener`, instead of opening a socket of its own.
 #[allow(unsafe_code, reason = "the crate `zmq` lacks the option `ZMQ_USE_FD`")]
-pub(super) fn bind(socket: &mut zmq::Socket, endpoint: &str, listener: OwnedFd) -> io::Result<()> {
+pub(super) fn use_descriptor(socket: &mut zmq::Socket, listener: BorrowedFd<'_>) -> io::Result<()> {
     let option = zmq_sys::ZMQ_USE_FD as c_int;
     let descriptor: c_int = listener.as_raw_fd();
     let value = (&raw const descriptor).cast::<c_void>();
@@ -109,8 +109,5 @@ pub(super) fn bind(socket: &mut zmq::Socket, endpoint: &str, listener: OwnedFd) 
     if rc == -1 {
         return Err(io::Error::last_os_error());
     }
-    socket.bind(endpoint)?;
-    // From now on, libzmq owns the descriptor, and closes it when the socket is unbound.
-    mem::forget(listener);
     Ok(())
 }

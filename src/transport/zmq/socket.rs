@@ -1,21 +1,117 @@
-//! Options and calls that all sockets share.
+//! A socket of libzmq whose calls no signal can interrupt.
+//!
+//! Most calls of libzmq first poll the socket's internal commands, so a signal can fail them with
+//! `EINTR` even if they do not block. Such a call has had no effect, and must be repeated. A caller
+//! that gave up instead could leave half a message open, or miss a wake-up. `clippy.toml` therefore
+//! forbids these calls outside this module.
+
+#![expect(clippy::disallowed_methods, reason = "this module repeats the interrupted calls")]
 
 use std::io;
-use std::time::Duration;
+use std::mem;
+use std::os::fd::{AsFd, OwnedFd};
+use std::time::{Duration, Instant};
 
+use bytes::{BufMut, Bytes};
+
+use super::shared;
 use crate::link::wire::HEADER_LEN;
 use crate::transport::ACCEPT_TIMEOUT;
+use crate::transport::net::Held;
 
 /// A frame of up to this many bytes is sent as a single-part libzmq message. For such a small
 /// frame, copying the header and the body into one part is cheaper than sending the body as a
 /// second part.
 pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + 256;
 
-/// Sets the options that the listening socket and the outgoing sockets have in common.
-pub(super) fn set_common(socket: &zmq::Socket) -> io::Result<()> {
-    socket.set_linger(0)?;
-    socket.set_handshake_ivl(i32::try_from(ACCEPT_TIMEOUT.as_millis()).unwrap_or(i32::MAX))?;
-    Ok(())
+/// A socket of libzmq. Only [`wait_until`](Self::wait_until) blocks.
+pub(super) struct ZmqSocket(zmq::Socket);
+
+impl ZmqSocket {
+    /// Creates a socket that discards its unsent messages when it is dropped.
+    pub(super) fn new(context: &zmq::Context, kind: zmq::SocketType) -> io::Result<Self> {
+        let socket = context.socket(kind)?;
+        socket.set_linger(0)?;
+        socket.set_handshake_ivl(i32::try_from(ACCEPT_TIMEOUT.as_millis()).unwrap_or(i32::MAX))?;
+        Ok(Self(socket))
+    }
+
+    /// Returns the inner socket, in order to set its options. Signals do not affect those calls.
+    pub(super) fn options(&self) -> &zmq::Socket {
+        &self.0
+    }
+
+    /// Accepts connections from `listener`, which already listens on `endpoint`.
+    pub(super) fn bind(&mut self, endpoint: &str, listener: OwnedFd) -> io::Result<()> {
+        shared::use_descriptor(&mut self.0, listener.as_fd())?;
+        uninterrupted(|| self.0.bind(endpoint))?;
+        // From now on, libzmq owns the descriptor, and closes it when the socket is unbound.
+        mem::forget(listener);
+        Ok(())
+    }
+
+    /// Begins to close all connections and to release the address.
+    pub(super) fn unbind(&self) -> io::Result<()> {
+        // Ask libzmq for the endpoint's name, which may differ from the one passed to `bind`. For
+        // example, libzmq replaces `*` by an address.
+        let name = self.0.get_last_endpoint()?.map_err(|_| io::ErrorKind::InvalidData)?;
+        Ok(uninterrupted(|| self.0.unbind(&name))?)
+    }
+
+    pub(super) fn connect(&self, url: &str) -> zmq::Result<()> {
+        uninterrupted(|| self.0.connect(url))
+    }
+
+    /// Makes libzmq report the `events` of this socket at an in-process `endpoint`.
+    pub(super) fn monitor(&self, endpoint: &str, events: i32) -> zmq::Result<()> {
+        uninterrupted(|| self.0.monitor(endpoint, events))
+    }
+
+    pub(super) fn is_writable(&self) -> zmq::Result<bool> {
+        let events = uninterrupted(|| self.0.get_events())?;
+        Ok(events.contains(zmq::POLLOUT))
+    }
+
+    /// Sends a message of one part, which is the concatenation of `pieces`.
+    pub(super) fn send(&self, pieces: &[&[u8]]) -> zmq::Result<()> {
+        uninterrupted(|| self.0.send(join(pieces), zmq::DONTWAIT))
+    }
+
+    /// Sends the first part of a message, which is the concatenation of `pieces`. libzmq takes
+    /// whatever the socket sends next for the rest of this message.
+    pub(super) fn send_first_part(&self, pieces: &[&[u8]]) -> zmq::Result<()> {
+        uninterrupted(|| self.0.send(join(pieces), zmq::DONTWAIT | zmq::SNDMORE))
+    }
+
+    /// Sends `body` as the last part of a message, without copying it. Its bytes are counted in
+    /// `held` until libzmq releases them.
+    pub(super) fn send_last_part(&mut self, body: &Bytes, held: &Held) -> zmq::Result<()> {
+        uninterrupted(|| shared::send(&mut self.0, body.clone(), held))
+    }
+
+    /// Receives a part of a message, or fails with `EAGAIN` if none is waiting. libzmq delivers the
+    /// first part of a message only once all its parts have arrived.
+    pub(super) fn receive(&self) -> zmq::Result<zmq::Message> {
+        uninterrupted(|| self.0.recv_msg(zmq::DONTWAIT))
+    }
+
+    /// Returns the descriptor that becomes readable when libzmq has news for this socket. It is
+    /// edge-triggered: it signals a new message only after a `receive` that has found none.
+    pub(super) fn poll_item(&self) -> zmq::Result<zmq::PollItem<'static>> {
+        Ok(zmq::PollItem::from_fd(self.0.get_fd()?, zmq::POLLIN))
+    }
+
+    /// Blocks until the [descriptor](Self::poll_item) is readable, or fails with `TimedOut` at the
+    /// deadline.
+    pub(super) fn wait_until(&self, deadline: Instant) -> io::Result<()> {
+        let mut items = [self.poll_item()?];
+        while !items[0].is_readable() {
+            let left = deadline.checked_duration_since(Instant::now());
+            let left = left.ok_or(io::ErrorKind::TimedOut)?;
+            poll(&mut items, Some(left))?;
+        }
+        Ok(())
+    }
 }
 
 /// Blocks until an item is ready, the timeout is over, or a signal arrives.
@@ -26,14 +122,8 @@ pub(super) fn poll(items: &mut [zmq::PollItem<'_>], timeout: Option<Duration>) -
     }
 }
 
-/// Receives the next part of a multipart message. This never blocks, because libzmq delivers the
-/// first part only once all parts have arrived.
-pub(super) fn next_part(socket: &zmq::Socket) -> zmq::Result<zmq::Message> {
-    uninterrupted(|| socket.recv_msg(0))
-}
-
-/// Runs `call`, and retries it whenever it is interrupted by a signal.
-fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
+/// Runs `call`, and repeats it whenever it is interrupted by a signal.
+fn uninterrupted<T>(mut call: impl FnMut() -> zmq::Result<T>) -> zmq::Result<T> {
     loop {
         match call() {
             Err(zmq::Error::EINTR) => {}
@@ -42,7 +132,17 @@ fn uninterrupted<T>(call: impl Fn() -> zmq::Result<T>) -> zmq::Result<T> {
     }
 }
 
+fn join(pieces: &[&[u8]]) -> zmq::Message {
+    let len = pieces.iter().map(|piece| piece.len()).sum();
+    let mut part = zmq::Message::with_size(len);
+    let mut rest = &mut part[..];
+    for piece in pieces {
+        rest.put_slice(piece);
+    }
+    part
+}
+
 /// Returns `timeout` in milliseconds, rounded up, so that no wait ends early.
-pub(super) fn whole_millis(timeout: Duration) -> i64 {
+fn whole_millis(timeout: Duration) -> i64 {
     i64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
 }

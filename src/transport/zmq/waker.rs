@@ -53,12 +53,19 @@ impl ZmqWaker {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::transport::zmq::socket::poll;
 
     #[test]
     fn wake_ups_stay_until_they_are_cleared() {
         let waker = ZmqWaker::new().unwrap();
-        let is_woken = || zmq::poll(&mut [waker.poll_item()], 0).unwrap() > 0;
+        let is_woken = || {
+            let mut items = [waker.poll_item()];
+            poll(&mut items, Some(Duration::ZERO)).unwrap();
+            items[0].is_readable()
+        };
         assert!(!is_woken());
         for wakes in [1, 64, 65, 100_000] {
             for _ in 0..wakes {

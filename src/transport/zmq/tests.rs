@@ -1,0 +1,146 @@
+//! The transport on real sockets, without links, so that no retransmission can hide a defect.
+
+#[cfg(target_os = "linux")]
+mod signals;
+
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::Receiver;
+use socket2::{Domain, SockAddr, Socket, Type};
+use tempfile::TempDir;
+
+use super::*;
+use crate::link::frame::Frame;
+use crate::stats::ConnectionFailure;
+use crate::tests::fixtures::{PEER, header, single};
+use crate::time::Time;
+use crate::transport::net::{Candidate, Opener};
+use crate::transport::{ConnectionEvent, Inlet, Timeouts};
+
+/// The longest wait for an event.
+const BOUND: Duration = Duration::from_secs(60);
+
+/// Starts to connect to `url`. The returned channel gets a signal when the attempt ends.
+fn connect(url: &str) -> (Box<dyn Outlet>, Receiver<()>) {
+    let (notify, notified) = bounded(1);
+    let launcher = Launcher::new(notify).unwrap();
+    let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: 1_000 };
+    let mut outlet = dialer.outlet(PEER, url, None);
+    outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
+    (outlet, notified)
+}
+
+/// Returns the result of an attempt to connect to this url.
+fn result(url: &str) -> Option<ConnectionEvent> {
+    let (mut outlet, notified) = connect(url);
+    notified.recv_timeout(BOUND).unwrap();
+    outlet.poll(Time::START)
+}
+
+/// An outlet that is connected to an inlet.
+struct Pair {
+    outlet: Box<dyn Outlet>,
+    inlet: ZmqInlet,
+    _folder: TempDir,
+}
+
+impl Pair {
+    fn connect() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let url = format!("ipc://{}/peer", folder.path().display());
+        let waker = ZmqWaker::new().unwrap();
+        let inlet = ZmqInlet::bind(Arc::default(), PEER, &url, &waker, 1_000).unwrap();
+        let (mut outlet, notified) = connect(&url);
+        notified.recv_timeout(BOUND).unwrap();
+        assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
+        Self { outlet, inlet, _folder: folder }
+    }
+
+    /// Waits for the next frame, as an input thread without any timer would.
+    fn receive(&mut self) -> Frame {
+        let deadline = Instant::now() + BOUND;
+        loop {
+            if let Some(received) = self.inlet.receive().unwrap() {
+                return received.frame.unwrap();
+            }
+            assert_eq!(self.inlet.poll_rejection(), None);
+            self.inlet.wait(Some(BOUND)).unwrap();
+            assert!(Instant::now() < deadline, "no frame has woken the inlet");
+        }
+    }
+}
+
+fn frame(bytes: usize) -> Frame {
+    Frame { header: header(1), payload: single(&vec![7; bytes]) }
+}
+
+/// A failed send may leave a header without its body. A full queue is the only failure that a test
+/// can both cause and undo.
+#[test]
+fn a_connection_takes_no_frame_after_a_failed_send() {
+    let mut pair = Pair::connect();
+    let mut queued = 0;
+    while pair.outlet.send(frame(0)).is_ok() {
+        queued += 1;
+    }
+    for _ in 0..queued {
+        pair.receive();
+    }
+    assert!(pair.outlet.send(frame(0)).is_err());
+    assert_eq!(pair.outlet.poll_timeout(), Some(Time::START));
+    assert_eq!(pair.outlet.poll(Time::START), Some(ConnectionEvent::Lost));
+}
+
+#[test]
+fn a_lost_connection_is_noticed() {
+    let Pair { mut outlet, inlet, _folder } = Pair::connect();
+    assert_eq!(outlet.poll(Time::START), None);
+    drop(inlet);
+    let started = Instant::now();
+    while outlet.poll(Time::after_start(started.elapsed())) != Some(ConnectionEvent::Lost) {
+        assert!(started.elapsed() < BOUND, "the connection is lost");
+    }
+}
+
+#[test]
+fn one_of_several_addresses_is_used_only_if_it_leads_to_the_peer() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("server");
+    let url = format!("ipc://{}", path.display());
+    let waker = ZmqWaker::new().unwrap();
+    let mut inlet = ZmqInlet::bind(Arc::default(), Pid::new(12), &url, &waker, 1_000).unwrap();
+    let address = SockAddr::unix(path).unwrap();
+    let candidate = Candidate { address, url, has_alternatives: true };
+    let failure = |peer| {
+        let socket = Socket::new(Domain::UNIX, Type::STREAM, None).unwrap();
+        socket.connect(&candidate.address).unwrap();
+        let opener = ZmqOpener { peer: Pid::new(peer), context: Arc::default(), max_held: 0 };
+        opener.open(socket, &candidate, None, BOUND).err().map(|error| error.cause)
+    };
+    assert_eq!(failure(2), Some(ConnectionFailure::OtherServer));
+    assert_eq!(failure(12), None);
+    assert_eq!(inlet.poll_rejection(), None);
+}
+
+#[test]
+fn failed_attempts_have_a_cause() {
+    let failed = |cause| Some(ConnectionEvent::Failed(cause));
+    // DNS allows at most 63 letters between dots, so this lookup fails without asking a server.
+    let name = format!("tcp://{}.invalid:80", "a".repeat(64));
+    assert_eq!(result(&name), failed(ConnectionFailure::Name));
+    // Use port 1, where nothing listens. Binding and closing a listener would not reliably give
+    // a closed port: another test's child process could inherit that listener.
+    assert_eq!(result("tcp://127.0.0.1:1"), failed(ConnectionFailure::Refused));
+    assert_eq!(result("ipc:///nowhere/1"), failed(ConnectionFailure::Refused));
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("tcp://{}", listener.local_addr().unwrap());
+    // One attempt connects twice: first to check that a process listens, then through libzmq.
+    let closes = std::thread::spawn(move || {
+        for _ in 0..2 {
+            drop(listener.accept());
+        }
+    });
+    assert_eq!(result(&url), failed(ConnectionFailure::Handshake));
+    closes.join().unwrap();
+}

@@ -1,0 +1,68 @@
+//! Signals interrupt the calls of libzmq.
+
+use std::net::TcpStream;
+
+use harness::{with_system_faults, within_bound};
+
+use super::*;
+use crate::tests::fixtures::{at, ms};
+
+#[test]
+fn an_interrupted_socket_binds_connects_and_releases_its_address() {
+    with_system_faults(&["poll:EINTR:50"], || {
+        let address = harness::free_address();
+        let url = format!("tcp://{address}");
+        let waker = ZmqWaker::new().unwrap();
+        for _ in 0..50 {
+            // Keep the context, because its end would release the address too.
+            let context = Arc::new(zmq::Context::new());
+            let inlet = ZmqInlet::bind(Arc::clone(&context), PEER, &url, &waker, 1_000).unwrap();
+            assert_eq!(result(&url), Some(ConnectionEvent::Made));
+            drop(inlet);
+            assert!(TcpStream::connect(address).is_err());
+        }
+    });
+}
+
+#[test]
+fn an_interrupted_connection_does_not_look_lost() {
+    with_system_faults(&["poll:EINTR:50"], || {
+        let mut pair = Pair::connect();
+        for second in 0..100 {
+            assert_eq!(pair.outlet.poll(at(1_000 * second)), None);
+        }
+    });
+}
+
+/// While libzmq sends, it polls at most once per millisecond. So only the delay lets an
+/// interruption fall between a header and its body.
+#[test]
+fn interrupted_frames_arrive_whole_and_wake_the_inlet() {
+    with_system_faults(&["poll:delay:30", "poll:EINTR:30"], || {
+        let mut pair = Pair::connect();
+        for _ in 0..100 {
+            for bytes in [10, 500] {
+                pair.outlet.send(frame(bytes)).unwrap();
+                assert_eq!(pair.receive(), frame(bytes));
+            }
+        }
+    });
+}
+
+#[test]
+fn a_handshake_times_out_although_every_wait_is_interrupted() {
+    with_system_faults(&["poll:EINTR:90", "recv:EINTR:100"], || {
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = silent.local_addr().unwrap();
+        // With alternatives, a plain socket first reads which server listens there.
+        for has_alternatives in [false, true] {
+            let url = format!("tcp://{address}");
+            let candidate = Candidate { address: address.into(), url, has_alternatives };
+            let socket = TcpStream::connect(address).unwrap().into();
+            let opener = ZmqOpener { peer: PEER, context: Arc::default(), max_held: 0 };
+            let open = move || opener.open(socket, &candidate, None, ms(50)).err();
+            let error = within_bound("the handshake times out", open).unwrap();
+            assert_eq!(error.cause, ConnectionFailure::Unanswered);
+        }
+    });
+}
