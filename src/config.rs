@@ -23,6 +23,7 @@ use address::{Address, Port, is_lock_of_other};
 use error::Place;
 use fields::{Field, fields, pid_of};
 
+pub(crate) use address::name_and_port;
 pub use builder::{ConfigBuilder, ServerEntry};
 pub use error::ConfigError;
 

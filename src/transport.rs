@@ -65,7 +65,8 @@ pub(crate) trait Dialer: Send + Sync {
 pub(crate) trait Outlet: Send {
     /// Closes the current connection, if there is one, and starts a new connection attempt.
     /// [`poll`](Self::poll) later returns the result of the attempt. A connection can still
-    /// follow a failure, if the peer turns up at another address of its name.
+    /// follow that result, if an earlier attempt succeeds late, or if the peer turns up at another
+    /// address of its name.
     fn connect(&mut self, timeouts: Timeouts);
 
     /// Returns the next change in the state of the connection, if there is one.

@@ -92,6 +92,14 @@ pub(super) fn is_lock_of_other(one: &str, other: &str) -> bool {
     is_lock(one, other) || is_lock(other, one)
 }
 
+/// Returns the host name and the port of a normalized url, or `None` if it has a numeric address or
+/// a path instead.
+pub(crate) fn name_and_port(url: &str) -> Option<(&str, &str)> {
+    let (host, port) = url.strip_prefix("tcp://")?.rsplit_once(':')?;
+    let is_numeric = host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok();
+    (!is_numeric).then_some((host, port))
+}
+
 fn tcp(authority: &str) -> Result<Address, UrlError> {
     let (host, port) = split_port(authority)?;
     let Port { listed, port } = wrap_port(port)?;

@@ -1,8 +1,9 @@
 //! Determines the address on which a server listens. It can differ from the url that its peers
 //! connect to.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
+use super::address::name_and_port;
 use super::error::ConfigError;
 use super::fields::Field;
 
@@ -32,13 +33,10 @@ pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
 /// server with a host name therefore listens on all addresses, or only on `127.0.0.1` if the name
 /// is `localhost`.
 pub(super) fn of_url(url: &str) -> String {
-    let authority = url.strip_prefix("tcp://").and_then(|authority| authority.rsplit_once(':'));
-    match authority {
+    match name_and_port(url) {
         Some(("localhost", port)) => format!("tcp://127.0.0.1:{port}"),
-        Some((host, port)) if !host.starts_with('[') && host.parse::<Ipv4Addr>().is_err() => {
-            format!("tcp://*:{port}")
-        }
-        _ => url.to_owned(),
+        Some((_, port)) => format!("tcp://*:{port}"),
+        None => url.to_owned(),
     }
 }
 

@@ -25,6 +25,19 @@ fn check(url: &str, conditions: &[Condition], attempt: Result<(), ConnectionFail
 }
 
 #[test]
+fn an_unfinished_first_attempt_suggests_a_slow_name_server_only_for_a_host_name() {
+    let diagnose = |url| {
+        let mut clues = Clues::new();
+        clues.set_url(url);
+        clues.diagnose(PEER, Condition::NeverAnswered, None, at(5_000)).to_string()
+    };
+    assert!(diagnose(TCP).ends_with("has not ended yet, so a name server (DNS) may be slow"));
+    for url in ["tcp://10.0.0.2:4001", "tcp://[fe80::2%eth0]:4001", UNIX] {
+        assert!(diagnose(url).ends_with("has not ended yet"), "{url}");
+    }
+}
+
+#[test]
 fn a_failed_handshake_suggests_a_server_on_loopback_behind_a_proxy() {
     let text = "the handshake fails, perhaps because only one of the two servers has keys, or \
                 another program listens there, such as a proxy whose server is down or listens \

@@ -114,7 +114,7 @@ impl Connector {
         let confirmed_at = confirmed_at.min(now);
         match self.state {
             // The peer has shown a sign of life since the last attempt began, so try again at once.
-            // A running attempt may be stuck on DNS, and is abandoned.
+            // A running attempt may be stuck on DNS, so do not wait for it.
             //
             // The peer may have moved, but the new attempt tries the old address first. The
             // shortest timeouts limit the time wasted there.

@@ -146,7 +146,7 @@ impl Attempt {
         Err(cause.into())
     }
 
-    fn is_last(&self, candidate: &Candidate) -> bool {
+    pub(super) fn is_last(&self, candidate: &Candidate) -> bool {
         self.last.as_ref().is_some_and(|last| last.address == candidate.address)
     }
 

@@ -70,8 +70,8 @@ impl Launcher {
 impl Launch {
     fn run(self) {
         let outcome = self.scope.within(|| self.attempt.run(self.timeouts));
-        // Sending fails if the server has stopped or has started a newer attempt. The outcome is
-        // not needed in either case.
+        // Sending fails if the server has stopped or has abandoned this attempt. The outcome is not
+        // needed in either case.
         let _ = self.outcome.send(outcome);
         let _ = self.notify.try_send(());
     }

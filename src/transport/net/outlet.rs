@@ -32,6 +32,11 @@ pub(crate) struct NetOutlet {
     /// The peer probably uses none of them, and each can take seconds to fail. So the search runs
     /// beside the attempts at the last address, whose refusals must reveal a crash without delay.
     search: Option<Receiver<AttemptResult>>,
+    /// Receives the result of the oldest running attempt that a newer one has replaced.
+    ///
+    /// If every lookup is slow, that attempt ends first. Its addresses may be outdated, though, so
+    /// the newer attempt continues too, and wins if it connects to another address.
+    replaced: Option<Receiver<AttemptResult>>,
     /// The time limits of the latest attempt.
     timeouts: Timeouts,
     connection: Option<Box<dyn Connection>>,
@@ -40,15 +45,46 @@ pub(crate) struct NetOutlet {
 
 impl NetOutlet {
     pub(crate) fn new(attempt: Attempt, launcher: Launcher) -> Self {
-        let timeouts = Timeouts::SHORTEST;
-        Self { attempt, result: None, search: None, timeouts, connection: None, launcher }
+        Self {
+            attempt,
+            result: None,
+            search: None,
+            replaced: None,
+            timeouts: Timeouts::SHORTEST,
+            connection: None,
+            launcher,
+        }
     }
 
-    fn adopt(&mut self, connection: Box<dyn Connection>, candidate: Candidate) {
-        self.result = None;
+    /// Takes the result of an attempt that has ended, and returns the event that it causes.
+    fn poll_attempts(&mut self) -> Option<ConnectionEvent> {
+        // The failure of a search or of a replaced attempt says nothing new about the peer.
+        if let Some(Ok((connection, candidate))) = take_result(&mut self.search) {
+            self.result = None;
+            return Some(self.adopt(connection, candidate));
+        }
+        if let Some(Ok((connection, candidate))) = take_result(&mut self.replaced) {
+            return Some(self.adopt(connection, candidate));
+        }
+        // If there is a connection already, the replaced attempt has made it.
+        let is_connected = self.connection.is_some();
+        match take_result(&mut self.result)? {
+            Ok((_, candidate)) if is_connected && self.attempt.is_last(&candidate) => None,
+            Ok((connection, candidate)) => Some(self.adopt(connection, candidate)),
+            Err(_) if is_connected => None,
+            Err(Failure { cause, untried }) => {
+                self.start_search(untried);
+                Some(ConnectionEvent::Failed(cause))
+            }
+        }
+    }
+
+    fn adopt(&mut self, connection: Box<dyn Connection>, candidate: Candidate) -> ConnectionEvent {
         self.search = None;
+        self.replaced = None;
         self.attempt.last = Some(candidate);
         self.connection = Some(connection);
+        ConnectionEvent::Made
     }
 
     fn start_search(&mut self, untried: Vec<Candidate>) {
@@ -79,23 +115,16 @@ impl Outlet for NetOutlet {
     fn connect(&mut self, timeouts: Timeouts) {
         self.connection = None;
         self.timeouts = timeouts;
+        if self.replaced.is_none() {
+            self.replaced = self.result.take();
+        }
         self.result = Some(self.launcher.launch(self.attempt.clone(), timeouts));
         self.attempt.targets = Targets::Last;
     }
 
     fn poll(&mut self, now: Time) -> Option<ConnectionEvent> {
-        // A failed search says nothing about the peer.
-        let found = take_result(&mut self.search).filter(Result::is_ok);
-        match found.or_else(|| take_result(&mut self.result)) {
-            Some(Ok((connection, candidate))) => {
-                self.adopt(connection, candidate);
-                return Some(ConnectionEvent::Made);
-            }
-            Some(Err(Failure { cause, untried })) => {
-                self.start_search(untried);
-                return Some(ConnectionEvent::Failed(cause));
-            }
-            None => {}
+        if let Some(event) = self.poll_attempts() {
+            return Some(event);
         }
         if self.connection.as_mut()?.poll(now) {
             return None;
@@ -122,8 +151,10 @@ impl Outlet for NetOutlet {
     /// connection whose keys are still valid.
     fn handle_keys(&mut self, keys: &Arc<Keyring>) -> bool {
         self.attempt.keys = Some(Arc::clone(keys));
-        // A running search would still accept the old keys.
+        // The running attempts would still accept the old keys.
+        self.result = None;
         self.search = None;
+        self.replaced = None;
         let connection = self.connection.as_ref();
         !connection.is_some_and(|connection| connection.matches(keys))
     }

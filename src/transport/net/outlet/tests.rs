@@ -156,11 +156,28 @@ impl Bench {
         self.expect_event(Failed(Refused));
     }
 
-    /// Waits until the search has a result, but does not let the outlet take it.
-    fn await_end_of_search(&self) {
-        let result = self.outlet.search.as_ref().expect("a search has begun");
-        wait_until(|| !result.is_empty());
+    /// Starts an attempt, and returns its lookup unanswered.
+    fn start_lookup(&mut self) -> Sender<Vec<SocketAddr>> {
+        self.connect();
+        self.expect_lookup()
     }
+
+    /// Answers a lookup with this address, and lets the handshake there succeed.
+    fn complete(&self, lookup: &Sender<Vec<SocketAddr>>, address: SocketAddr) {
+        lookup.send(vec![address]).unwrap();
+        self.expect_handshake(address).succeed();
+    }
+
+    fn change_keys(&mut self) {
+        let keys = Keyring { secret: SecretKey::generate().unwrap(), peers: [].into() };
+        self.outlet.handle_keys(&Arc::new(keys));
+    }
+}
+
+/// Waits until an attempt has a result, but does not let the outlet take it.
+fn await_end(attempt: Option<&Receiver<AttemptResult>>) {
+    let result = attempt.expect("the attempt has begun");
+    wait_until(|| !result.is_empty());
 }
 
 #[test]
@@ -239,7 +256,7 @@ fn a_failed_search_is_not_reported_and_is_repeated() {
     for cause in [Unanswered, OtherServer] {
         bench.get_refused_at(last);
         bench.expect_handshake(other).fail(cause);
-        bench.await_end_of_search();
+        await_end(bench.outlet.search.as_ref());
         assert_eq!(bench.outlet.poll(Time::START), None);
     }
 }
@@ -251,10 +268,58 @@ fn new_keys_discard_a_connection_that_a_search_has_made_with_the_old_ones() {
     bench.find_peer_at(last);
     bench.get_refused_at(last);
     bench.expect_handshake(other).succeed();
-    bench.await_end_of_search();
+    await_end(bench.outlet.search.as_ref());
 
-    let keys = Keyring { secret: SecretKey::generate().unwrap(), peers: [].into() };
-    bench.outlet.handle_keys(&Arc::new(keys));
+    bench.change_keys();
+    assert_eq!(bench.outlet.poll(Time::START), None);
+}
+
+#[test]
+fn the_oldest_lookup_still_connects_after_newer_attempts_have_begun() {
+    let mut bench = Bench::new();
+    let oldest = bench.start_lookup();
+    let _newer = [bench.start_lookup(), bench.start_lookup()];
+    bench.complete(&oldest, bench.addresses[0]);
+    bench.expect_event(Made);
+}
+
+#[test]
+fn a_newer_attempt_replaces_the_connection_of_an_older_one_only_at_another_address() {
+    for (found, event) in [(Some(1), Some(Made)), (Some(0), None), (None, None)] {
+        let mut bench = Bench::new();
+        let older = bench.start_lookup();
+        let newer = bench.start_lookup();
+        bench.complete(&older, bench.addresses[0]);
+        bench.expect_event(Made);
+
+        match found {
+            Some(index) => bench.complete(&newer, bench.addresses[index]),
+            None => drop(newer),
+        }
+        await_end(bench.outlet.result.as_ref());
+        assert_eq!(bench.outlet.poll(Time::START), event, "after it has found {found:?}");
+        assert!(bench.outlet.connection.is_some());
+    }
+}
+
+#[test]
+fn an_older_attempt_cannot_replace_the_connection_of_a_newer_one() {
+    let mut bench = Bench::new();
+    let _older = bench.start_lookup();
+    bench.find_peer_at(bench.addresses[0]);
+    assert!(bench.outlet.replaced.is_none());
+}
+
+#[test]
+fn no_attempt_outlives_a_change_of_the_keys() {
+    let mut bench = Bench::new();
+    for lookup in [bench.start_lookup(), bench.start_lookup()] {
+        bench.complete(&lookup, bench.addresses[0]);
+    }
+    await_end(bench.outlet.replaced.as_ref());
+    await_end(bench.outlet.result.as_ref());
+
+    bench.change_keys();
     assert_eq!(bench.outlet.poll(Time::START), None);
 }
 
