@@ -27,7 +27,8 @@ pub enum Rejection {
     Conflict(Pid),
     /// The peer sent a message that is larger than this server accepts.
     TooLarge(Pid),
-    /// The peer acknowledged messages that this server never sent.
+    /// The peer acknowledged messages that this server never sent. This process may have been
+    /// [restored from a snapshot](crate::Loss::FalseAcknowledgement).
     FalseAcknowledgement(Pid),
     /// The other side of the connection is unauthenticated: it presented no key that is listed for
     /// a peer of this server. Anyone who reaches the port can cause this.

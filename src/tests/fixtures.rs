@@ -1,11 +1,13 @@
 //! Values that the unit tests share. Process 7 of server [`OWN`] talks to process 8 of [`PEER`].
 
+use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
 use crossbeam_channel::{Receiver, Sender, never};
 use fastrand::Rng;
+use tempfile::NamedTempFile;
 
 use crate::id::{Incarnation, IncarnationNumber, Pid};
 use crate::link::frame::{
@@ -170,4 +172,17 @@ pub(crate) fn asker(shared: &Shared, outboxes: &Arc<Outboxes>) -> Asker {
     let counters = Arc::clone(&shared.counters);
     let monitor = Monitor::new(own, Incarnation::of(incarnation), counters, Clock::start());
     Asker::new(Arc::clone(&shared.questions), Arc::clone(outboxes), monitor)
+}
+
+/// Returns the loud warnings that this thread logs during the action.
+pub(crate) fn loud_warnings(action: impl FnOnce()) -> Vec<String> {
+    let file = NamedTempFile::new().unwrap();
+    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap());
+    // While only one subscriber exists, `tracing` disables a log statement for all threads if the
+    // first thread to reach it has no subscriber.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    tracing::subscriber::with_default(log.finish(), action);
+    let lines = fs::read_to_string(file).unwrap();
+    let is_loud = |line: &&str| line.contains("WARN raft_cluster::server");
+    lines.lines().filter(is_loud).map(str::to_owned).collect()
 }

@@ -295,6 +295,10 @@ impl Countdown {
 
     fn patience(&self, peer: AwaitedPeer<'_>, drain: Option<DrainStage>) -> Patience {
         let link = peer.link;
+        if link.is_falsely_acknowledged() {
+            // Such a peer can stay up for ever without sending a valid acknowledgement.
+            return Patience::Linger;
+        }
         let has_drained = matches!(drain, Some(DrainStage::Completed | DrainStage::TimedOut));
         // A panic does not use the time of its drain, so that the process can soon be restarted.
         let is_graceful = has_drained && self.ending != Ending::Panic;

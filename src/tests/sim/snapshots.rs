@@ -6,17 +6,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use crossbeam_channel::unbounded;
 
+use super::host::Host;
 use crate::id::Pid;
 use crate::link::{Limits, MIN_WINDOW};
 use crate::message::Envelope;
-use crate::server::assembly::ServerParts;
-use crate::tests::fixtures::{OWN, PEER, assemble, at, ms, options};
+use crate::tests::fixtures::{OWN, PEER, at, ms, options};
 use crate::threads::shared::ServerOptions;
-use crate::threads::{input, output};
 use crate::time::Time;
-use crate::transport::memory::{Arrivals, Departures, Sent};
 
 const CHUNK_BYTES: usize = 1 << 20;
 const CHUNKS_PER_WINDOW: u32 = 8;
@@ -24,48 +21,28 @@ const CHUNKS_PER_WINDOW: u32 = 8;
 /// How long the receiver needs for a chunk.
 const CHUNK_TIME: Duration = ms(20);
 
-struct Host {
-    server: ServerParts,
-    departures: Departures,
-    arrivals: Arrivals,
-}
-
-impl Host {
-    fn new(own: Pid, peer: Pid) -> Self {
-        let limits = Limits {
-            window: CHUNKS_PER_WINDOW as usize * CHUNK_BYTES,
-            min_window: MIN_WINDOW,
-            max_message: CHUNK_BYTES as u32,
-            ..Limits::TEST
-        };
-        let options = ServerOptions {
-            own,
-            peers: vec![peer],
-            limits,
-            outbox_capacity: 4_096,
-            inbox_capacity: 4_096,
-            ..options()
-        };
-        let (server, departures, arrivals) = assemble(options, unbounded(), Time::START);
-        Self { server, departures, arrivals }
-    }
-
-    /// Runs both threads until they wait, and passes their frames to the peer.
-    fn run(&mut self, peer: &Self, now: Time) {
-        while self.server.input.turn(now).unwrap() == input::Next::Again {}
-        while self.server.output.turn(now) == output::Next::Again {}
-        for sent in self.departures.try_iter() {
-            if let Sent::Frame(frame) = sent {
-                peer.arrivals.put(frame);
-            }
-        }
-    }
+fn host(own: Pid, peer: Pid) -> Host {
+    let limits = Limits {
+        window: CHUNKS_PER_WINDOW as usize * CHUNK_BYTES,
+        min_window: MIN_WINDOW,
+        max_message: CHUNK_BYTES as u32,
+        ..Limits::TEST
+    };
+    let options = ServerOptions {
+        own,
+        peers: vec![peer],
+        limits,
+        outbox_capacity: 4_096,
+        inbox_capacity: 4_096,
+        ..options()
+    };
+    Host::new(options, Time::START)
 }
 
 #[test]
 fn small_messages_wait_only_for_the_chunks_that_are_already_in_the_inbox() {
-    let mut sender = Host::new(OWN, PEER);
-    let mut receiver = Host::new(PEER, OWN);
+    let mut sender = host(OWN, PEER);
+    let mut receiver = host(PEER, OWN);
     let snapshots = sender.server.outboxes.open(PEER);
     let chunk = Envelope::to(PEER, Bytes::from(vec![0; CHUNK_BYTES]));
 

@@ -25,6 +25,7 @@ use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
 use crate::threads::shared::Shared;
 use crate::time::Time;
+use crate::trace::warn_loudly;
 use crate::transport::Outlet;
 
 /// Queues each outgoing envelope for its receivers, or returns it to the application. Owns the
@@ -54,6 +55,8 @@ pub(crate) struct Dispatcher {
     returns: Returns,
     questions: Arc<Questions>,
     rejections: RejectionReporter,
+    /// The loss that the first false acknowledgement has revealed.
+    false_acknowledgement: Option<Loss>,
     counters: Arc<Counters>,
 }
 
@@ -125,6 +128,7 @@ impl Dispatcher {
             returns: Returns::new(shared),
             questions: Arc::clone(&shared.questions),
             rejections: shared.rejection_reporter(),
+            false_acknowledgement: None,
             counters: Arc::clone(&shared.counters),
         }
     }
@@ -166,12 +170,28 @@ impl Dispatcher {
 
     pub(super) fn handle_feedback(&mut self, feedback: &Feedback) {
         let Some(peer) = self.peers.get_mut(feedback.peer) else { return };
-        if let Err(reason) = peer.link.handle_status(&feedback.status) {
-            self.rejections.note(reason, None);
-        }
+        let handled = peer.link.handle_status(&feedback.status);
         // Do this before the link confirms the status. The confirmation lets the peer exit, and its
         // restart would fail all questions that are still open.
         peer.resolve_questions(&self.questions);
+        if let Err(reason) = handled {
+            self.rejections.note(reason, None);
+            self.note_false_acknowledgement(feedback.peer);
+        }
+    }
+
+    /// Warns once, and remembers the loss for the final report. The server keeps running, because
+    /// otherwise a hostile peer could end it with a forged acknowledgement.
+    fn note_false_acknowledgement(&mut self, peer: Pid) {
+        if self.false_acknowledgement.is_some() {
+            return;
+        }
+        let loss = Loss::FalseAcknowledgement { peer };
+        self.false_acknowledgement = Some(loss);
+        warn_loudly(&format!(
+            "{loss}. Its peers may drop its new messages as repeats until you restart server {}",
+            self.own
+        ));
     }
 
     /// Returns whether this server's inbox is closed. The input thread reports that to each link,
@@ -251,6 +271,9 @@ impl Dispatcher {
     /// Closes all connections, and returns a report of the undelivered messages.
     pub(super) fn end(&mut self, now: Time) -> OutputReport {
         let mut outcome = OutputReport::default();
+        if let Some(loss) = self.false_acknowledgement {
+            outcome.losses.push(loss);
+        }
         for sender in self.peers.take_all() {
             let peer = sender.pid();
             let mut report = sender.end(now, &mut self.returns);

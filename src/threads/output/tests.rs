@@ -2,11 +2,9 @@
 
 mod deadlock;
 
-use std::fs;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tempfile::NamedTempFile;
 
 use super::packer::MAX_BATCH;
 use super::*;
@@ -16,7 +14,7 @@ use crate::link::frame::{InboxState, Position, Progress, StreamId};
 use crate::link::wire::ENVELOPE_OVERHEAD;
 use crate::link::{Limits, PeerStatus, Presence};
 use crate::server::assembly::ServerParts;
-use crate::tests::fixtures::{PEER, asker, assemble, at, ms, options, process};
+use crate::tests::fixtures::{PEER, asker, assemble, at, loud_warnings, ms, options, process};
 use crate::threads::questions::deadline::Deadline;
 use crate::threads::shared::ServerOptions;
 use crate::transport::memory::Departures;
@@ -222,17 +220,13 @@ fn pauses_of_this_process_do_not_count_as_blocked_time() {
 
 /// Runs the thread whenever it asks for a turn. Returns its loud warnings.
 fn warnings_between(server: &mut ServerParts, mut now: Time, end: Time) -> Vec<String> {
-    let file = NamedTempFile::new().unwrap();
-    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().unwrap());
-    let _guard = tracing::subscriber::set_default(log.finish());
-    while now <= end {
-        if let Next::Wait(wait) = server.output.turn(now) {
-            now = wait.until;
+    loud_warnings(|| {
+        while now <= end {
+            if let Next::Wait(wait) = server.output.turn(now) {
+                now = wait.until;
+            }
         }
-    }
-    let lines = fs::read_to_string(file).unwrap();
-    let is_loud = |line: &&str| line.contains("WARN raft_cluster::server");
-    lines.lines().filter(is_loud).map(str::to_owned).collect()
+    })
 }
 
 #[test]

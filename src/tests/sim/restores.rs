@@ -1,0 +1,99 @@
+//! Tests a process that is restored from a snapshot of its memory, and so reuses sequence numbers.
+
+use std::time::Duration;
+
+use super::host::Host;
+use crate::message::Envelope;
+use crate::report::Loss;
+use crate::server::conclusion::{Conclusion, Findings};
+use crate::tests::fixtures::{OWN, PEER, loud_warnings, ms, options, process};
+use crate::threads::ending::{Ending, Stop};
+use crate::threads::output::Next;
+use crate::threads::shared::ServerOptions;
+use crate::time::Time;
+
+/// How many messages the peer has received between the snapshot and the restore.
+const FORGOTTEN: usize = 5;
+
+const STEP: Duration = ms(100);
+
+struct Pair {
+    sender: Host,
+    receiver: Host,
+    now: Time,
+}
+
+impl Pair {
+    /// Lets the sender deliver some messages, and then restores it to its state at the start.
+    fn restored() -> Self {
+        let now = Time::START;
+        let peer = ServerOptions {
+            own: PEER,
+            peers: vec![OWN],
+            incarnation: process(8),
+            inbox_capacity: 100,
+            ..options()
+        };
+        let sender = Host::new(options(), now);
+        let receiver = Host::new(peer, now);
+        let mut pair = Self { sender, receiver, now };
+        pair.send(FORGOTTEN);
+        assert_eq!(pair.receiver.server.mailbox.inbox.try_iter().count(), FORGOTTEN);
+        pair.sender = Host::new(options(), pair.now);
+        pair
+    }
+
+    fn step(&mut self) -> Next {
+        self.now += STEP;
+        self.receiver.run(&self.sender, self.now);
+        self.sender.run(&self.receiver, self.now)
+    }
+
+    /// Sends messages so slowly that each gets a sequence number of its own.
+    fn send(&mut self, messages: usize) {
+        for _ in 0..messages {
+            self.sender.server.mailbox.outbox.try_send(Envelope::to(PEER, "order")).unwrap();
+            for _ in 0..20 {
+                assert_ne!(self.step(), Next::End);
+            }
+        }
+    }
+
+    fn end(mut self, ending: Ending) -> Conclusion {
+        self.sender.server.stop.send(Stop::End(ending)).unwrap();
+        let deadline = self.now + options().linger + 2 * STEP;
+        while self.step() != Next::End {
+            assert!(self.now < deadline, "{ending:?} still waits");
+        }
+        let server = self.sender.server;
+        let findings = Findings {
+            pid: OWN,
+            ending,
+            has_drained: false,
+            output: server.output.exit(self.now),
+            input: Ok(server.input.outcome().clone()),
+            stats: server.shared.counters.snapshot(self.now),
+        };
+        findings.conclude()
+    }
+}
+
+/// With few messages, the acknowledgements stay false for ever. With many, they become valid again,
+/// and cover the messages that the peer has dropped.
+#[test]
+fn a_restored_process_warns_once_keeps_running_and_fails_its_ending() {
+    for ending in [Ending::Finish, Ending::Shutdown] {
+        for messages in [1, FORGOTTEN + 2] {
+            let mut pair = Pair::restored();
+            let warnings = loud_warnings(|| pair.send(messages));
+            assert_eq!(warnings.len(), 1, "{warnings:?}");
+            assert!(warnings[0].contains("restart server 1"), "{warnings:?}");
+            let arrived = pair.receiver.server.mailbox.inbox.len();
+            assert_eq!(arrived, messages.saturating_sub(FORGOTTEN));
+
+            let Conclusion { error, report, .. } = pair.end(ending);
+            assert!(error.unwrap().contains("restored from a snapshot"));
+            assert_eq!(report.losses[0], Loss::FalseAcknowledgement { peer: PEER });
+        }
+    }
+}
