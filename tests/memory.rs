@@ -2,7 +2,7 @@
 
 #![cfg(target_os = "linux")]
 
-use std::fs;
+use std::process;
 use std::time::Duration;
 
 use raft_cluster::testing::Network;
@@ -19,11 +19,10 @@ fn a_stop_counts_undelivered_broadcasts_without_unpacking_them() {
         mailbox.outbox.send(Envelope::broadcast("tiny")).unwrap();
     }
 
-    let before = peak_mebibytes();
     server.drain(Duration::ZERO);
     let report = server.shutdown().unwrap_err().report;
-    let growth = peak_mebibytes() - before;
-    assert!(growth < 30, "the stop took {growth} MiB");
+    let peak = harness::status_field(process::id(), "VmHWM").unwrap() / 1_024;
+    assert!(peak < 100, "the process took {peak} MiB");
 
     let peer = &report.peers[0];
     let undelivered = peer.undelivered().count() as u64;
@@ -31,11 +30,4 @@ fn a_stop_counts_undelivered_broadcasts_without_unpacking_them() {
     let counts_them =
         |loss: &&Loss| matches!(loss, Loss::Unacknowledged { count, .. } if *count == undelivered);
     assert_eq!(report.losses.iter().filter(counts_them).count(), usize::from(PEERS));
-}
-
-fn peak_mebibytes() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap();
-    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
-    let kibibytes: u64 = line.split_whitespace().nth(1).unwrap().parse().unwrap();
-    kibibytes / 1024
 }

@@ -366,13 +366,19 @@ fn another_run_id_fails_the_job() {
     }
 }
 
+/// Server 3 does not run. It would learn of the failure only if it reached server 2 in time.
 #[test]
 fn another_list_of_servers_fails_the_job() {
     let errors = on_all(Cluster::simulated(3), |cluster, pid| {
-        let config = cluster.only(if pid == ONE { &[ONE, TWO] } else { &[ONE, TWO, THREE] });
-        fail_to_begin(Job::new(&config, pid, []).options(|_| cluster.builder_with(&config, pid)))
+        let config = match pid {
+            ONE => cluster.only(&[ONE, TWO]),
+            TWO => cluster.only(&[ONE, TWO, THREE]),
+            _ => return None,
+        };
+        let job = Job::new(&config, pid, []).options(|_| cluster.builder_with(&config, pid));
+        Some(fail_to_begin(job))
     });
-    for error in errors {
+    for error in errors.into_iter().flatten() {
         assert!(error.contains("[1, 2]") && error.contains("[1, 2, 3]"), "{error}");
     }
 }
