@@ -10,6 +10,11 @@ use crate::id::Pid;
 pub enum Rejection {
     /// The frame is corrupt, or does not belong to this protocol.
     Malformed,
+    /// The frame was changed on its way, as its checksum shows. Look for a faulty device between the
+    /// two servers, such as a network card, a router or a proxy. The sender resends the messages.
+    ///
+    /// This occurs only without TLS. With TLS, a changed frame is [`Malformed`](Self::Malformed).
+    Checksum,
     /// The frame uses another version of the protocol.
     Version(u8),
     /// The frame comes from a cluster with another name.
@@ -59,6 +64,9 @@ impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed => f.write_str("a malformed frame"),
+            Self::Checksum => {
+                f.write_str("a frame with a wrong checksum, which a faulty device may have changed")
+            }
             Self::Version(version) => write!(f, "a frame of another protocol version ({version})"),
             Self::OtherCluster => f.write_str("a frame of another cluster"),
             Self::OtherRecipient(pid) => write!(f, "a frame addressed to server {pid}"),

@@ -9,7 +9,8 @@
 //! process, and simulates the faults of a network.
 //!
 //! A transport may lose, duplicate and reorder frames. The protocol in the `link` module repairs
-//! these faults. Of the methods in this interface, only [`Inlet::wait`] may block.
+//! these faults, but relies on the transport to reject a changed frame. Of the methods in this
+//! interface, only [`Inlet::wait`] may block.
 
 mod allocator;
 mod connector;
@@ -51,7 +52,12 @@ pub(crate) struct Binding {
     /// Wakes the output thread when it needs to poll a peer's connection ([`Outlet`]), for example
     /// because a connection attempt has finished.
     pub(crate) notified: Receiver<()>,
+    /// `None` if the transport needs no checksum.
+    pub(crate) sum_body: Option<SumBody>,
 }
+
+/// Sums the body of a frame, for the checksum that a transport adds to it.
+pub(crate) type SumBody = fn(&[u8]) -> u32;
 
 /// Creates the [`Outlet`] that sends to each peer, when the server starts and when its
 /// configuration changes.

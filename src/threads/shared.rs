@@ -10,6 +10,7 @@ use crate::threads::counters::{Counters, PeerCounters};
 use crate::threads::events::{EventChannel, EventSink, Quota};
 use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
+use crate::transport::SumBody;
 
 /// The validated options of a server.
 #[derive(Clone, Debug)]
@@ -23,6 +24,7 @@ pub(crate) struct ServerOptions {
     pub(crate) inbox_capacity: usize,
     pub(crate) idle_timeout: Option<Duration>,
     pub(crate) linger: Duration,
+    pub(crate) sum_body: Option<SumBody>,
 }
 
 /// Provides the options and the shared state to both threads, and to peers that are added later.

@@ -119,6 +119,11 @@ impl Outlet for MemoryOutlet {
     /// Passes the frame to the network. The frame is first encoded and decoded again, so that tests
     /// also exercise the wire format.
     fn send(&mut self, frame: Frame) -> io::Result<()> {
+        // Over libzmq, an outdated sum would make the peer reject this payload for ever.
+        #[cfg(test)]
+        if let Some(sum) = frame.payload.body_sum {
+            assert_eq!(sum, crc32fast::hash(&frame.payload.body));
+        }
         let header = wire::encode_header(&frame.header, &frame.payload);
         let frame = wire::decode(&header, frame.payload.body).map_err(io::Error::other)?;
         (self.send)(Sent::Frame(frame))

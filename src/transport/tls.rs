@@ -70,6 +70,7 @@ pub(crate) fn listen(endpoint: &str, keys: &Arc<Keyring>, limits: Limits) -> io:
         inlet: Box::new(inlet),
         waker: Box::new(waker),
         notified,
+        sum_body: None,
     })
 }
 

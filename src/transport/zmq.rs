@@ -3,6 +3,7 @@
 //! A server receives on one socket, which is bound to its url, and sends on one socket per peer.
 //! Each connection carries frames in one direction only. Both ends are DEALER sockets.
 
+mod checksum;
 mod connection;
 mod identity;
 mod inlet;
@@ -44,6 +45,7 @@ pub(crate) fn listen(own: Pid, endpoint: &str, limits: Limits) -> io::Result<Bin
         inlet: Box::new(inlet),
         waker: Box::new(waker),
         notified,
+        sum_body: Some(checksum::of_body),
     })
 }
 

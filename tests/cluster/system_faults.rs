@@ -22,6 +22,25 @@ use crate::support::{
 const INTERRUPTIONS: &[&str] =
     &["poll:delay:20", "poll:EINTR:30", "send:short:20", "recv:short:20"];
 
+const FLIPS: &[&str] = &["recv:flip:2"];
+
+/// The errors that libzmq survives. It aborts the process on others, such as `ENOMEM`.
+const SOCKET_ERRORS: &[&str] = &[
+    "send:ECONNRESET:0.1",
+    "send:EPIPE:0.1",
+    "recv:ECONNRESET:0.1",
+    "recv:ETIMEDOUT:0.1",
+    "recv:EHOSTUNREACH:0.1",
+    "connect:ECONNREFUSED:1",
+    "connect:ENETUNREACH:1",
+    "accept:ECONNABORTED:5",
+    "accept:EMFILE:5",
+];
+
+/// The peer timeout under faults that can stall a connection, such as a flipped bit in a length.
+/// The sender replaces such a connection within this time.
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The sizes of messages, for frames of one part, batches, single messages and fragments.
 const SIZES: [usize; 7] = [9, 200, 300, 5_000, 40_000, 140_000, 1_100_000];
 
@@ -35,6 +54,44 @@ fn interruptions_go_unnoticed_over_tls() {
     // Unlike libzmq, TLS sends and receives on threads that get signals.
     let faults = [INTERRUPTIONS, &["send:EINTR:20", "recv:EINTR:20"]].concat();
     with_system_faults(&faults, || assert_unnoticed(&Cluster::over_tcp(3).with_keys()));
+}
+
+#[test]
+fn flipped_bits_are_rejected_over_libzmq() {
+    with_system_faults(FLIPS, || {
+        let rejections = assert_repaired(&Cluster::over_tcp(3));
+        assert!(rejections.iter().any(|cause| cause.contains("wrong checksum")), "{rejections:?}");
+    });
+}
+
+#[test]
+fn flipped_bits_are_rejected_over_tls() {
+    with_system_faults(FLIPS, || {
+        let rejections = assert_repaired(&Cluster::over_tcp(3).with_keys());
+        assert!(rejections.iter().any(|cause| cause.contains("malformed")), "{rejections:?}");
+    });
+}
+
+#[test]
+#[ignore = "needs many rounds; `.ci/nightly` runs it"]
+fn errors_of_sockets_only_cause_delays_over_libzmq() {
+    with_system_faults(SOCKET_ERRORS, || drop(run(&Cluster::over_tcp(3), SHORT_TIMEOUT)));
+}
+
+#[test]
+#[ignore = "needs many rounds; `.ci/nightly` runs it"]
+fn errors_of_sockets_only_cause_delays_over_tls() {
+    let cluster = || Cluster::over_tcp(3).with_keys();
+    with_system_faults(SOCKET_ERRORS, || drop(run(&cluster(), SHORT_TIMEOUT)));
+}
+
+/// Checks that all messages arrive, although calls may fail. Returns the causes of the rejections.
+fn assert_repaired(cluster: &Cluster) -> Vec<String> {
+    let (_guard, log) = subscribe();
+    run(cluster, SHORT_TIMEOUT);
+    let lines = log.try_iter().map(|line| serde_json::from_slice::<Value>(&line).unwrap());
+    let rejections = lines.filter(|line| line["message"] == "rejected");
+    rejections.map(|line| line["cause"].to_string()).collect()
 }
 
 /// Checks that the faults cause no failed call, no rejection and no new connection. The protocol
@@ -66,7 +123,7 @@ struct Outcome {
 /// unchanged, in order and once. Server 3 starts and finishes in every round.
 fn run(cluster: &Cluster, peer_timeout: Duration) -> Outcome {
     let start = |pid| {
-        let builder = cluster.builder(pid).on_outage(OnOutage::Wait);
+        let builder = cluster.builder(pid).on_outage(OnOutage::Wait).linger(BOUND / 3);
         start(builder.peer_timeout(peer_timeout))
     };
     let mut outcome = Outcome { stats: Vec::new(), failed_calls: Vec::new() };

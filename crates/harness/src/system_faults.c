@@ -43,7 +43,7 @@ static struct rule {
     char call[16];
     char name[16];
     int fault;
-    unsigned percent;
+    double percent;
     atomic_int injected;
 } rules[32];
 
@@ -62,7 +62,7 @@ __attribute__((constructor)) static void read_rules(void) {
     for (char *text = strtok(list, " "); text; text = strtok(NULL, " ")) {
         if (rule_count == LENGTH(rules)) abort();
         struct rule *rule = &rules[rule_count++];
-        if (sscanf(text, "%15[^:]:%15[^:]:%u", rule->call, rule->name, &rule->percent) != 3) abort();
+        if (sscanf(text, "%15[^:]:%15[^:]:%lf", rule->call, rule->name, &rule->percent) != 3) abort();
         rule->fault = fault_named(rule->name);
     }
     free(list);
@@ -71,7 +71,7 @@ __attribute__((constructor)) static void read_rules(void) {
 __attribute__((destructor)) static void report(void) {
     for (size_t i = 0; i < rule_count; i++) {
         struct rule *rule = &rules[i];
-        if (rule->injected > 0) fprintf(stderr, "injected %s:%s:%u\n", rule->call, rule->name, rule->percent);
+        if (rule->injected > 0) fprintf(stderr, "injected %s:%s:%g\n", rule->call, rule->name, rule->percent);
     }
 }
 
@@ -96,7 +96,7 @@ static bool receives_signals(void) {
 static int draw(const char *call) {
     for (size_t i = 0; i < rule_count; i++) {
         struct rule *rule = &rules[i];
-        if (strcmp(rule->call, call) != 0 || random_below(100) >= rule->percent) continue;
+        if (strcmp(rule->call, call) != 0 || random_below(10000) >= 100 * rule->percent) continue;
         if (rule->fault == EINTR && !receives_signals()) continue;
         rule->injected++;
         if (rule->fault == DELAY) {

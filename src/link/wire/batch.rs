@@ -127,7 +127,15 @@ fn payload(envelopes: u32, largest: usize, delivery: Delivery, body: Bytes) -> P
     let whole_len = u32::try_from(body.len()).unwrap_or(u32::MAX);
     let largest = u32::try_from(largest).unwrap_or(u32::MAX);
     let kind = Kind::Batch { envelopes };
-    Payload { kind, whole_len, largest, delivery, last_slots: LastSlots::NONE, body }
+    Payload {
+        kind,
+        whole_len,
+        largest,
+        delivery,
+        last_slots: LastSlots::NONE,
+        body,
+        body_sum: None,
+    }
 }
 
 /// A batch under construction.

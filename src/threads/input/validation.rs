@@ -15,6 +15,8 @@ pub(super) fn validate(
 ) -> Result<Frame, Rejection> {
     let frame = received.frame.map_err(|error| match error {
         DecodeError::Version(version) => Rejection::Version(version),
+        #[cfg(feature = "zmq")]
+        DecodeError::Checksum => Rejection::Checksum,
         _ => Rejection::Malformed,
     })?;
     let header = &frame.header;

@@ -117,6 +117,7 @@ impl Dispatcher {
                 peers.len(),
                 options.limits.window,
                 options.limits.max_message as usize,
+                options.sum_body,
             ),
             capacities: vec![Capacity::UNMEASURED; peers.len()],
             peers,
@@ -451,11 +452,14 @@ impl Dispatcher {
             return Dispatched::Single;
         }
         let Envelope { to, msg_id, delivery, role, .. } = *envelope;
-        let msg = self.message_to_keep(envelope);
+        let kind = Kind::Single { to, msg_id, role: role.sent() };
+        let mut payload = Payload::single(kind, delivery, self.message_to_keep(envelope));
+        if addressee == Addressee::All {
+            self.packer.sum_broadcast(&mut payload);
+        }
         for peer in receivers {
             let link = &mut self.peers[peer].link;
-            let kind = Kind::Single { to, msg_id, role: role.sent() };
-            let payload = Payload::single(kind, delivery, msg.clone());
+            let payload = payload.clone();
             let bound_to = if delivery.is_for_incarnation() {
                 envelope.bound_to.number()
             } else {

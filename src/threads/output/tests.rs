@@ -12,7 +12,7 @@ use crate::event::Event;
 use crate::id::{Incarnation, Pid};
 use crate::link::frame::{InboxState, Position, Progress, StreamId};
 use crate::link::wire::ENVELOPE_OVERHEAD;
-use crate::link::{Limits, PeerStatus, Presence};
+use crate::link::{Limits, PeerStatus, Presence, Undelivered};
 use crate::server::assembly::ServerParts;
 use crate::tests::fixtures::{PEER, asker, assemble, at, loud_warnings, ms, options, process};
 use crate::threads::questions::deadline::Deadline;
@@ -75,6 +75,22 @@ fn all_tiny_messages_of_a_window_return() {
     server.changes.send(change).unwrap();
     server.output.turn(NOW);
     assert_eq!(server.events.len(), 300_000);
+}
+
+#[test]
+fn batched_and_single_broadcasts_carry_the_sum_of_their_body() {
+    let limits = Limits { window: 2 << 20, max_message: 1 << 20, ..Limits::TEST };
+    let options = ServerOptions { limits, sum_body: Some(crc32fast::hash), ..options() };
+    let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
+    for bytes in [100, 1 << 20] {
+        server.mailbox.outbox.send(Envelope::broadcast(vec![7; bytes])).unwrap();
+    }
+    while server.output.turn(NOW) == Next::Again {}
+    let queued: Vec<_> = server.output.link().clone().into_undelivered().collect();
+    assert_eq!(queued.len(), 2);
+    for Undelivered { payload, .. } in queued {
+        assert_eq!(payload.body_sum, Some(crc32fast::hash(&payload.body)));
+    }
 }
 
 /// Returns the news that this process of the peer is up or down.

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use socket2::Socket;
 
-use super::identity;
 use super::socket::{MAX_FIRST_PART, ZmqSocket};
+use super::{checksum, identity};
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::frame::Frame;
@@ -131,24 +131,25 @@ impl ZmqConnection {
 
     /// Queues a frame in libzmq. Silently drops the frame if [too many
     /// messages](SEND_HWM) or [too many bytes](Held) are already queued.
-    fn try_send(&mut self, frame: Frame) -> io::Result<()> {
+    fn try_send(&mut self, frame: &Frame) -> io::Result<()> {
         let header = wire::encode_header(&frame.header, &frame.payload);
-        let body = frame.payload.body;
-        let is_shared = header.len() + body.len() > MAX_FIRST_PART;
+        let body = &frame.payload.body;
+        let is_shared = header.len() + checksum::LEN + body.len() > MAX_FIRST_PART;
         if is_shared && !self.held.admits(body.len()) {
             return Ok(());
         }
+        let checksum = checksum::of_frame(&header, &frame.payload);
         let sent = if is_shared {
-            self.socket.send_first_part(&[&header])
+            self.socket.send_first_part(&[&header, &checksum])
         } else {
-            self.socket.send(&[&header, &body])
+            self.socket.send(&[&header, &checksum, body])
         };
         match sent {
             Err(zmq::Error::EAGAIN) if !self.held.is_empty() => return Ok(()),
             sent => sent?,
         }
         if is_shared {
-            self.socket.send_last_part(&body, &self.held)?;
+            self.socket.send_last_part(body, &self.held)?;
         }
         Ok(())
     }
@@ -179,7 +180,7 @@ impl Connection for ZmqConnection {
         if self.is_lost {
             return Err(io::ErrorKind::NotConnected.into());
         }
-        let sent = self.try_send(frame);
+        let sent = self.try_send(&frame);
         self.has_sent = true;
         self.is_lost = sent.is_err();
         sent

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::checksum;
 use super::identity;
 use super::listener::{Listener, peer_address};
 use super::shared;
@@ -14,7 +15,7 @@ use super::socket::MAX_FIRST_PART;
 use super::waker::ZmqWaker;
 use crate::id::Pid;
 use crate::link::frame::Frame;
-use crate::link::wire::{self, DecodeError, HEADER_LEN};
+use crate::link::wire::{DecodeError, HEADER_LEN};
 use crate::transport::{Inlet, Received, Rejected};
 
 /// How many received messages libzmq queues for each connection before it stops reading from it.
@@ -47,13 +48,14 @@ impl ZmqInlet {
     /// Receives the rest of the message that begins with the part `first`, and decodes it. A
     /// message with more than two parts is consumed, and reported as a `DecodeError`.
     fn receive_frame(&self, first: &zmq::Message) -> io::Result<Result<Frame, DecodeError>> {
+        let (header, rest) = first.split_at(first.len().min(HEADER_LEN));
         if !first.get_more() {
-            let (header, body) = first.split_at(first.len().min(HEADER_LEN));
-            return Ok(wire::decode(header, Bytes::copy_from_slice(body)));
+            let (sum, body) = rest.split_at(rest.len().min(checksum::LEN));
+            return Ok(checksum::decode(header, sum, Bytes::copy_from_slice(body)));
         }
         let body = self.listener.socket().receive()?;
         if !body.get_more() {
-            return Ok(wire::decode(first, shared::into_bytes(body)));
+            return Ok(checksum::decode(header, rest, shared::into_bytes(body)));
         }
         while self.listener.socket().receive()?.get_more() {}
         Ok(Err(DecodeError::Parts))

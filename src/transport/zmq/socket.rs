@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes};
 
-use super::shared;
+use super::{checksum, shared};
 use crate::link::wire::HEADER_LEN;
 use crate::transport::ACCEPT_TIMEOUT;
 use crate::transport::net::Held;
@@ -22,7 +22,7 @@ use crate::transport::net::Held;
 /// A frame of up to this many bytes is sent as a single-part libzmq message. For such a small
 /// frame, copying the header and the body into one part is cheaper than sending the body as a
 /// second part.
-pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + 256;
+pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + checksum::LEN + 256;
 
 /// A socket of libzmq. Only [`wait_until`](Self::wait_until) blocks.
 pub(super) struct ZmqSocket(zmq::Socket);

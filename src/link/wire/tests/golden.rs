@@ -1,4 +1,4 @@
-//! Recorded bytes of protocol version 6. Servers of other releases that speak this version must
+//! Recorded bytes of protocol version 7. Servers of other releases that speak this version must
 //! understand them. A change that breaks these tests needs a new version number.
 
 use super::*;
@@ -53,7 +53,7 @@ fn envelopes() -> Payload {
 }
 
 #[test]
-fn a_header_of_version_6_does_not_change() {
+fn a_header_of_version_7_does_not_change() {
     let bytes = encode_header(&header_of_all_fields(), &Payload::HEARTBEAT);
     assert_eq!(hex(&bytes), HEARTBEAT);
     let frame = decode(&bytes, Bytes::new()).unwrap();
@@ -62,12 +62,12 @@ fn a_header_of_version_6_does_not_change() {
 }
 
 #[test]
-fn a_batch_of_version_6_does_not_change() {
+fn a_batch_of_version_7_does_not_change() {
     assert_eq!(hex(&envelopes().body), BATCH);
 }
 
 #[test]
-fn a_single_of_version_6_does_not_change() {
+fn a_single_of_version_7_does_not_change() {
     let kind = Kind::Single {
         to: Recipient::Broadcast,
         msg_id: 0x0102_0304_0506_0708,
@@ -83,7 +83,7 @@ fn a_single_of_version_6_does_not_change() {
 }
 
 const HEARTBEAT: &str = "\
-    72636c06008b050d4c8bbe50925d1200040302010807060518171615141312112625242322210000\
+    72636c07008b050d4c8bbe50925d1200040302010807060518171615141312112625242322210000\
     26252423220100003433323100000000420000000000000041000000000000000000000000000000\
     7877767574737271a10000005453525100000000000000006867666564636261b100000000000000\
     d2d1000005060708000000009100000081000000c100000006060708000000009200000082000000\
@@ -95,7 +95,7 @@ const BATCH: &str = "\
     010600000700000000000000746f20616c6c04060000746f2074776f400a0000ffffffffffffffff\
     77686f206c656164733f840400004920646f";
 const SINGLE: &str = "\
-    72636c06028f050d4c8bbe50925d1200040302010807060518171615141312110500000000000000\
+    72636c07028f050d4c8bbe50925d1200040302010807060518171615141312110500000000000000\
     05000000000000003433323100000000420000000000000041000000000000000807060504030201\
     7877767574737271a100000054535251000000000a0000006867666564636261b100000000000000\
     d2d1000005060708000000009100000081000000c100000006060708000000009200000082000000\

@@ -1,0 +1,92 @@
+//! Detects frames that were changed on their way, for example by faulty hardware.
+//!
+//! Over libzmq, a frame consists of its header, a checksum and its body. The checksum is the CRC-32
+//! (IEEE 802.3) of the body followed by the header, in little-endian order. The body comes first so
+//! that a broadcast needs to be summed only once, although each peer gets another header.
+
+use bytes::Bytes;
+use crc32fast::Hasher;
+
+use crate::link::frame::{Frame, Payload};
+use crate::link::wire::{self, DecodeError, PREAMBLE};
+
+/// The checksum's length in bytes.
+pub(super) const LEN: usize = 4;
+
+/// Returns the sum of a body, which [`of_frame`] continues.
+pub(super) fn of_body(body: &[u8]) -> u32 {
+    crc32fast::hash(body)
+}
+
+/// Returns the checksum for a frame with this encoded header.
+pub(super) fn of_frame(header: &[u8], payload: &Payload) -> [u8; LEN] {
+    let body_sum = payload.body_sum.unwrap_or_else(|| of_body(&payload.body));
+    let mut hasher = Hasher::new_with_initial(body_sum);
+    hasher.update(header);
+    hasher.finalize().to_le_bytes()
+}
+
+/// Decodes a frame, unless it was changed.
+///
+/// A frame of another protocol or version also has a wrong checksum, but must be named as such. So
+/// this sums the frame as if it began with our preamble. If only that sum is right, the preamble
+/// has changed. If only the preamble is right, the rest has. If neither is, the frame is foreign.
+pub(super) fn decode(header: &[u8], checksum: &[u8], body: Bytes) -> Result<Frame, DecodeError> {
+    let (preamble, fields) = header.split_at(header.len().min(PREAMBLE.len()));
+    let mut hasher = Hasher::new();
+    hasher.update(&body);
+    hasher.update(&PREAMBLE);
+    hasher.update(fields);
+    let has_right_sum = checksum == hasher.finalize().to_le_bytes();
+    let has_right_preamble = preamble == PREAMBLE;
+    if has_right_sum != has_right_preamble {
+        return Err(DecodeError::Checksum);
+    }
+    wire::decode(header, body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::link::wire::HEADER_LEN;
+    use crate::tests::fixtures::{header, single};
+
+    fn encode(payload: &Payload) -> Vec<u8> {
+        let header = wire::encode_header(&header(1), payload);
+        [&header[..], &of_frame(&header, payload), &payload.body].concat()
+    }
+
+    fn decode_bytes(bytes: &[u8]) -> Result<Frame, DecodeError> {
+        let (header, rest) = bytes.split_at(HEADER_LEN);
+        let (checksum, body) = rest.split_at(LEN);
+        decode(header, checksum, Bytes::copy_from_slice(body))
+    }
+
+    /// Servers of other releases must compute the same. The value is the standard check for CRC-32.
+    #[test]
+    fn the_checksum_covers_the_body_and_then_the_header() {
+        assert_eq!(of_frame(b"56789", &single(b"1234")), 0xcbf4_3926_u32.to_le_bytes());
+    }
+
+    #[test]
+    fn every_flipped_bit_is_named_as_a_wrong_checksum() {
+        let payload = single(b"hello");
+        let intact = encode(&payload);
+        assert_eq!(decode_bytes(&intact), Ok(Frame { header: header(1), payload }));
+        for bit in 0..intact.len() * 8 {
+            let mut changed = intact.clone();
+            changed[bit / 8] ^= 1 << (bit % 8);
+            assert_eq!(decode_bytes(&changed), Err(DecodeError::Checksum), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn another_version_is_named_with_or_without_a_checksum() {
+        let mut header = wire::encode_header(&header(1), &Payload::HEARTBEAT);
+        header[3] = 6;
+        assert_eq!(decode(&header, &[], Bytes::new()), Err(DecodeError::Version(6)));
+        header[3] = 8;
+        let checksum = of_frame(&header, &Payload::HEARTBEAT);
+        assert_eq!(decode(&header, &checksum, Bytes::new()), Err(DecodeError::Version(8)));
+    }
+}
