@@ -207,6 +207,7 @@ impl Job {
     /// The error names the server whose failure this server learned of first. A server fails if:
     ///
     /// - its closure returns an error or panics, or its process crashes or restarts;
+    /// - it notices that it was [restored from a snapshot](crate::Loss::FalseAcknowledgement);
     /// - it cannot start, or is out of reach for the [`timeout`](Self::timeout);
     /// - its configuration lists other servers or another order, or it has another
     ///   [`run_id`](Self::run_id);

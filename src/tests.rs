@@ -3,4 +3,5 @@
 
 pub(crate) mod fixtures;
 mod model;
+mod restored_job;
 mod sim;

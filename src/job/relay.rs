@@ -27,6 +27,7 @@ use crate::job::protocol::{Channels, Protocol, Return, SHORT_TICK};
 use crate::job::status::{Control, Outcome};
 use crate::job::wire;
 use crate::message::{Envelope, Recipient};
+use crate::rejection::Rejection;
 use crate::server::{Mailbox, Server};
 use crate::spawn::spawn;
 use crate::time::Time;
@@ -256,6 +257,10 @@ impl<S: Endpoint> Relay<S> {
             Event::Missed { peer, incarnation, .. } => self.protocol.handle_gap(peer, incarnation),
             Event::Returned { peer, ref envelope, reason, .. } => {
                 self.handle_returned(peer, envelope, reason, now);
+            }
+            // The job's own counts cannot reveal this loss, because they were restored too.
+            Event::Rejected { reason: reason @ Rejection::FalseAcknowledgement(_), .. } => {
+                self.fail(format!("was probably restored from a snapshot: {reason}"), now);
             }
             _ => {}
         }
