@@ -10,8 +10,8 @@ use crate::id::Pid;
 pub enum Rejection {
     /// The frame is corrupt, or does not belong to this protocol.
     Malformed,
-    /// The frame was changed on its way, as its checksum shows. Look for a faulty device between the
-    /// two servers, such as a network card, a router or a proxy. The sender resends the messages.
+    /// The frame was changed on its way, as its checksum shows. Look for a faulty device between
+    /// the two servers, such as a network card or a proxy. The sender resends the messages.
     ///
     /// This occurs only without TLS. With TLS, a changed frame is [`Malformed`](Self::Malformed).
     Checksum,
