@@ -202,7 +202,7 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn a_signal_does_not_cut_a_warning_short() {
-        harness::with_system_faults(&["poll:EINTR:50"], || {
+        harness::with_system_faults(&["poll:EINTR:50", "write:EINTR:50"], || {
             let file = tempfile::tempfile().unwrap();
             write_without_waiting(&file, &[7; 100_000]).unwrap();
             assert_eq!(file.metadata().unwrap().len(), 100_000);

@@ -12,6 +12,7 @@
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <time.h>
+#include <unistd.h>
 
 // Returns the function that the C library has under this name.
 #define REAL(name) ((__typeof__(name) *)dlsym(RTLD_NEXT, #name))
@@ -171,6 +172,10 @@ int accept(int socket, __SOCKADDR_ARG address, socklen_t *size) {
 
 int accept4(int socket, __SOCKADDR_ARG address, socklen_t *size, int flags) {
     return draw_for_tcp("accept", socket) > 0 ? -1 : REAL(accept4)(socket, address, size, flags);
+}
+
+ssize_t write(int file, const void *bytes, size_t size) {
+    return draw("write") > 0 ? -1 : REAL(write)(file, bytes, size);
 }
 
 int poll(struct pollfd *files, nfds_t count, int timeout) {

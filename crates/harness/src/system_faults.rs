@@ -20,8 +20,8 @@ const VARIABLE: &str = "SYSTEM_FAULTS";
 /// });
 /// ```
 ///
-/// The calls are `poll`, which includes `epoll_wait`, and `send`, `recv`, `connect` and `accept` on
-/// TCP sockets.
+/// The calls are `write`, `poll`, which includes `epoll_wait`, and `send`, `recv`, `connect` and
+/// `accept` on TCP sockets.
 ///
 /// | fault | effect |
 /// |---|---|

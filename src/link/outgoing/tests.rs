@@ -135,6 +135,19 @@ fn acknowledgement_of_unsent_payloads_is_rejected_and_changes_nothing() {
     assert_eq!(outgoing.stats(at(5)).acknowledged, 4);
 }
 
+/// Otherwise `finish` could give up on a peer that has not noticed this server's restart yet.
+#[test]
+fn an_acknowledgement_for_an_earlier_process_is_not_false() {
+    let mut outgoing = connected();
+    let mut outdated = ack(2, 5);
+    outdated.received_ack.of = IncarnationNumber::from_wire(OWN - 1);
+    outgoing.handle_status(&outdated).unwrap();
+    assert!(!outgoing.is_falsely_acknowledged());
+
+    outgoing.handle_status(&ack(3, 5)).unwrap_err();
+    assert!(outgoing.is_falsely_acknowledged());
+}
+
 #[test]
 fn peer_without_confirmations_blocks_outboxes_only_until_the_timeout() {
     let mut outgoing = connected();

@@ -95,3 +95,36 @@ impl SocketMonitor {
         Some(SocketEvent::from_raw(kind))
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    /// The test sends the events itself, so it knows that they have arrived. libzmq polls in the
+    /// first read of each round, and then only in every hundredth.
+    #[test]
+    fn a_signal_does_not_hide_an_event() {
+        harness::with_system_faults(&["poll:EINTR:50"], || {
+            let context = zmq::Context::new();
+            let mut events = ZmqSocket::new(&context, zmq::PAIR).unwrap();
+            events.options().set_rcvhwm(0).unwrap();
+            // An in-process endpoint makes no use of the descriptor.
+            events.bind(ENDPOINT, tempfile::tempfile().unwrap().into()).unwrap();
+            let reporter = ZmqSocket::new(&context, zmq::PAIR).unwrap();
+            reporter.connect(ENDPOINT).unwrap();
+            let mut monitor = SocketMonitor { events, is_ready: false };
+            let kind = SocketEvent::HANDSHAKE_FAILED_PROTOCOL.to_raw().to_ne_bytes();
+            for _ in 0..100 {
+                for _ in 0..100 {
+                    reporter.send_first_part(&[&kind]).unwrap();
+                    reporter.send(&[b"tcp://127.0.0.1:4001"]).unwrap();
+                }
+                monitor.rearm();
+                for _ in 0..100 {
+                    assert!(monitor.poll_failed_handshake());
+                }
+                assert!(!monitor.poll_failed_handshake());
+            }
+        });
+    }
+}
