@@ -11,7 +11,7 @@ use super::endings::{end, has_ended, start_anew, with_quiet_servers, with_quiet_
 use super::mistakes::{Mistake, Url};
 use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick, up_to};
 use super::process::Change;
-use super::runner::trace;
+use super::runner::{run_seeds, seeds, trace};
 use super::world::World;
 use crate::event::ReturnReason;
 use crate::id::Pid;
@@ -274,6 +274,25 @@ fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
         start_anew(world, ONE);
         world.run_for(PEER_TIMEOUT * 2);
         start_unreachable(world, "has started late");
+    });
+}
+
+/// Server 2 is still heard when its `OneWay` is due, but has been silent for long when the pause
+/// of server 1 lets it emit the event. `PeerStates` checks the event.
+#[test]
+fn a_short_pause_may_delay_a_one_way_event() {
+    run_seeds(seeds(), |seed| {
+        let mut world = World::new(seed, |plan, rng| Plan { servers: 3, ..plan.undisturbed(rng) });
+        world.run_for(HEARTBEAT * 2);
+        world.network.cut(ONE_TO_TWO, NEVER);
+        let one_way_for = HEARTBEAT * 2 + up_to(&mut world.rng, HEARTBEAT / 2);
+        world.run_for(one_way_for);
+        world.network.cut(ONE_TO_TWO.reversed(), NEVER);
+        let until_pause = HEARTBEAT * 9 / 2 - one_way_for + up_to(&mut world.rng, HEARTBEAT / 2);
+        world.run_for(until_pause);
+        let pause = HEARTBEAT / 2 + up_to(&mut world.rng, HEARTBEAT / 2);
+        world.processes[0].pause(world.now + pause, world.now);
+        world.run_for(HEARTBEAT * 2);
     });
 }
 
