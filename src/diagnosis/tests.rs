@@ -9,7 +9,7 @@ use crate::tests::fixtures::{PEER, at};
 const TCP: &str = "tcp://db-2:4001";
 const UNIX: &str = "ipc:///run/db-2";
 
-const HEARD: &[Condition] = &[Condition::OneWay, Condition::Restarted, Condition::StartedLate];
+const HEARD: &[Condition] = &[Condition::OneWay, Condition::Restarted, Condition::NewlyUp];
 const SILENT: &[Condition] = &[Condition::NeverAnswered, Condition::Down];
 
 /// Checks how the diagnosis ends in each of the conditions, after this attempt to connect.

@@ -393,3 +393,23 @@ fn the_time_of_the_peer_goes_back_only_when_it_restarts() {
     incoming.receive(stamped(PEER + 1, 5), 3);
     assert_eq!(incoming.peer_time(), at(5));
 }
+
+/// Such a peer may have known the previous process of this server.
+#[test]
+fn a_peer_that_has_not_confirmed_this_process_is_unavailable_in_the_way_that_it_says() {
+    for (inbox, phase, expected) in [
+        (InboxState::Open, Phase::Running, Condition::NewlyUp),
+        (InboxState::Closed, Phase::Running, Condition::InboxClosed),
+        (InboxState::Ended, Phase::Stopping, Condition::Stopped),
+        (InboxState::Closed, Phase::Finished, Condition::Finished),
+    ] {
+        let mut incoming = incoming(10_000);
+        // With a closed inbox, the flag `settled` counts as a goodbye.
+        incoming.close();
+        let acknowledgement = Acknowledgement { inbox, ..Acknowledgement::NONE };
+        let settled = phase != Phase::Running;
+        let header = Header { acknowledgement, phase, settled, ..header(1) };
+        incoming.receive(Frame { header, payload: Payload::HEARTBEAT }, 0);
+        assert_eq!(incoming.contact().condition, Some(expected));
+    }
+}

@@ -271,9 +271,11 @@ fn a_new_process_is_one_way_only_once_it_has_had_time_to_answer() {
         world.kill(TWO, NEVER);
         start_unreachable(world, "has restarted");
 
-        start_anew(world, ONE);
-        world.run_for(PEER_TIMEOUT * 2);
-        start_unreachable(world, "has started late");
+        for delay in [Duration::ZERO, PEER_TIMEOUT * 2] {
+            start_anew(world, ONE);
+            world.run_for(delay);
+            start_unreachable(world, "is up, but has not answered yet");
+        }
     });
 }
 
