@@ -23,4 +23,5 @@ pub(crate) mod pause;
 pub(crate) mod peers;
 pub(crate) mod questions;
 pub(crate) mod rejections;
+pub(crate) mod request;
 pub(crate) mod shared;

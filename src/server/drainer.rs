@@ -7,7 +7,7 @@ use std::{fmt, process};
 use crossbeam_channel::{Sender, bounded};
 
 use crate::server::outboxes::Outboxes;
-use crate::threads::ending::Stop;
+use crate::threads::request::Request;
 
 /// Lets another thread begin a graceful stop, usually one that waits for a signal.
 /// [`Server::drainer`](crate::Server::drainer) returns one.
@@ -34,7 +34,7 @@ use crate::threads::ending::Stop;
 /// ```
 #[derive(Clone)]
 pub struct Drainer {
-    stop: Sender<Stop>,
+    requests: Sender<Request>,
     outboxes: Arc<Outboxes>,
     first_call: Arc<Once>,
     /// The OS id of the process that runs the server's threads.
@@ -42,8 +42,8 @@ pub struct Drainer {
 }
 
 impl Drainer {
-    pub(super) fn new(stop: Sender<Stop>, outboxes: Arc<Outboxes>) -> Self {
-        Self { stop, outboxes, first_call: Arc::new(Once::new()), process: process::id() }
+    pub(super) fn new(requests: Sender<Request>, outboxes: Arc<Outboxes>) -> Self {
+        Self { requests, outboxes, first_call: Arc::new(Once::new()), process: process::id() }
     }
 
     /// Works like [`Server::drain`](crate::Server::drain).
@@ -58,7 +58,7 @@ impl Drainer {
         self.first_call.call_once(|| {
             let placeholder = self.outboxes.open_placeholder();
             let (done, completion) = bounded(0);
-            if self.stop.send(Stop::Drain { timeout, placeholder, done }).is_ok() {
+            if self.requests.send(Request::Drain { timeout, placeholder, done }).is_ok() {
                 // Nothing is sent on this channel. Its disconnection is the signal.
                 let _ = completion.recv();
             }
@@ -84,10 +84,10 @@ mod tests {
 
     #[test]
     fn a_forked_child_does_not_wait_for_the_threads_of_its_parent() {
-        let (stop, _unread_requests) = bounded(1);
+        let (requests, _unread_requests) = bounded(1);
         let (outboxes, _ends) = Outboxes::new(1);
         let parent = process::id() + 1;
-        let drainer = Drainer { process: parent, ..Drainer::new(stop, Arc::new(outboxes)) };
+        let drainer = Drainer { process: parent, ..Drainer::new(requests, Arc::new(outboxes)) };
         within_bound("the drain returns", move || drainer.drain(Duration::ZERO));
     }
 }

@@ -32,21 +32,6 @@ const MIN_CONFIRMATION_TIME: Duration = Duration::from_secs(1);
 /// second by which a stop may exceed the timeout of its drain.
 const LAST_FRAMES_TIME: Duration = Duration::from_millis(500);
 
-/// A request from the application to the output thread. Each kind is sent at most once.
-#[derive(Debug)]
-pub(crate) enum Stop {
-    /// Begins a [`Drain`]. The input thread drops `done` once nothing more can enter the inbox.
-    Drain {
-        timeout: Duration,
-        placeholder: Sender<Envelope>,
-        done: Sender<()>,
-    },
-    End(Ending),
-    /// Ends both threads at once, as if the process was killed.
-    #[cfg(feature = "testing")]
-    Abort,
-}
-
 /// A call of `Server::drain`, which gives the rest of the server's life a deadline. The protocol
 /// has no state for it: to the peers, the inbox is merely full.
 pub(super) struct Drain {

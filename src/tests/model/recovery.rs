@@ -11,8 +11,9 @@ use crate::tests::model::interned::Interned;
 use crate::tests::model::scope::{Faults, HEARTBEAT, NOW, PEER_TIMEOUT, Scope, Side};
 use crate::tests::model::server::Server;
 use crate::tests::model::threads::{Effects, Threads};
-use crate::threads::ending::{Ending, Stop};
+use crate::threads::ending::Ending;
 use crate::threads::output::Output;
+use crate::threads::request::Request;
 use crate::time::Time;
 
 /// A linger time that never runs out while the network works.
@@ -84,8 +85,8 @@ impl Recovery {
         // The receiver would wait for the next process of a peer that has stopped.
         if self.running().any(|output| output.ending().map(Ending::phase) == Some(Phase::Stopping))
         {
-            let stop = &self.servers[Side::Receiver].stop;
-            stop.try_send(Stop::End(Ending::Drop)).unwrap();
+            let requests = &self.servers[Side::Receiver].requests;
+            requests.try_send(Request::End(Ending::Drop)).unwrap();
         }
         let ended = self.reaches(|it| it.running().count() == 0, HEARTBEAT / 2);
         ended && self.audit.is_complete() && self.saw_goodbye == [true; 2]

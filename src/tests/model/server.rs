@@ -9,10 +9,11 @@ use crate::message::Envelope;
 use crate::tests::model::interned::Interned;
 use crate::tests::model::scope::{NOW, Scope, Side};
 use crate::tests::model::threads::{Effects, Threads};
-use crate::threads::ending::{Ending, Stop};
+use crate::threads::ending::Ending;
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output;
+use crate::threads::request::Request;
 use crate::time::Time;
 
 /// A server between two turns of its threads: their data, and the contents of the channels.
@@ -100,7 +101,7 @@ impl Server {
         let is_known = self.output.as_ref().is_none_or(|output| output.ending.is_some());
         match self.ending {
             Some(Ending::Leave) => threads.outbox = None,
-            Some(ending) if !is_known => threads.stop.try_send(Stop::End(ending)).unwrap(),
+            Some(ending) if !is_known => threads.requests.try_send(Request::End(ending)).unwrap(),
             _ => {}
         }
         threads

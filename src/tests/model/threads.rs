@@ -10,10 +10,11 @@ use crate::message::Envelope;
 use crate::report::Loss;
 use crate::tests::fixtures;
 use crate::tests::model::scope::{Scope, Side};
-use crate::threads::ending::{Ending, Stop};
+use crate::threads::ending::Ending;
 use crate::threads::feedback::Feedback;
 use crate::threads::input::{self, Input};
 use crate::threads::output::{self, Output};
+use crate::threads::request::Request;
 use crate::threads::shared::ServerOptions;
 use crate::time::Time;
 use crate::transport::memory::{Arrivals, Departures, Sent};
@@ -24,7 +25,7 @@ pub(super) struct Threads {
     pub(super) output: Option<Output>,
     pub(super) input: Option<Input>,
     pub(super) outbox: Option<Sender<Envelope>>,
-    pub(super) stop: Sender<Stop>,
+    pub(super) requests: Sender<Request>,
     pub(super) arrivals: Arrivals,
     pub(super) feedback: Receiver<Feedback>,
     inbox: Receiver<Envelope>,
@@ -91,7 +92,7 @@ impl Threads {
             output: Some(parts.output),
             input: Some(parts.input),
             outbox: Some(parts.mailbox.outbox),
-            stop: parts.stop,
+            requests: parts.requests,
             arrivals,
             feedback,
             inbox: parts.mailbox.inbox,
@@ -118,9 +119,9 @@ impl Threads {
     pub(super) fn is_output_due(&self, now: Time) -> bool {
         let Some(ending) = self.output.as_ref().map(Output::ending) else { return false };
         let outbox = ending.is_none() && self.outbox.as_ref().is_none_or(|it| !it.is_empty());
-        let stop = !self.stop.is_empty();
+        let request = !self.requests.is_empty();
         let feedback = !self.feedback.is_empty() || self.input.is_none();
-        now >= self.output_wait.until || self.output_wait.outbox && outbox || stop || feedback
+        now >= self.output_wait.until || self.output_wait.outbox && outbox || request || feedback
     }
 
     pub(super) fn is_input_due(&self, now: Time) -> bool {

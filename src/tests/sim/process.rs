@@ -102,7 +102,7 @@ impl Process {
             feedback,
             receivers: BTreeMap::new(),
             had_late_feedback: false,
-            app: Application::new(parts.mailbox, parts.stop, now),
+            app: Application::new(parts.mailbox, parts.requests, now),
             outboxes: Arc::new(parts.outboxes),
             events: parts.events,
             links,

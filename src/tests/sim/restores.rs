@@ -7,8 +7,9 @@ use crate::message::Envelope;
 use crate::report::Loss;
 use crate::server::conclusion::{Conclusion, Findings};
 use crate::tests::fixtures::{OWN, PEER, loud_warnings, ms, options, process};
-use crate::threads::ending::{Ending, Stop};
+use crate::threads::ending::Ending;
 use crate::threads::output::Next;
+use crate::threads::request::Request;
 use crate::threads::shared::ServerOptions;
 use crate::time::Time;
 
@@ -60,7 +61,7 @@ impl Pair {
     }
 
     fn end(mut self, ending: Ending) -> Conclusion {
-        self.sender.server.stop.send(Stop::End(ending)).unwrap();
+        self.sender.server.requests.send(Request::End(ending)).unwrap();
         let deadline = self.now + options().linger + 2 * STEP;
         while self.step() != Next::End {
             assert!(self.now < deadline, "{ending:?} still waits");

@@ -41,7 +41,7 @@ impl Output {
         !self.dispatcher.feedback().is_empty()
             || !self.intake.new_outboxes().is_empty()
             || !self.channels.changes.is_empty()
-            || !self.channels.stop.is_empty()
+            || !self.channels.requests.is_empty()
             || !self.channels.notified.is_empty()
             || wait.outbox && self.intake.sources().any(|(_, source)| !source.is_empty())
     }

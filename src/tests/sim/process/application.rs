@@ -11,7 +11,8 @@ use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Mailbox;
 use crate::tests::sim::message::QuestionId;
-use crate::threads::ending::{Ending, Stop};
+use crate::threads::ending::Ending;
+use crate::threads::request::Request;
 use crate::time::Time;
 
 /// The channels of an application, and its behaviour.
@@ -26,9 +27,9 @@ pub(crate) struct Application {
     /// The last process of each peer that an envelope came from.
     pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
-    pub(super) stop: Option<Sender<Stop>>,
+    pub(super) stop: Option<Sender<Request>>,
     /// A `Drainer`, which outlives the handle of the server.
-    pub(super) drainer: Option<Sender<Stop>>,
+    pub(super) drainer: Option<Sender<Request>>,
     /// Disconnects when the call of `drain` returns.
     pub(super) drain_completion: Option<Receiver<()>>,
     pub(super) books: Books,
@@ -91,7 +92,7 @@ pub(super) struct ExtraOutbox {
 }
 
 impl Application {
-    pub(super) fn new(mailbox: Mailbox, stop: Sender<Stop>, now: Time) -> Self {
+    pub(super) fn new(mailbox: Mailbox, stop: Sender<Request>, now: Time) -> Self {
         Self {
             outbox: Some(mailbox.outbox),
             inbox: Some(mailbox.inbox),

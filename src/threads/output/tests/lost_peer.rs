@@ -41,7 +41,7 @@ impl Bench {
 
     /// Runs until the output thread decides to exit.
     fn end(&mut self, ending: Ending) {
-        self.server.stop.send(Stop::End(ending)).unwrap();
+        self.server.requests.send(Request::End(ending)).unwrap();
         while self.step() != Next::End {
             assert!(self.now < at(60_000), "{ending:?} still waits");
         }
@@ -87,7 +87,7 @@ fn after_a_drain_a_peer_has_a_diagnosis_although_it_comes_up_as_the_thread_exits
     let mut bench = Bench::new(ms(3_000));
     let placeholder = bench.server.outboxes.open_placeholder();
     let (done, _is_done) = crossbeam_channel::bounded(0);
-    bench.server.stop.send(Stop::Drain { timeout: ms(30_000), placeholder, done }).unwrap();
+    bench.server.requests.send(Request::Drain { timeout: ms(30_000), placeholder, done }).unwrap();
     bench.step();
     bench.end(Ending::Finish);
     bench.hear_peer(Duration::ZERO);

@@ -1,0 +1,23 @@
+//! What the handle of a server asks of the output thread.
+
+use std::time::Duration;
+
+use crossbeam_channel::Sender;
+
+use crate::message::Envelope;
+use crate::threads::ending::Ending;
+
+/// A request from the application to the output thread. Each kind is sent at most once.
+#[derive(Debug)]
+pub(crate) enum Request {
+    /// Begins a drain. The input thread drops `done` once nothing more can enter the inbox.
+    Drain {
+        timeout: Duration,
+        placeholder: Sender<Envelope>,
+        done: Sender<()>,
+    },
+    End(Ending),
+    /// Ends both threads at once, as if the process was killed.
+    #[cfg(feature = "testing")]
+    Abort,
+}
