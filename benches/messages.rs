@@ -89,6 +89,18 @@ fn round_trip(criterion: &mut Criterion) {
     });
 }
 
+/// Measures the time from `send` until `flush` has confirmed that message.
+fn flush(criterion: &mut Criterion) {
+    let [(one, server_one), (two, _server_two)] = start(2).try_into().expect("there are two");
+    criterion.bench_function("flush of a small message", |bencher| {
+        bencher.iter(|| {
+            one.outbox.send(Envelope::to(TWO, "ping")).expect("it runs");
+            server_one.flush(TWO, Duration::MAX).expect("nothing is lost");
+            two.inbox.try_recv().expect("the message has arrived")
+        });
+    });
+}
+
 /// Returns how long `count` barriers take. In each, every server broadcasts one byte, and waits for
 /// the bytes of all others.
 fn pass_barriers(servers: &[(Mailbox, Server)], count: u64) -> Duration {
@@ -196,6 +208,6 @@ fn short() -> Criterion {
 criterion_group! {
     name = benches;
     config = short();
-    targets = throughput, round_trip, barrier, job
+    targets = throughput, round_trip, flush, barrier, job
 }
 criterion_main!(benches);

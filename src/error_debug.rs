@@ -7,8 +7,8 @@ use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
 
 use crate::{
-    AnswerError, AskError, ConfigError, JobError, KeyError, KeyFileError, LossError, NoAnswer,
-    ReconfigureError, StartError,
+    AnswerError, AskError, ConfigError, FlushError, JobError, KeyError, KeyFileError, LossError,
+    NoAnswer, ReconfigureError, StartError,
 };
 
 macro_rules! print_with_causes {
@@ -25,6 +25,7 @@ print_with_causes!(
     AnswerError,
     AskError,
     ConfigError,
+    FlushError,
     JobError,
     KeyError,
     KeyFileError,

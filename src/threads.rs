@@ -17,6 +17,7 @@ pub(crate) mod counters;
 pub(crate) mod ending;
 pub(crate) mod events;
 pub(crate) mod feedback;
+pub(crate) mod flush;
 pub(crate) mod input;
 pub(crate) mod output;
 pub(crate) mod pause;

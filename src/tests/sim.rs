@@ -10,8 +10,8 @@
 //! - Servers restart with [`mistakes`] in their configuration, and strangers use their pids.
 //! - The input thread reports to the output thread in the middle of that thread's turn.
 //! - Applications stop reading, flood their outboxes, drop their inboxes, drain, and end their
-//!   servers in any way. Some ask each other questions. Others are finite [`programs`], or
-//!   [`services`] whose work must survive their restarts.
+//!   servers in any way. Some flush, or ask each other questions. Others are finite [`programs`],
+//!   or [`services`] whose work must survive their restarts.
 //!
 //! Each process has a clock of its own, which starts at zero.
 //!
@@ -27,6 +27,7 @@ mod context;
 mod crashes;
 mod endings;
 mod faults;
+mod flushes;
 mod host;
 mod id;
 mod lasting_faults;

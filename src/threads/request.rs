@@ -6,10 +6,13 @@ use crossbeam_channel::Sender;
 
 use crate::message::Envelope;
 use crate::threads::ending::Ending;
+use crate::threads::flush::FlushRequest;
 
-/// A request from the application to the output thread. Each kind is sent at most once.
+/// A request from the application to the output thread. Their number is bounded, because a
+/// thread that flushes waits for the result, and every other kind is sent at most once.
 #[derive(Debug)]
 pub(crate) enum Request {
+    Flush(FlushRequest),
     /// Begins a drain. The input thread drops `done` once nothing more can enter the inbox.
     Drain {
         timeout: Duration,

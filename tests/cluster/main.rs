@@ -9,6 +9,7 @@ mod support;
 mod drain;
 mod ending;
 mod examples;
+mod flush;
 mod guarantees;
 mod hostile;
 mod interop;

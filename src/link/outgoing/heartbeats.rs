@@ -99,6 +99,10 @@ impl Heartbeats {
         }
     }
 
+    pub(super) fn request_ack(&mut self, stream: StreamId) {
+        self.ack_requests[stream] = true;
+    }
+
     /// Returns the next stream that needs to request an acknowledgement.
     pub(super) fn poll_ack_request(&mut self) -> Option<StreamId> {
         let stream = StreamId::all().find(|stream| self.ack_requests[*stream])?;

@@ -13,6 +13,7 @@
 //! | 7. Bounded shutdown | `shutdown` ends in time, finite programs end, and no server gives up too early | `process/ending.rs`, `programs.rs` |
 
 pub(super) mod endings;
+mod flushes;
 mod questions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -20,8 +21,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::OnOutage;
+use crate::message::Recipient;
 use crate::stats::{PeerStats, ReturnCounts};
 use crate::tests::sim::audit::endings::Endings;
+use crate::tests::sim::audit::flushes::FlushAudit;
 use crate::tests::sim::audit::questions::QuestionAudit;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::{Mode, Record};
@@ -31,6 +34,7 @@ use crate::tests::sim::message::{Mode, Record};
 pub(super) struct Audit {
     links: BTreeMap<(ProcessId, Pid), Link>,
     pub(super) questions: QuestionAudit,
+    pub(super) flushes: FlushAudit,
     pub(super) endings: Endings,
     pub(super) work: Work,
 }
@@ -75,6 +79,7 @@ struct Entry {
     record: Record,
     /// The number of the outbox that it was sent through.
     outbox: u32,
+    is_broadcast: bool,
     mode: Mode,
     fate: Fate,
     /// The processes that, according to the sender, have not received it and never will.
@@ -135,6 +140,37 @@ impl Audit {
         self.links.get(&(from, to)).map_or(0, |link| link.pending.len())
     }
 
+    /// How many envelopes a process has sent to a peer.
+    pub(super) fn sent(&self, from: ProcessId, to: Pid) -> usize {
+        self.links.get(&(from, to)).map_or(0, |link| link.entries.len())
+    }
+
+    /// Checks a successful flush, which confirms the ordinary messages among the first `sent`
+    /// envelopes. A message that is still pending can only be in the inbox of `receiver`, the
+    /// current process of the peer, which has acknowledged a part of its batch.
+    pub(super) fn confirm_flush(
+        &mut self,
+        from: ProcessId,
+        to: Pid,
+        sent: usize,
+        receiver: Option<ProcessId>,
+    ) {
+        let Some(link) = self.links.get(&(from, to)) else { return };
+        let is_unread = |entry: &&Entry| entry.mode == Mode::Plain && entry.delivered_to.is_empty();
+        for entry in link.entries[..sent].iter().filter(is_unread) {
+            let Entry { record, fate, .. } = entry;
+            match (*fate, receiver) {
+                // The peer was removed before this broadcast left its outbox. After that, it would
+                // have come back as an event, which fails every flush.
+                (Fate::Returned, _) if entry.is_broadcast && entry.met_removal => {}
+                (Fate::Acknowledged { by }, _) | (Fate::Pending, Some(by)) => {
+                    self.flushes.confirm(by, *record);
+                }
+                _ => panic!("flush: {record:?} is {fate:?}"),
+            }
+        }
+    }
+
     /// Whether a process has ever removed this peer, or was removed by it.
     pub(super) fn has_removed(&self, process: ProcessId, peer: Pid) -> bool {
         self.links.get(&(process, peer)).is_some_and(Link::has_had_removal)
@@ -191,9 +227,10 @@ impl Audit {
 
 impl Link {
     /// Records that an envelope was put in an outbox.
-    pub(super) fn put(&mut self, record: Record, outbox: u32, mode: Mode) {
+    pub(super) fn put(&mut self, record: Record, to: Recipient, outbox: u32, mode: Mode) {
         self.pending.insert(self.entries.len());
-        self.entries.push(Entry { record, outbox, mode, ..Entry::default() });
+        let is_broadcast = to == Recipient::Broadcast;
+        self.entries.push(Entry { record, outbox, is_broadcast, mode, ..Entry::default() });
     }
 
     /// Records that the sender counts an envelope as acknowledged by this process.
@@ -407,6 +444,11 @@ impl Link {
     /// Returns how many ordinary messages are pending.
     pub(super) fn ordinary_pending(&self) -> u64 {
         self.pending.iter().filter(|at| self.entries[**at].mode == Mode::Plain).count() as u64
+    }
+
+    /// Returns whether an ordinary message is pending among the first `sent` envelopes.
+    pub(super) fn has_ordinary_pending_among(&self, sent: usize) -> bool {
+        self.pending.range(..sent).any(|at| self.entries[*at].mode == Mode::Plain)
     }
 
     /// Returns whether any pending envelope is neither a question nor has `or_return`.

@@ -190,8 +190,13 @@ impl SimNetwork {
 
     pub(super) fn heal(&mut self, now: Time) {
         self.network.heal(now);
+        self.set_delay(Duration::from_millis(5));
+    }
+
+    /// Sets the longest transit time of a frame.
+    pub(super) fn set_delay(&mut self, delay: Duration) {
         for route in self.routes() {
-            self.network.line(route).faults.delay = Duration::ZERO..Duration::from_millis(5);
+            self.network.line(route).faults.delay = Duration::ZERO..delay;
         }
     }
 }

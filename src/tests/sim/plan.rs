@@ -86,6 +86,8 @@ pub(super) struct Plan {
     pub(super) delivery_options: bool,
     /// Whether the applications ask each other questions.
     pub(super) questions: bool,
+    /// Whether the applications flush.
+    pub(super) flushes: bool,
     /// Whether the applications are services, instead of acting at random.
     pub(super) services: bool,
     /// The capacity of the channel between the threads of a server.
@@ -131,6 +133,7 @@ impl Plan {
             questions: rng.u32(..3) == 0,
             services: false,
             chunk: pick(rng, &[None, None, Some(300), Some(900)]),
+            flushes: rng.bool(),
         }
     }
 

@@ -9,6 +9,7 @@ mod checks;
 mod diagnoses;
 mod ending;
 mod feedback;
+mod flushing;
 mod membership;
 mod program;
 mod questions;
@@ -104,6 +105,7 @@ impl Process {
             had_late_feedback: false,
             app: Application::new(parts.mailbox, parts.requests, now),
             outboxes: Arc::new(parts.outboxes),
+            flusher: parts.flusher,
             events: parts.events,
             links,
             arrivals,
@@ -137,6 +139,7 @@ impl Process {
     /// Lets the application read its inbox, write a few envelopes, and then ignore its channels for
     /// a while.
     pub(super) fn use_channels(&mut self, world: &mut Context<'_>) {
+        self.flush_at_random(world);
         if self.app.program.is_some() {
             self.run_program(world);
             return;
@@ -163,6 +166,7 @@ impl Process {
         for _ in 0..writes {
             self.write(world);
         }
+        self.flush_at_random(world);
         if world.plan.questions {
             self.use_asker(world);
         }
@@ -182,6 +186,7 @@ impl Process {
             self.run_output(world);
         }
         self.wake_threads(world);
+        self.app.flushing.check_deadlines(world.now);
         if let Some(end_by) = self.end_by {
             assert!(self.has_ended() || world.now <= end_by, "{} has not ended in time", self.id);
         }
@@ -234,6 +239,9 @@ impl Process {
                 self.input.logic = None;
                 self.input.due = NEVER;
             }
+        }
+        if let Some(inbox) = &self.app.inbox {
+            world.audit.flushes.note_unread(self.id, inbox.len());
         }
         self.note_input_change();
         self.read_events(world);
@@ -306,6 +314,7 @@ impl Process {
         let Some(output) = &mut self.output.logic else { return };
         let acknowledged = output.take_acknowledged();
         self.check_output(acknowledged, world);
+        self.check_flushes(world);
         self.check_shutdown_has_reason_to_wait();
     }
 
@@ -323,6 +332,7 @@ impl Process {
         let pause = until.duration_since(now.max(self.paused_until));
         self.paused_until = self.paused_until.max(until);
         self.end_by = self.end_by.map(|end_by| end_by + pause + HEARTBEAT);
+        self.app.flushing.note_pause(pause);
         for link in &mut self.links {
             link.history.note_pause(until, now);
         }

@@ -8,6 +8,7 @@ use crate::report::Loss;
 use crate::server::conclusion::{Conclusion, Findings};
 use crate::tests::fixtures::{OWN, PEER, loud_warnings, ms, options, process};
 use crate::threads::ending::Ending;
+use crate::threads::flush::FlushError;
 use crate::threads::output::Next;
 use crate::threads::request::Request;
 use crate::threads::shared::ServerOptions;
@@ -82,7 +83,7 @@ impl Pair {
 /// With few messages, the acknowledgements stay false for ever. With many, they become valid again,
 /// and cover the messages that the peer has dropped.
 #[test]
-fn a_restored_process_warns_once_keeps_running_and_fails_its_ending() {
+fn a_restored_process_warns_once_keeps_running_and_fails_its_flushes_and_its_ending() {
     for ending in [Ending::Finish, Ending::Shutdown] {
         for messages in [1, FORGOTTEN + 2] {
             let mut pair = Pair::restored();
@@ -91,6 +92,11 @@ fn a_restored_process_warns_once_keeps_running_and_fails_its_ending() {
             assert!(warnings[0].contains("restart server 1"), "{warnings:?}");
             let arrived = pair.receiver.server.mailbox.inbox.len();
             assert_eq!(arrived, messages.saturating_sub(FORGOTTEN));
+
+            let flush = pair.sender.server.flusher.begin(PEER, Duration::MAX);
+            pair.step();
+            let losses = vec![Loss::FalseAcknowledgement { peer: PEER }];
+            assert_eq!(flush.poll(), Some(Err(FlushError::Lost { pid: PEER, losses })));
 
             let Conclusion { error, report, .. } = pair.end(ending);
             assert!(error.unwrap().contains("restored from a snapshot"));

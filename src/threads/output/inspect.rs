@@ -71,6 +71,16 @@ impl Output {
         is_empty && !self.has_deferred() && self.intake.new_outboxes().is_empty()
     }
 
+    pub(crate) fn has_taken_requests(&self) -> bool {
+        self.channels.requests.is_empty()
+    }
+
+    /// Returns whether an outbox that can send ordinary messages to the peer is not empty.
+    pub(crate) fn has_waiting_envelopes_that_may_reach(&self, peer: Pid) -> bool {
+        let mut outboxes = self.intake.outboxes().iter();
+        outboxes.any(|outbox| outbox.ordinary_stream_to(peer).is_some() && outbox.waiting() > 0)
+    }
+
     fn has_deferred(&self) -> bool {
         self.intake.outboxes().iter().any(OutboxReceiver::has_deferred)
     }

@@ -8,6 +8,7 @@ use super::channel::try_next;
 use super::dispatcher::Dispatcher;
 use super::outbox::{Amount, OutboxReceiver};
 use super::packer::MAX_BATCH;
+use crate::id::Pid;
 use crate::link::frame::StreamId;
 use crate::message::Envelope;
 use crate::threads::counters::Counters;
@@ -24,7 +25,10 @@ const MAX_TURN_BYTES: usize = 4 * MAX_BATCH;
 
 /// Owns all outboxes of a server, and reports backpressure on them.
 pub(crate) struct OutboxIntake {
+    /// The outboxes, sorted by their numbers.
     outboxes: Vec<OutboxReceiver>,
+    /// The number of the newest outbox.
+    newest_number: u64,
     /// Outboxes that the application opens later.
     new_outboxes: Receiver<OutboxReceiver>,
     /// The outbox from which the next loop iteration takes envelopes first.
@@ -47,6 +51,16 @@ struct Taken {
     last: usize,
 }
 
+/// The last envelope that an outbox held at some moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct OutboxMark {
+    /// The number of the outbox.
+    outbox: u64,
+    /// How many envelopes have left the outbox once this one has.
+    total: u64,
+    pub(super) stream: StreamId,
+}
+
 impl OutboxIntake {
     pub(crate) fn new(
         shared: &Shared,
@@ -55,6 +69,7 @@ impl OutboxIntake {
     ) -> Self {
         Self {
             outboxes: vec![OutboxReceiver::new(mailbox, None, StreamId::MAILBOX)],
+            newest_number: 0,
             new_outboxes,
             next_outbox: 0,
             taken: Taken::default(),
@@ -111,6 +126,34 @@ impl OutboxIntake {
         }
     }
 
+    /// Marks the contents of each outbox that may hold an ordinary message for the peer.
+    pub(super) fn marks(&mut self, pid: Pid) -> impl Iterator<Item = OutboxMark> {
+        self.add_new_outboxes();
+        self.outboxes.iter().filter_map(move |outbox| {
+            let stream = outbox.ordinary_stream_to(pid)?;
+            let waiting = outbox.waiting();
+            let total = outbox.dispatched() + waiting as u64;
+            (waiting > 0).then_some(OutboxMark { outbox: outbox.number, total, stream })
+        })
+    }
+
+    /// Returns whether the marked envelope has left its outbox. An outbox is removed only when it
+    /// is empty.
+    pub(super) fn has_taken(&self, mark: OutboxMark) -> bool {
+        self.position(mark).is_none_or(|at| self.outboxes[at].dispatched() >= mark.total)
+    }
+
+    /// Keeps the next [`take`](Self::take) from going beyond the marked envelope.
+    pub(super) fn stop_at(&mut self, mark: OutboxMark) {
+        if let Some(at) = self.position(mark) {
+            self.outboxes[at].stop_at(mark.total);
+        }
+    }
+
+    fn position(&self, mark: OutboxMark) -> Option<usize> {
+        self.outboxes.binary_search_by_key(&mark.outbox, |outbox| outbox.number).ok()
+    }
+
     /// Waits briefly for the outbox to fill up, if the application is sending in bulk through a
     /// single outbox. Waiting produces larger batches, which cost less per envelope. It also keeps
     /// this thread from contending with the application for the channel.
@@ -142,7 +185,9 @@ impl OutboxIntake {
         &self.new_outboxes
     }
 
-    pub(super) fn add(&mut self, outbox: OutboxReceiver) {
+    pub(super) fn add(&mut self, mut outbox: OutboxReceiver) {
+        self.newest_number += 1;
+        outbox.number = self.newest_number;
         self.outboxes.push(outbox);
     }
 
@@ -152,15 +197,16 @@ impl OutboxIntake {
     }
 
     /// Closes the outboxes to new envelopes. The envelopes that are already in the outboxes will
-    /// still be sent.
-    pub(super) fn close(&mut self) {
+    /// still be sent. Returns how many were discarded instead, because a thread kept sending.
+    pub(super) fn close(&mut self) -> u64 {
         self.add_new_outboxes();
         self.new_outboxes = never();
         let mut discarded = 0;
         for outbox in &mut self.outboxes {
-            discarded += outbox.close();
+            discarded += outbox.close() as u64;
         }
-        self.counters.update(|stats| stats.discarded += discarded as u64);
+        self.counters.update(|stats| stats.discarded += discarded);
+        discarded
     }
 
     #[cfg(test)]

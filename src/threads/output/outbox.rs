@@ -1,6 +1,7 @@
 //! The receiving ends of the outboxes.
 
 use std::collections::VecDeque;
+use std::mem;
 
 use crossbeam_channel::{Receiver, TryRecvError, never};
 
@@ -21,6 +22,8 @@ const MAX_PER_TURN: usize = MAX_BATCH / ENVELOPE_OVERHEAD;
 /// The receiving end of an outbox.
 #[derive(Debug)]
 pub(crate) struct OutboxReceiver {
+    /// Identifies the outbox. `OutboxIntake` numbers them in the order in which it gets them.
+    pub(super) number: u64,
     envelopes: Receiver<Envelope>,
     /// If set, this outbox sends to this peer only.
     peer: Option<Pid>,
@@ -34,6 +37,10 @@ pub(crate) struct OutboxReceiver {
     /// `Returned` event. Those events may exceed the limit on unread events, so that they are not
     /// dropped. This field counts how many of the next envelopes still have that permission.
     protected: usize,
+    /// How many envelopes have left this outbox.
+    dispatched: u64,
+    /// The most envelopes that the next call of `dispatch` may take.
+    next_limit: usize,
     has_ended: bool,
 }
 
@@ -48,12 +55,15 @@ pub(super) struct Amount {
 impl OutboxReceiver {
     pub(crate) fn new(envelopes: Receiver<Envelope>, peer: Option<Pid>, stream: StreamId) -> Self {
         Self {
+            number: 0,
             envelopes,
             peer,
             stream,
             deferred: VecDeque::new(),
             waits_for: None,
             protected: 0,
+            dispatched: 0,
+            next_limit: MAX_PER_TURN,
             has_ended: false,
         }
     }
@@ -69,9 +79,10 @@ impl OutboxReceiver {
         self.waits_for = None;
         let to = self.peer.map_or(Recipient::Broadcast, Recipient::Peer);
         dispatcher.measure_capacities(to, self.stream, now);
+        let limit = mem::replace(&mut self.next_limit, MAX_PER_TURN);
         let mut envelopes = 0;
         let mut bytes = 0;
-        while envelopes < MAX_PER_TURN {
+        while envelopes < limit {
             let Some(envelope) = self.next() else { break };
             if self.peer.is_some() && envelope.to != to {
                 dispatcher.return_misaddressed(envelope);
@@ -94,7 +105,33 @@ impl OutboxReceiver {
         }
         dispatcher.flush(self.stream, now);
         self.protected = self.protected.saturating_sub(envelopes);
+        self.dispatched += envelopes as u64;
         Amount { envelopes, bytes }
+    }
+
+    /// Returns the stream of this outbox, if the outbox can send ordinary messages to the peer.
+    pub(super) fn ordinary_stream_to(&self, pid: Pid) -> Option<StreamId> {
+        let reaches_peer = self.peer.is_none_or(|peer| peer == pid);
+        (reaches_peer && !self.stream.is_for_askers()).then_some(self.stream)
+    }
+
+    /// Returns how many envelopes have left this outbox.
+    pub(super) fn dispatched(&self) -> u64 {
+        self.dispatched
+    }
+
+    /// Returns how many envelopes wait in this outbox.
+    pub(super) fn waiting(&self) -> usize {
+        self.deferred.len() + self.envelopes.len()
+    }
+
+    /// Makes the next call of [`dispatch`](Self::dispatch) stop once `total` envelopes have left
+    /// this outbox.
+    pub(super) fn stop_at(&mut self, total: u64) {
+        if total > self.dispatched {
+            let remaining = usize::try_from(total - self.dispatched).unwrap_or(usize::MAX);
+            self.next_limit = self.next_limit.min(remaining);
+        }
     }
 
     /// Protects the envelopes that are now in the outbox from being dropped silently.
@@ -104,7 +141,7 @@ impl OutboxReceiver {
     /// protected envelopes may exceed that limit, unless the application has stopped reading events
     /// altogether.
     pub(super) fn protect_contents(&mut self) {
-        self.protected = self.deferred.len() + self.envelopes.len();
+        self.protected = self.waiting();
     }
 
     #[inline]

@@ -1,5 +1,6 @@
 //! Hands undeliverable envelopes back to the application, and counts them for the final report.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::event::{Event, ReturnReason};
@@ -15,6 +16,9 @@ use crate::trace::warn_loudly;
 /// The byte limit on unread `Returned` events grows with the send window. A window below this size
 /// counts as this size, so that a tiny window still leaves room for events.
 const MIN_RETURNED: usize = 1024 * 1024;
+
+/// How many unknown pids a [`Tally`] remembers. Beyond that, it assumes that any pid is among them.
+const MAX_UNKNOWN_PIDS: usize = 1024;
 
 /// Hands undeliverable envelopes back to the application, and counts them.
 pub(crate) struct Returns {
@@ -41,6 +45,8 @@ enum Warning {
 pub(crate) struct Tally {
     /// All unknown pids share one entry, so that the list stays bounded.
     counts: Vec<Count>,
+    /// The pids in that entry. One of them may become a peer later, and then lacks messages.
+    unknown_pids: BTreeSet<Pid>,
     /// Whether the application has drained or ended the server.
     is_stopping: bool,
 }
@@ -124,6 +130,9 @@ impl Tally {
         let is_same = |count: &&mut Count| {
             count.reason == reason && (count.peer == peer || reason == ReturnReason::NoSuchPeer)
         };
+        if reason == ReturnReason::NoSuchPeer && self.unknown_pids.len() < MAX_UNKNOWN_PIDS {
+            self.unknown_pids.insert(peer);
+        }
         let during_stop = u64::from(self.is_stopping);
         match self.counts.iter_mut().find(is_same) {
             Some(count) => {
@@ -138,6 +147,17 @@ impl Tally {
         self.losses(|count| count.total)
     }
 
+    /// Returns the part of the [`total`](Self::total) that may include messages for this peer.
+    pub(super) fn total_of(&self, peer: Pid) -> Vec<Loss> {
+        let was_unknown =
+            self.unknown_pids.contains(&peer) || self.unknown_pids.len() == MAX_UNKNOWN_PIDS;
+        let concerns_peer = |count: &Count| match count.reason {
+            ReturnReason::NoSuchPeer => was_unknown,
+            _ => count.peer == peer,
+        };
+        self.losses(|count| if concerns_peer(count) { count.total } else { 0 })
+    }
+
     pub(crate) fn before_stop(&self) -> Vec<Loss> {
         self.losses(|count| count.total - count.during_stop)
     }
@@ -146,7 +166,7 @@ impl Tally {
         self.losses(|count| count.during_stop)
     }
 
-    fn losses(&self, messages: fn(&Count) -> u64) -> Vec<Loss> {
+    fn losses(&self, messages: impl Fn(&Count) -> u64) -> Vec<Loss> {
         let loss = |count: &Count| Loss::Returned {
             peer: count.peer,
             count: messages(count),

@@ -6,6 +6,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError};
 
 use super::asking::Asking;
 use super::books::Books;
+use super::flushing::Flushing;
 use super::recipe::Program;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
@@ -24,6 +25,7 @@ pub(crate) struct Application {
     /// How many additional outboxes were opened.
     pub(super) opened: u32,
     pub(crate) asking: Asking,
+    pub(crate) flushing: Flushing,
     /// The last process of each peer that an envelope came from.
     pub(super) incarnations: BTreeMap<Pid, Incarnation>,
     pub(crate) inbox: Option<Receiver<Envelope>>,
@@ -128,7 +130,7 @@ impl Application {
     }
 
     /// How many envelopes entered the inbox, together with all answers.
-    pub(super) fn entered(&self) -> usize {
+    pub(crate) fn entered(&self) -> usize {
         self.taken + self.asking.answers + self.inbox.as_ref().map_or(0, Receiver::len)
     }
 

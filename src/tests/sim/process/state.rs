@@ -12,6 +12,7 @@ use crate::event::Event;
 use crate::id::Pid;
 use crate::link::Limits;
 use crate::link::frame::Header;
+use crate::server::flusher::Flusher;
 use crate::server::outboxes::Outboxes;
 use crate::stats::Stats;
 use crate::tests::fixtures::VirtualClock;
@@ -49,6 +50,7 @@ pub(crate) struct Process {
     pub(super) had_late_feedback: bool,
     pub(crate) app: Application,
     pub(super) outboxes: Arc<Outboxes>,
+    pub(super) flusher: Flusher,
     pub(super) events: Receiver<Event>,
     pub(crate) links: Vec<PeerRoute>,
     pub(super) arrivals: Arrivals,

@@ -19,9 +19,11 @@ impl Process {
     /// Reads the events, and passes them to the checks.
     pub(super) fn read_events(&mut self, world: &mut Context<'_>) {
         for event in self.events.try_iter() {
-            if let Event::Returned { envelope, .. } = &event {
-                let is_ordinary = Mode::of(envelope) == Mode::Plain;
-                *world.audit.endings.returned.entry(self.id).or_default() += u64::from(is_ordinary);
+            if let Event::Returned { peer, envelope, reason } = &event {
+                if Mode::of(envelope) == Mode::Plain {
+                    *world.audit.endings.returned.entry(self.id).or_default() += 1;
+                    self.app.flushing.note_returned(*peer, *reason);
+                }
             }
             if let Event::Left { incarnation, finished, .. } = event {
                 world.audit.endings.check_goodbye(process_id(incarnation), finished);
@@ -151,6 +153,7 @@ impl Process {
         assert_eq!(process_id(envelope.incarnation), record.writer);
         self.app.incarnations.insert(envelope.from, envelope.incarnation);
         audit.link(record.writer, self.pid).deliver(record, self.id);
+        audit.flushes.note_read(self.id, record);
         self.note_read(&envelope, audit);
         assert!(!message::is_answer(&envelope), "{} got {envelope:?} in its inbox", self.id);
         if envelope.is_question() {
@@ -285,7 +288,7 @@ impl Process {
         world: &mut Context<'_>,
     ) {
         for peer in self.members().filter(|peer| message::includes(to, *peer)) {
-            world.audit.link(self.id, peer).put(self.next_record(), outbox_id, mode);
+            world.audit.link(self.id, peer).put(self.next_record(), to, outbox_id, mode);
         }
         self.app.written += 1;
     }

@@ -1,0 +1,218 @@
+//! Tests when a flush returns. Each process checks for itself that the result is true.
+
+use std::panic::RefUnwindSafe;
+use std::time::Duration;
+
+use fastrand::Rng;
+
+use super::endings::{end, has_ended, start_anew, with_quiet_servers_of};
+use super::mistakes::Url;
+use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick};
+use super::process::Change;
+use super::world::World;
+use crate::id::Pid;
+use crate::link::OnOutage;
+use crate::message::Envelope;
+use crate::report::Loss;
+use crate::threads::ending::Ending;
+use crate::threads::flush::FlushError;
+
+const ONE: Pid = Pid::new(1);
+const TWO: Pid = Pid::new(2);
+const THREE: Pid = Pid::new(3);
+
+/// The longest transit time of a frame.
+const DELAY: Duration = Duration::from_millis(1);
+
+/// The time for a frame in each direction, and for the threads to wake. It is less than half of the
+/// time for which an acknowledgement is usually delayed.
+const ROUND_TRIP: Duration = Duration::from_micros(4_500);
+
+const INBOX: usize = 4;
+const WINDOW: usize = 2_000;
+
+/// Three servers that return no message, even in an outage.
+fn plan(plan: Plan, rng: &mut Rng) -> Plan {
+    Plan {
+        servers: 3,
+        window: Some(WINDOW),
+        on_outage: Some(OnOutage::Wait),
+        outbox: 1_000,
+        inbox: INBOX,
+        flushes: false,
+        ..plan.undisturbed(rng)
+    }
+}
+
+/// Runs the scenario with a new process of server 1, to which no message has returned yet.
+fn with_new_sender(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
+    with_quiet_servers_of(plan, |world| {
+        world.kill(ONE, NEVER);
+        world.start(ONE);
+        world.network.set_delay(DELAY);
+        world.run_for(HEARTBEAT * 2);
+        scenario(world);
+    });
+}
+
+fn send(world: &mut World, peer: Pid, messages: usize) {
+    for _ in 0..messages {
+        world.send(ONE, Envelope::to(peer, vec![0; 100]));
+    }
+}
+
+fn flush(world: &mut World, peer: Pid, timeout: Duration) {
+    let at = world.newest(ONE).expect("the server runs");
+    world.processes[at].flush(peer, timeout, world.now, &world.audit);
+}
+
+fn has_result(world: &World) -> bool {
+    let at = world.newest(ONE).expect("the server runs");
+    !world.processes[at].app.flushing.results.is_empty()
+}
+
+#[track_caller]
+fn result_within(world: &mut World, time: Duration) -> Result<(), FlushError> {
+    world.expect_within(time, has_result);
+    world.process(ONE).app.flushing.results.remove(0)
+}
+
+#[track_caller]
+fn assert_waits(world: &mut World, time: Duration) {
+    world.run_for(time);
+    assert_eq!(world.process(ONE).app.flushing.results, []);
+}
+
+#[test]
+fn a_flush_takes_one_round_trip() {
+    with_new_sender(|world| {
+        for _ in 0..20 {
+            send(world, TWO, 1);
+            // The message may still be in the outbox, or in flight.
+            let head_start = pick(&mut world.rng, &[Duration::ZERO, DELAY / 2]);
+            world.run_for(head_start);
+            flush(world, TWO, Duration::MAX);
+            result_within(world, ROUND_TRIP).unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_flush_asks_for_the_acknowledgement_of_a_message_that_had_to_wait() {
+    with_new_sender(|world| {
+        world.kill(TWO, NEVER);
+        world.run_for(PEER_TIMEOUT);
+        send(world, TWO, 1);
+        flush(world, TWO, Duration::MAX);
+        assert_waits(world, PEER_TIMEOUT * 10);
+        world.start(TWO);
+        world.expect_within(HEARTBEAT, |world| world.processes.last().unwrap().app.entered() > 0);
+        result_within(world, ROUND_TRIP).unwrap();
+    });
+}
+
+#[test]
+fn a_flush_waits_for_a_dropped_outbox_and_through_a_clean_restart() {
+    with_new_sender(|world| {
+        world.process(TWO).stop_reading();
+        send(world, TWO, INBOX * 3);
+        world.leave_one(ONE);
+        flush(world, TWO, Duration::MAX);
+        assert_waits(world, HEARTBEAT);
+        end(world, TWO, Ending::Shutdown);
+        world.expect_within(LINGER, |world| has_ended(world, TWO));
+        world.start(TWO);
+        result_within(world, HEARTBEAT).unwrap();
+    });
+}
+
+#[test]
+fn later_messages_do_not_hold_up_a_flush() {
+    with_new_sender(|world| {
+        // Server 3 blocks the outbox, so the earlier and the later messages leave it together.
+        let now = world.now;
+        world.process(THREE).pause(now + HEARTBEAT * 2, now);
+        world.process(TWO).stop_reading();
+        send(world, THREE, 2 * WINDOW / 100);
+        send(world, TWO, INBOX - 1);
+        flush(world, TWO, Duration::MAX);
+        assert_waits(world, HEARTBEAT);
+        send(world, TWO, 100);
+        flush(world, TWO, Duration::MAX);
+        result_within(world, HEARTBEAT * 2).unwrap();
+        assert_waits(world, PEER_TIMEOUT);
+    });
+}
+
+#[test]
+fn a_flush_ignores_other_peers_and_messages_that_are_not_ordinary() {
+    with_new_sender(|world| {
+        world.kill(THREE, NEVER);
+        world.process(TWO).stop_reading();
+        send(world, THREE, 1);
+        send(world, TWO, 1);
+        for _ in 0..100 {
+            world.send(ONE, Envelope::to(TWO, vec![0; 100]).or_return());
+        }
+        flush(world, TWO, Duration::MAX);
+        result_within(world, HEARTBEAT).unwrap();
+
+        let now = world.now;
+        world.process(ONE).change(THREE, Change::Remove(NEVER), now);
+        flush(world, TWO, Duration::ZERO);
+        result_within(world, DELAY).unwrap();
+    });
+}
+
+#[test]
+fn the_removal_of_the_peer_releases_a_flush_and_fails_those_after_its_return() {
+    with_new_sender(|world| {
+        world.process(TWO).stop_reading();
+        send(world, TWO, INBOX + 1);
+        flush(world, TWO, Duration::MAX);
+        assert_waits(world, HEARTBEAT);
+        let now = world.now;
+        world.process(ONE).change(TWO, Change::Remove(now), now);
+        assert_eq!(result_within(world, DELAY), Err(FlushError::NoSuchPeer { pid: TWO }));
+
+        world.run_for(HEARTBEAT);
+        for _ in 0..2 {
+            flush(world, TWO, Duration::MAX);
+            let error = result_within(world, DELAY).unwrap_err();
+            assert!(matches!(error, FlushError::Lost { .. }), "{error}");
+        }
+    });
+}
+
+#[test]
+fn many_flushes_do_not_delay_a_drain_whose_timeout_releases_them() {
+    with_new_sender(|world| {
+        world.process(TWO).stop_reading();
+        world.process(ONE).stop_reading();
+        send(world, TWO, INBOX + 1);
+        for _ in 0..1_000 {
+            flush(world, TWO, Duration::MAX);
+        }
+        let now = world.now;
+        world.process(ONE).app.busy_until = NEVER;
+        world.process(ONE).drain(HEARTBEAT, now);
+        let timed_out = FlushError::Lost { pid: TWO, losses: vec![Loss::DrainTimedOut] };
+        assert_eq!(result_within(world, HEARTBEAT + DELAY), Err(timed_out));
+        assert_eq!(world.process(ONE).app.flushing.results.len(), 999);
+    });
+}
+
+#[test]
+fn a_flush_that_times_out_names_a_wrong_url_from_the_start() {
+    with_quiet_servers_of(plan, |world| {
+        start_anew(world, ONE);
+        let now = world.now;
+        world.process(ONE).change(TWO, Change::Reroute(Url::ClosedPort), now);
+        world.run_for(DELAY);
+        world.start(TWO);
+        send(world, TWO, 1);
+        flush(world, TWO, HEARTBEAT);
+        let error = result_within(world, HEARTBEAT + DELAY).unwrap_err().to_string();
+        assert!(error.contains("it runs, but connections are refused"), "{error}");
+    });
+}
