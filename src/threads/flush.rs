@@ -16,11 +16,11 @@ use crate::report::{Loss, describe};
 #[derive(Clone, Error, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum FlushError {
-    /// Some messages are still on their way. The timeout has cancelled none of them, so do not send
-    /// them again. You can call `flush` again, though.
+    /// Some messages have not arrived yet. The timeout has cancelled none of them, so do not send
+    /// them again. You can call `flush` again, which also waits for what was sent meanwhile.
     ///
-    /// If there is no diagnosis, the peer reads slowly, or another peer
-    /// [blocks an outbox](crate::Event::Stalled).
+    /// If there is no diagnosis, the peer reads slowly or drains, another peer
+    /// [blocks an outbox](crate::Event::Stalled), or the link has only just failed.
     #[error("the flush to peer {pid} has timed out{}", because(.diagnosis.as_ref()))]
     #[non_exhaustive]
     TimedOut {

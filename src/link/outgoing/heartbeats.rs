@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::reminder::ReminderTimer;
 use super::streams::Streams;
-use crate::link::frame::{Kind, STREAMS, StreamId};
+use crate::link::frame::{Kind, STREAMS, Sequence, StreamId};
 use crate::time::Time;
 
 /// For this long after sending a payload, a server expects to send another, and holds back its
@@ -34,6 +34,8 @@ pub(super) struct Heartbeats {
     /// For each stream, whether to send a heartbeat that asks the peer to acknowledge that stream's
     /// frames.
     ack_requests: [bool; STREAMS],
+    /// For each stream, the newest payload whose acknowledgement a flush has requested.
+    flushed: [Option<Sequence>; STREAMS],
 }
 
 impl Heartbeats {
@@ -44,6 +46,7 @@ impl Heartbeats {
             last_payload: None,
             reminder: ReminderTimer::default(),
             ack_requests: [false; STREAMS],
+            flushed: [None; STREAMS],
         }
     }
 
@@ -99,8 +102,14 @@ impl Heartbeats {
         }
     }
 
-    pub(super) fn request_ack(&mut self, stream: StreamId) {
+    /// Requests the acknowledgement of a stream up to the payload `sequence`, for a flush.
+    pub(super) fn request_ack_up_to(&mut self, stream: StreamId, sequence: Sequence) {
         self.ack_requests[stream] = true;
+        self.flushed[stream] = Some(sequence);
+    }
+
+    pub(super) fn has_requested_ack_up_to(&self, stream: StreamId, sequence: Sequence) -> bool {
+        self.flushed[stream] >= Some(sequence)
     }
 
     /// Returns the next stream that needs to request an acknowledgement.

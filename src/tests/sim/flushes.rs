@@ -111,6 +111,23 @@ fn a_flush_asks_for_the_acknowledgement_of_a_message_that_had_to_wait() {
     });
 }
 
+/// On a slow link, a frame for each call would delay the messages that the calls wait for.
+#[test]
+fn polling_with_flushes_asks_the_peer_only_once() {
+    with_new_sender(|world| {
+        world.process(TWO).stop_reading();
+        send(world, TWO, INBOX + 1);
+        world.run_for(HEARTBEAT * 2);
+        let before = world.network.traffic.heartbeats;
+        for _ in 0..100 {
+            flush(world, TWO, Duration::ZERO);
+            result_within(world, DELAY).unwrap_err();
+        }
+        let heartbeats = world.network.traffic.heartbeats - before;
+        assert!(heartbeats < 20, "{heartbeats} heartbeats");
+    });
+}
+
 #[test]
 fn a_flush_waits_for_a_dropped_outbox_and_through_a_clean_restart() {
     with_new_sender(|world| {

@@ -36,14 +36,12 @@ struct Flush {
     result: Sender<Result<(), FlushError>>,
 }
 
-/// How far a message has come. It passes these stages in order.
+/// Where a message is. It passes these stages in order.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    InOutbox(OutboxMark),
-    Queued(StreamMark),
-    /// It was sent, and the peer was asked to acknowledge it.
-    InFlight(StreamMark),
-    InInbox,
+    Outbox(OutboxMark),
+    Stream(StreamMark),
+    Inbox,
 }
 
 impl Flushes {
@@ -59,11 +57,11 @@ impl Flushes {
         now: Time,
     ) {
         let FlushRequest { pid, timeout, result } = request;
-        let mut messages: Vec<_> = intake.marks(pid).map(Stage::InOutbox).collect();
+        let mut messages: Vec<_> = intake.marks(pid).map(Stage::Outbox).collect();
         let peers = dispatcher.peers();
         if let Some(at) = peers.position(pid) {
             let marks = StreamId::all().filter_map(|stream| peers[at].link.mark(stream));
-            messages.extend(marks.map(Stage::Queued));
+            messages.extend(marks.map(Stage::Stream));
         }
         self.open.push(Flush { pid, deadline: now.saturating_add(timeout), messages, result });
     }
@@ -72,7 +70,7 @@ impl Flushes {
     /// later messages could join that batch, and the flush would have to wait for them too.
     pub(super) fn limit_batches(&self, intake: &mut OutboxIntake) {
         for stage in self.open.iter().flat_map(|flush| &flush.messages) {
-            if let Stage::InOutbox(mark) = stage {
+            if let Stage::Outbox(mark) = stage {
                 intake.stop_at(*mark);
             }
         }
@@ -139,7 +137,7 @@ impl Flush {
         for stage in &mut self.messages {
             stage.advance(intake, dispatcher.peers_mut(), at);
         }
-        if self.messages.iter().all(|stage| *stage == Stage::InInbox) {
+        if self.messages.iter().all(|stage| *stage == Stage::Inbox) {
             return Some(Ok(()));
         }
         if now < self.deadline {
@@ -151,23 +149,20 @@ impl Flush {
 
 impl Stage {
     /// Moves on as far as possible. `at` is the index of the receiver in `peers`. That peer is
-    /// borrowed mutably only once, because doing so makes the thread run another turn.
+    /// borrowed mutably only if necessary, because doing so makes the thread run another turn.
     fn advance(&mut self, intake: &OutboxIntake, peers: &mut Peers<PeerSender>, at: usize) {
-        loop {
-            let link = &peers[at].link;
-            *self = match *self {
-                Self::InOutbox(mark) if intake.has_taken(mark) => {
-                    link.mark(mark.stream).map_or(Self::InInbox, Self::Queued)
-                }
-                Self::Queued(mark) | Self::InFlight(mark) if link.has_entered(mark) => {
-                    Self::InInbox
-                }
-                Self::Queued(mark) if link.has_sent(mark) => {
-                    peers[at].link.request_ack(mark);
-                    Self::InFlight(mark)
-                }
-                _ => return,
-            };
+        let link = &peers[at].link;
+        if let Self::Outbox(mark) = *self {
+            if intake.has_taken(mark) {
+                *self = link.mark(mark.stream).map_or(Self::Inbox, Self::Stream);
+            }
+        }
+        if let Self::Stream(mark) = *self {
+            if link.has_entered(mark) {
+                *self = Self::Inbox;
+            } else if link.should_request_ack(mark) {
+                peers[at].link.request_ack(mark);
+            }
         }
     }
 }
