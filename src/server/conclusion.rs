@@ -110,7 +110,7 @@ fn history_warning(pid: Pid, losses: &[Loss]) -> String {
 fn drop_warning(pid: Pid, ending: Ending, losses: &str) -> String {
     let advice = match ending {
         Ending::Panic => "",
-        _ => ". Call `Server::shutdown` or `Server::finish` to get an error instead",
+        _ => ". Call `Server::shutdown` to get an error instead",
     };
     format!("server {pid} was dropped, and messages may be lost: {losses}{advice}")
 }

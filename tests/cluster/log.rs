@@ -103,8 +103,8 @@ fn a_dropped_server_warns_of_undelivered_messages() {
     drop(server_one);
     let warning = "server 1 was dropped, and messages may be lost: peer 2 has not acknowledged 1 \
                    message; peer 2 at server-2:1 never answered: connections are refused, so \
-                   nothing listens there, or a firewall rejects them. Call `Server::shutdown` or \
-                   `Server::finish` to get an error instead";
+                   nothing listens there, or a firewall rejects them. Call `Server::shutdown` to \
+                   get an error instead";
     assert_eq!(await_line(&lines, ONE, warning)["level"], "WARN");
 }
 
