@@ -6,7 +6,8 @@
 //! input has failed, so use the shell's `set -o pipefail`.
 //!
 //! If any peer has just stopped or crashed, the program can wait 30 s for it before it exits,
-//! although all lines have arrived. That is because `finish` says goodbye to every peer.
+//! although all lines have arrived. That is because `finish` says goodbye to every peer. It also
+//! closes the inbox, so the receiver must keep reading even if it cannot send messages back.
 //!
 //! Run it as server 2 of `config.json`, with the example `service` as server 1:
 //!

@@ -104,9 +104,9 @@ const INBOX_CAPACITY: usize = 4_096;
 ///   the messages that have arrived.
 /// - An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.
 /// - If a job runs repeatedly and a server might miss a run, set a [`run_id`](Self::run_id).
-/// - Jobs that might run on the same ports at the same time need different [cluster
-///   names](crate::ConfigBuilder::cluster). Otherwise they can make each other fail, or their
-///   servers can mix.
+/// - Jobs that run at the same time need different ports, or they make each other fail. If their
+///   ports might collide, different [cluster names](crate::ConfigBuilder::cluster) keep their
+///   servers from mixing.
 #[derive(Clone, Debug)]
 #[must_use = "a job does nothing until `run`"]
 pub struct Job {
@@ -157,7 +157,7 @@ impl Job {
     ///
     /// If two jobs use the same ports at the same time, the servers of one can mistake those of the
     /// other for their peers. Different ids prevent a wrong result, but both jobs can still fail,
-    /// so give each job a [cluster name](crate::ConfigBuilder::cluster) of its own.
+    /// so give each job its own ports.
     pub fn run_id(mut self, run_id: impl Into<String>) -> Self {
         self.settings.manifest.run_id = Some(run_id.into());
         self

@@ -89,6 +89,7 @@
 //! The test finds a wrong count within a second. If the server is killed before its acknowledgement
 //! arrives, the message is resent to the new process, as guarantee 3 in [`docs/sending.md`] says.
 //! `apply` then counts it twice. `apply_once` stores the last id with the count, and skips repeats.
+//! If the sender could restart too, it would have to store the sender's incarnation with that id.
 //!
 //! [`docs/sending.md`]: https://docs.rs/crate/raft-cluster/latest/source/docs/sending.md
 //!

@@ -52,8 +52,8 @@ use crate::message::Envelope;
 /// - Send with [`Envelope::or_return`]. If the peer's window is full, or the peer is not up, the
 ///   message is returned to the sender at once. An outbox that contains only such messages never
 ///   blocks.
-/// - Open another outbox for one peer with [`Server::outbox_to`](crate::Server::outbox_to). Only
-///   that peer can block it.
+/// - Give each peer an [outbox](crate::Server::outbox_to) and a sending thread of its own. One loop
+///   that feeds several outboxes still waits for the slowest peer.
 ///
 /// ## Deadlocks
 ///
@@ -73,13 +73,9 @@ use crate::message::Envelope;
 /// Two servers also deadlock if each sends more than the buffers between them hold before it begins
 /// to read. Choose one of these solutions:
 ///
-/// - Ask and answer with an [`Asker`](crate::Asker). Its answers never block, and each question has
-///   a deadline.
-/// - Open an [outbox for each peer](crate::Server::outbox_to), and send the answers with
-///   `try_send`.
-/// - Send everything in the shared outbox with [`or_return`](Envelope::or_return), and resend any
-///   question that is returned to you.
-/// - Send from a thread that does not read the inbox.
+/// - Answer with an [`Asker`](crate::Asker), and ask from a thread that does not read the inbox.
+/// - Send from another thread, and hand it the reader's messages through an unbounded channel.
+/// - Run a finite program as a [`Job`](crate::Job), whose inboxes grow to resolve a deadlock.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Mailbox {

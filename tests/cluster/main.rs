@@ -6,6 +6,7 @@
 
 mod support;
 
+mod advice;
 mod drain;
 mod ending;
 mod examples;
