@@ -54,7 +54,10 @@ fn run(args: &Args) -> Result<Exit> {
         Mode::Server(pid) => server::run(args, pid),
         Mode::All => supervisor::run(args),
         Mode::Demo => demo::run(),
-        Mode::Keygen(keygen) => raft_keygen::run(keygen, key_advice).map(|()| Exit::Success),
+        Mode::Keygen(keygen) => {
+            raft_keygen::run(keygen, &raft_keygen::this_program(), key_advice)?;
+            Ok(Exit::Success)
+        }
     }
 }
 
@@ -63,14 +66,21 @@ fn lacks_configuration(error: &anyhow::Error) -> bool {
     kind == Some(ErrorKind::NotFound)
 }
 
+/// Returns the next steps of "Rotating a key" in `docs/reconfiguring.md`.
 fn key_advice(step: NextStep) -> String {
     match step {
-        NextStep::Switch { pid, new, old } => format!(
-            "reload the configuration on all servers; then move {} over {} and reload server \
-             {pid}; then `node keygen --pid {pid} --retire`: see docs/reconfiguring.md",
-            new.display(),
-            old.display(),
+        NextStep::Switch { pid, install, retire, .. } => format!(
+            "1. Copy the configuration to every server, and reload. Wait until each confirms \
+                \"changed {pid}\".\n\
+             2. {install}\n\
+             3. Reload server {pid}. Wait until it confirms \"changed {pid}\" a second time.\n\
+             4. Run `{retire}`.\n\
+             See docs/reconfiguring.md."
         ),
-        NextStep::Revoke => "reload the configuration on all servers to revoke the old key".into(),
+        NextStep::Revoke { pid, .. } => format!(
+            "1. Copy the configuration to every server, and reload. Wait until each confirms \
+                \"changed {pid}\": only then does it reject the old key.\n\
+             2. Delete all copies of the old secret key."
+        ),
     }
 }

@@ -45,6 +45,7 @@ struct WhichKeys {
     replace: bool,
 
     /// Remove the old key of one server from the configuration, once the server uses the new one.
+    /// The old key is the first of the two that are listed.
     #[arg(long, requires = "pid")]
     retire: bool,
 }

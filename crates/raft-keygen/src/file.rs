@@ -91,7 +91,10 @@ impl<'a> ConfigFile<'a> {
         let listed = listed.join(", ");
         ensure!(pids.contains(&pid), "server {pid} is not listed in {name}, which lists {listed}");
         let keys = self.config.public_keys(pid);
-        ensure!(!keys.is_empty(), "{name} has no keys; `keygen --all` gives every server one");
+        ensure!(
+            !keys.is_empty(),
+            "{name} has no keys; name the cluster's file with --config, or create keys with --all"
+        );
         Ok(keys)
     }
 

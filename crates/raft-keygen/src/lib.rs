@@ -12,6 +12,7 @@
 mod args;
 mod edit;
 mod file;
+mod hint;
 
 use std::fs;
 use std::io::{self, Write};
@@ -25,22 +26,7 @@ pub use self::args::Keygen;
 use self::args::Task;
 pub use self::edit::object_with_field;
 pub use self::file::ConfigFile;
-
-/// The step of a key rotation that comes next. Each program tells its user how to take it.
-#[derive(Debug)]
-pub enum NextStep {
-    /// All servers must accept the new key. Then its server must use it.
-    Switch {
-        /// The server.
-        pid: Pid,
-        /// The file with its new secret key.
-        new: PathBuf,
-        /// The usual file of its secret key.
-        old: PathBuf,
-    },
-    /// All servers must refuse the old key.
-    Revoke,
-}
+pub use self::hint::{NextStep, quote, this_program};
 
 /// The result of the command could not be printed.
 #[derive(Debug, Error)]
@@ -49,11 +35,14 @@ pub struct OutputError(io::Error);
 
 /// Runs the command, and prints the public key or the files that were written.
 ///
+/// In a rotation, it also prints the `advice` for the next step. The commands that it suggests
+/// begin with `program`, which is usually [`this_program`].
+///
 /// # Errors
 ///
 /// If a file cannot be read or written, or if the keys in the configuration do not allow the
 /// command. No new key stays behind, unless the configuration lists it.
-pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
+pub fn run(keygen: &Keygen, program: &str, advice: impl FnOnce(NextStep) -> String) -> Result<()> {
     let Keygen { config, out_dir, .. } = keygen;
     let mut unlisted = NewKeys::default();
     let output = match keygen.task() {
@@ -61,15 +50,16 @@ pub fn run(keygen: &Keygen, advice: fn(NextStep) -> String) -> Result<()> {
         Task::All => generate_all(config, out_dir)?,
         Task::Replace(pid) => {
             let new = out_dir.join(format!("server-{pid}.new.key"));
-            add_second_key(config, pid, &new)?;
-            let old = key_path(out_dir, pid);
-            let next = advice(NextStep::Switch { pid, new: new.clone(), old });
-            format!("{}\n{}\nnext: {next}", new.display(), config.display())
+            let retire = hint::retire_command(program, pid, config);
+            add_second_key(config, pid, &new, &retire)?;
+            let install = hint::install_instruction(pid, &new, &key_path(out_dir, pid));
+            let next = advice(NextStep::Switch { pid, config, install, retire });
+            format!("{}\n{}\nnext:\n{next}", new.display(), config.display())
         }
         Task::Retire(pid) => {
             retire_old_key(config, pid)?;
-            let next = advice(NextStep::Revoke);
-            format!("{}\nnext: {next}", config.display())
+            let next = advice(NextStep::Revoke { pid, config });
+            format!("{}\nnext:\n{next}", config.display())
         }
     };
     io::stdout().write_all(format!("{output}\n").as_bytes()).map_err(OutputError)?;
@@ -97,7 +87,7 @@ fn generate_all(config: &Path, directory: &Path) -> Result<String> {
     let has_keys = pids.iter().any(|&pid| file.config().public_key(pid).is_some());
     ensure!(
         !has_keys,
-        "{} has keys already; remove them first, or rotate one with `keygen --pid N --replace`",
+        "{} has keys already; use --replace to rotate one, or --out to create one for a new server",
         config.display()
     );
     let mut new_keys = NewKeys::default();
@@ -112,12 +102,12 @@ fn generate_all(config: &Path, directory: &Path) -> Result<String> {
     Ok(lines.join("\n"))
 }
 
-fn add_second_key(config: &Path, pid: Pid, key_file: &Path) -> Result<()> {
+fn add_second_key(config: &Path, pid: Pid, key_file: &Path, retire_command: &str) -> Result<()> {
     let mut file = ConfigFile::read(config)?;
     ensure!(
         file.keys_of(pid)?.len() == 1,
         "server {pid} has an old and a new key in {} already; once it uses the new key, run \
-         `keygen --pid {pid} --retire`",
+         `{retire_command}`",
         config.display()
     );
     let mut new_keys = NewKeys::default();
@@ -132,8 +122,8 @@ fn retire_old_key(config: &Path, pid: Pid) -> Result<()> {
     let mut file = ConfigFile::read(config)?;
     ensure!(
         file.keys_of(pid)?.len() == 2,
-        "server {pid} has one key in {}, and no old key to retire; `keygen --pid {pid} --replace` \
-         begins a rotation",
+        "server {pid} has one key in {}, and no old key to retire; pass the same --config as to \
+         --replace, which begins a rotation",
         config.display()
     );
     file.edit(pid, |text| edit::without_old_key(text, pid))?;

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, symlink};
 
 use harness::{Finished, Process, Site, in_shell};
-use raft_cluster::{Config, Pid, SecretKey};
+use raft_cluster::{Config, Pid, PublicKey, SecretKey};
 
 use crate::support::RunNode;
 
@@ -99,10 +99,7 @@ fn a_key_is_replaced_in_two_steps() {
     let before = read();
     let two = Pid::new(2);
     let stdout = site.succeeds("keygen --pid 2 --replace");
-    assert_eq!(stdout[..2], ["./server-2.new.key", "./config.json"]);
-    assert!(stdout[2].starts_with("next: "));
-    assert!(stdout[2].contains("docs/reconfiguring.md"));
-    assert_eq!(stdout.len(), 3);
+    assert_eq!(stdout[..3], ["./server-2.new.key", "./config.json", "next:"]);
 
     let path = site.path("server-2.new.key");
     assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
@@ -114,9 +111,75 @@ fn a_key_is_replaced_in_two_steps() {
     assert_eq!(read(), before.replace(&one, &both));
 
     let stdout = site.succeeds("keygen --pid 2 --retire");
-    assert_eq!(stdout[0], "./config.json");
-    assert!(stdout[1].starts_with("next: ") && stdout.len() == 2, "{stdout:?}");
+    assert_eq!(stdout[..2], ["./config.json", "next:"]);
     assert_eq!(read(), before.replace(&one, &format!("\"{new}\"")));
+}
+
+/// A directory whose name a shell would split and expand.
+const AWKWARD: &str = "Ann's \"$HOME\" *";
+
+/// Runs `keygen` for a configuration and keys in the directory [`AWKWARD`].
+fn keygen_elsewhere(site: &Site, task: &[&str]) -> Finished {
+    let config = format!("{AWKWARD}/config.json");
+    let arguments = [&["keygen", "--config", &config, "--out-dir", AWKWARD], task].concat();
+    site.node(&arguments).finish()
+}
+
+/// Begins to rotate the key of server 2 in the directory [`AWKWARD`]. Also returns the output.
+fn rotation_elsewhere() -> (Site, Finished) {
+    let site = Site::of(&[1, 2]);
+    fs::create_dir(site.path(AWKWARD)).unwrap();
+    fs::copy(site.config_file(), site.path(AWKWARD).join("config.json")).unwrap();
+    assert_eq!(keygen_elsewhere(&site, &["--all"]).code, Some(0));
+    let output = keygen_elsewhere(&site, &["--pid=2", "--replace"]);
+    assert_eq!(output.code, Some(0), "{output:#?}");
+    (site, output)
+}
+
+/// Pastes each command that stands between backticks into a shell. Our `node` is not in its `PATH`.
+fn paste_commands(site: &Site, output: &Finished) {
+    for command in output.text().split('`').skip(1).step_by(2) {
+        let finished = Process::spawn(site.command("sh").args(["-c", command])).finish();
+        assert_eq!(finished.code, Some(0), "{command}: {finished:#?}");
+    }
+}
+
+fn key_elsewhere(site: &Site, file: &str) -> PublicKey {
+    SecretKey::load(site.path(AWKWARD).join(file)).unwrap().public_key()
+}
+
+fn keys_listed_elsewhere(site: &Site) -> Vec<PublicKey> {
+    let config = Config::load(site.path(AWKWARD).join("config.json")).unwrap();
+    config.public_keys(Pid::new(2)).to_vec()
+}
+
+#[test]
+fn the_commands_of_the_hint_work_as_printed() {
+    let (site, hint) = rotation_elsewhere();
+    let new = key_elsewhere(&site, "server-2.new.key");
+    paste_commands(&site, &hint);
+    assert_eq!(key_elsewhere(&site, "server-2.key"), new);
+    assert_eq!(keys_listed_elsewhere(&site), [new]);
+}
+
+#[test]
+fn the_command_in_the_error_of_an_unfinished_rotation_works_as_printed() {
+    let (site, _) = rotation_elsewhere();
+    let new = key_elsewhere(&site, "server-2.new.key");
+    let error = keygen_elsewhere(&site, &["--pid=2", "--replace"]);
+    assert_eq!(error.code, Some(2));
+    paste_commands(&site, &error);
+    assert_eq!(keys_listed_elsewhere(&site), [new]);
+}
+
+#[test]
+fn the_hint_names_no_old_key_file_that_does_not_exist() {
+    let site = Site::of(&[1, 2]);
+    site.succeeds("keygen --all --out-dir keys");
+    let hint = site.succeeds("keygen --pid 2 --replace").join("\n");
+    let instruction = "Move ./server-2.new.key over the key file that server 2 reads";
+    assert!(hint.contains(instruction), "{hint}");
+    assert!(!hint.contains("server-2.key"), "{hint}");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod compact;
 mod config;
 mod description;
 mod init;
+mod keygen;
 mod log;
 mod loss;
 mod member;
@@ -32,7 +33,6 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail, ensure};
 use clap::{CommandFactory, Parser};
 use console::style;
-use raft_keygen::NextStep;
 use raft_replica::Pid;
 use raft_replica::admin::{AdminError, Client};
 use serde_json::json;
@@ -107,7 +107,7 @@ fn run(args: &Args) -> Result<ExitCode> {
             return Err(wrong_use("this command has no output in JSON").into());
         }
         Command::Keygen(keygen) => {
-            raft_keygen::run(keygen, key_advice)?;
+            keygen::run(args, keygen)?;
             return Ok(ExitCode::SUCCESS);
         }
         Command::Completions { shell } => {
@@ -176,18 +176,4 @@ fn snapshot(client: &Client) -> Result<Outcome> {
     let index = client.snapshot().map_err(|error| status::explain(error, client))?;
     let text = format!("the snapshot has all entries up to {index}");
     Ok(Outcome::new(text, json!({"snapshot": index})))
-}
-
-fn key_advice(step: NextStep) -> String {
-    match step {
-        NextStep::Switch { pid, new, old } => format!(
-            "`raftctl reconfigure` with this configuration; then move {} over {} and restart server {pid} with both \
-             files; then `raftctl keygen --pid {pid} --retire`",
-            new.display(),
-            old.display(),
-        ),
-        NextStep::Revoke => {
-            "`raftctl reconfigure` with this configuration, which revokes the old key".to_owned()
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! `reconfigure`.
 
-use harness::Site;
+use harness::{BOUND, Process, Site};
 use raft_replica::Pid;
 
 use crate::support::Operate;
@@ -81,18 +81,49 @@ fn at_a_terminal_the_answer_holds_only_for_the_list_of_the_plan() {
     assert_eq!(servers[0].status().target, [Pid::new(1)]);
 }
 
+/// Returns the commands of a hint, which stand between backticks.
+fn commands(hint: &str) -> Vec<&str> {
+    hint.split('`').skip(1).step_by(2).collect()
+}
+
+/// Runs a line in a shell, and returns its output.
+#[track_caller]
+fn paste(site: &Site, line: &str) -> String {
+    let finished = Process::spawn(site.command("sh").args(["-c", line])).finish();
+    assert_eq!(finished.code, Some(0), "{line}: {finished:#?}");
+    finished.text()
+}
+
 #[test]
-fn keygen_and_reconfigure_rotate_a_key() {
+fn the_hints_of_keygen_rotate_a_key() {
     let site = Site::of(&[1]);
     site.expect("keygen --all", 0, "server-1.key");
     let server = site.start(1);
-    site.expect("keygen --pid 1 --replace", 0, "next: `raftctl reconfigure`");
+    let config = site.write("new config.json", site.read("config.json"));
+    let mut replace = site.raftctl("-d 1 keygen --pid 1 --replace");
+    let hint = Process::spawn(replace.arg("--config").arg(config)).finish().text();
+    let [accept, install, retire] = commands(&hint)[..] else { panic!("{hint}") };
+    // The default timeout may be too short for a busy machine.
+    let reconfigure = |line| paste(&site, &format!("{line} --timeout {}s", BOUND.as_secs()));
+
+    assert!(reconfigure(accept).contains("done: accept the key"));
+    paste(&site, install);
+    drop(server);
+    site.configure(&site.read("new config.json"));
+    let _server = site.start(1);
+    site.until("-d 1 ready", 0, "yes");
+    let hint = paste(&site, retire);
+    let [revoke] = commands(&hint)[..] else { panic!("{hint}") };
+    assert!(reconfigure(revoke).contains("done: revoke the key"));
+}
+
+#[test]
+fn reconfigure_keeps_the_key_that_a_server_uses() {
+    let site = Site::of(&[1]);
+    site.expect("keygen --all", 0, "server-1.key");
+    let _server = site.start(1);
+    site.expect("keygen --pid 1 --replace", 0, "adding -d and the data directory");
     site.expect("-d 1 reconfigure config.json", 0, "done: accept the key");
     site.expect("keygen --pid 1 --retire", 0, "revokes the old key");
     site.expect("-d 1 reconfigure config.json --dry-run", 1, "drops the key that server 1 uses");
-    drop(server);
-    std::fs::rename(site.path("server-1.new.key"), site.path("server-1.key")).unwrap();
-    let _server = site.start(1);
-    site.until("-d 1 ready", 0, "yes");
-    site.expect("-d 1 reconfigure config.json", 0, "done: revoke the key");
 }
