@@ -174,3 +174,12 @@ fn a_key_can_be_rotated_while_the_servers_run() {
     servers[1].types("with the new key");
     servers[0].node.stdout.until("peer 2 to all: with the new key");
 }
+
+#[test]
+fn the_refusal_to_turn_tls_on_says_to_stop_all_servers() {
+    let site = Site::of(&[1, 2]);
+    let server = Terminal::server(&site, 1, &[]);
+    site.succeeds("keygen --all");
+    server.node.signal(Signal::HUP);
+    await_error(&server, "stop the traffic, stop all servers, and only then start them");
+}
