@@ -1,7 +1,7 @@
 //! Tests of the program `node`: they start processes, and check their output and their exit status.
 //!
-//! Each test runs its own cluster, with sockets in a temporary directory. Every wait is for a line
-//! of output or for the end of a process, and fails after [`harness::BOUND`].
+//! Each test runs its own cluster, with its files in a temporary directory. Every wait is for a
+//! line of output or for the end of a process, and fails after [`harness::BOUND`].
 
 mod all;
 mod arguments;
@@ -9,6 +9,7 @@ mod demo;
 mod keygen;
 mod mistakes;
 mod output;
+mod procedures;
 mod reconfigure;
 mod signals;
 mod support;

@@ -155,26 +155,6 @@ fn a_watched_key_is_read_when_it_changes() {
     await_error(&server, "key");
 }
 
-/// Follows "Rotating a key" in `docs/reconfiguring.md`.
-#[test]
-fn a_key_can_be_rotated_while_the_servers_run() {
-    let site = Site::of(&[1, 2]);
-    site.succeeds("keygen --all");
-    let mut servers = Terminal::two_servers(&site, &["--secret-key=."]);
-    site.succeeds("keygen --pid=2 --replace");
-    for server in &servers {
-        reload(server, "changed 2");
-    }
-    fs::rename(site.path("server-2.new.key"), site.path("server-2.key")).unwrap();
-    reload(&servers[1], "changed 2");
-    site.succeeds("keygen --pid=2 --retire");
-    for server in &servers {
-        reload(server, "changed 2");
-    }
-    servers[1].types("with the new key");
-    servers[0].node.stdout.until("peer 2 to all: with the new key");
-}
-
 #[test]
 fn the_refusal_to_turn_tls_on_says_to_stop_all_servers() {
     let site = Site::of(&[1, 2]);
