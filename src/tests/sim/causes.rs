@@ -287,12 +287,11 @@ fn a_short_pause_may_delay_a_one_way_event() {
         let mut world = World::new(seed, |plan, rng| Plan { servers: 3, ..plan.undisturbed(rng) });
         world.run_for(HEARTBEAT * 2);
         world.network.cut(ONE_TO_TWO, NEVER);
-        let one_way_for = HEARTBEAT * 2 + up_to(&mut world.rng, HEARTBEAT / 2);
-        world.run_for(one_way_for);
+        world.run_for(HEARTBEAT * 2);
         world.network.cut(ONE_TO_TWO.reversed(), NEVER);
-        let until_pause = HEARTBEAT * 9 / 2 - one_way_for + up_to(&mut world.rng, HEARTBEAT / 2);
+        let until_pause = HEARTBEAT * 5 / 2 + up_to(&mut world.rng, HEARTBEAT / 2);
         world.run_for(until_pause);
-        let pause = HEARTBEAT / 2 + up_to(&mut world.rng, HEARTBEAT / 2);
+        let pause = HEARTBEAT * 9 / 10 + up_to(&mut world.rng, HEARTBEAT / 10);
         world.processes[0].pause(world.now + pause, world.now);
         world.run_for(HEARTBEAT * 2);
     });

@@ -31,6 +31,9 @@ const ROUND_TRIP: Duration = Duration::from_micros(4_500);
 const INBOX: usize = 4;
 const WINDOW: usize = 2_000;
 
+/// The length of each message, in bytes. A batch holds more such messages than an inbox.
+const LENGTH: usize = 20;
+
 /// Three servers that return no message, even in an outage.
 fn plan(plan: Plan, rng: &mut Rng) -> Plan {
     Plan {
@@ -57,7 +60,7 @@ fn with_new_sender(scenario: impl Fn(&mut World) + RefUnwindSafe + Sync) {
 
 fn send(world: &mut World, peer: Pid, messages: usize) {
     for _ in 0..messages {
-        world.send(ONE, Envelope::to(peer, vec![0; 100]));
+        world.send(ONE, Envelope::to(peer, vec![0; LENGTH]));
     }
 }
 
@@ -97,17 +100,39 @@ fn a_flush_takes_one_round_trip() {
     });
 }
 
+/// Suspends server 3, and sends it more than its window holds.
+fn block_outbox_for(world: &mut World, time: Duration) {
+    let now = world.now;
+    world.process(THREE).pause(now + time, now);
+    send(world, THREE, 2 * WINDOW / LENGTH);
+}
+
 #[test]
 fn a_flush_asks_for_the_acknowledgement_of_a_message_that_had_to_wait() {
     with_new_sender(|world| {
+        // A link asks by itself once per heartbeat interval, which this message uses up.
+        send(world, TWO, 1);
+        world.run_for(HEARTBEAT / 10);
+        let entered = world.process(TWO).app.entered();
+        block_outbox_for(world, HEARTBEAT / 5);
+        send(world, TWO, 1);
+        flush(world, TWO, Duration::MAX);
+        assert_waits(world, HEARTBEAT / 10);
+        let at = world.newest(TWO).expect("the server runs");
+        world.expect_within(HEARTBEAT, |world| world.processes[at].app.entered() > entered);
+        result_within(world, ROUND_TRIP).unwrap();
+    });
+}
+
+#[test]
+fn a_flush_outlasts_a_long_outage() {
+    with_new_sender(|world| {
         world.kill(TWO, NEVER);
-        world.run_for(PEER_TIMEOUT);
         send(world, TWO, 1);
         flush(world, TWO, Duration::MAX);
         assert_waits(world, PEER_TIMEOUT * 10);
         world.start(TWO);
-        world.expect_within(HEARTBEAT, |world| world.processes.last().unwrap().app.entered() > 0);
-        result_within(world, ROUND_TRIP).unwrap();
+        result_within(world, HEARTBEAT).unwrap();
     });
 }
 
@@ -146,12 +171,10 @@ fn a_flush_waits_for_a_dropped_outbox_and_through_a_clean_restart() {
 #[test]
 fn later_messages_do_not_hold_up_a_flush() {
     with_new_sender(|world| {
-        // Server 3 blocks the outbox, so the earlier and the later messages leave it together.
-        let now = world.now;
-        world.process(THREE).pause(now + HEARTBEAT * 2, now);
+        // The earlier and the later messages leave the outbox at the same time.
+        block_outbox_for(world, HEARTBEAT * 2);
         world.process(TWO).stop_reading();
-        send(world, THREE, 2 * WINDOW / 100);
-        send(world, TWO, INBOX - 1);
+        send(world, TWO, INBOX);
         flush(world, TWO, Duration::MAX);
         assert_waits(world, HEARTBEAT);
         send(world, TWO, 100);
@@ -169,7 +192,7 @@ fn a_flush_ignores_other_peers_and_messages_that_are_not_ordinary() {
         send(world, THREE, 1);
         send(world, TWO, 1);
         for _ in 0..100 {
-            world.send(ONE, Envelope::to(TWO, vec![0; 100]).or_return());
+            world.send(ONE, Envelope::to(TWO, vec![0; LENGTH]).or_return());
         }
         flush(world, TWO, Duration::MAX);
         result_within(world, HEARTBEAT).unwrap();
