@@ -286,13 +286,13 @@ fn a_reader_that_never_waits_for_its_sending_thread_cannot_deadlock() {
     });
 }
 
-/// `ending.md`, "Ending a program whose work is done". Without the flush, the closed inbox can
-/// block the service before it has read all requests, and `finish` then waits for ever.
+/// `ending.md`, "Ending a program whose work is done". Without the flush, the closed inbox would
+/// block the service before it has read all requests, and `finish` would wait for ever.
 #[test]
 fn a_flush_beside_a_reader_lets_a_program_finish_although_its_peer_responds() {
     let cluster = Cluster::simulated(2);
-    let waiting = |builder| small_buffers(builder).on_outage(OnOutage::Wait);
-    let [(one, producer), (two, service)] = cluster.start_all_with(waiting);
+    let (one, producer) = cluster.start(ONE);
+    let (two, service) = start(small_buffers(cluster.builder(TWO)).on_outage(OnOutage::Wait));
     thread::spawn(move || two.inbox.iter().try_for_each(|_| two.outbox.send(message(ONE, 0))));
     let inbox = one.inbox.clone();
     thread::spawn(move || inbox.iter().count());
