@@ -72,7 +72,8 @@ fn key_advice(step: NextStep) -> String {
         NextStep::Switch { pid, install, retire, .. } => format!(
             "1. Copy the configuration to every server, and reload. Wait until each confirms \
                 \"changed {pid}\".\n\
-             2. {install}\n\
+             2. {install} If the server reads its key through a group, first give the new file that \
+                group and mode 640.\n\
              3. Reload server {pid}. Wait until it confirms \"changed {pid}\" a second time.\n\
              4. Run `{retire}`.\n\
              See docs/reconfiguring.md."
