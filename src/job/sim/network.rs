@@ -164,8 +164,9 @@ impl<'a> Network<'a> {
             if server.deferred.is_some() {
                 server.take_envelopes(self.scenario, now, random);
             }
-            let is_flushed = server.streams.iter().flatten().all(|stream| stream.queue.is_empty());
-            let stops = server.stops_at.is_some_and(|limit| is_flushed || now >= limit);
+            let has_sent_all =
+                server.streams.iter().flatten().all(|stream| stream.queue.is_empty());
+            let stops = server.stops_at.is_some_and(|limit| has_sent_all || now >= limit);
             for peer in self.scenario.pids().filter(|&peer| peer != pid) {
                 let outage = self.outage(pid, peer, now);
                 let is_cut_back = self.outage(peer, pid, now).is_some();

@@ -103,7 +103,7 @@ impl OutboxReceiver {
                 break;
             }
         }
-        dispatcher.flush(self.stream, now);
+        dispatcher.queue_batches(self.stream, now);
         self.protected = self.protected.saturating_sub(envelopes);
         self.dispatched += envelopes as u64;
         Amount { envelopes, bytes }

@@ -27,7 +27,7 @@ pub(crate) struct Packer {
     shared: BatchBuilder,
     /// One batch for each peer. It is sent after `shared`, the batch of broadcasts for all peers.
     separate: Vec<BatchBuilder>,
-    /// Whether an envelope for a single peer has been pushed since the last flush. If so, later
+    /// Whether an envelope for a single peer has joined the current batches. If so, later
     /// broadcasts must not join the batch that all peers share. That batch is sent first, so they
     /// would overtake the envelope.
     separated: bool,
@@ -37,7 +37,7 @@ pub(crate) struct Packer {
     limits: Vec<usize>,
     /// The size limit for a batch of broadcasts, which is the smallest value in `limits`.
     limit: usize,
-    /// The maximum number of bytes to pack between two flushes, for all peers together. A broadcast
+    /// The maximum size of the current batches, for all peers together, in bytes. A broadcast
     /// counts once, however many peers get a copy.
     max_batch: usize,
     max_message: usize,
@@ -116,7 +116,7 @@ impl Packer {
         }
     }
 
-    /// Changes the number of peers. The caller must flush the packer first.
+    /// Changes the number of peers. The caller must take the batches first.
     pub(crate) fn resize(&mut self, peers: usize) {
         self.separate.resize_with(peers, BatchBuilder::default);
         self.limits.resize(peers, self.max_batch);
@@ -188,7 +188,7 @@ impl Packer {
     }
 
     /// Passes each batch to `put`, with the index of its peer.
-    pub(crate) fn flush(&mut self, mut put: impl FnMut(usize, Payload)) {
+    pub(crate) fn take_batches(&mut self, mut put: impl FnMut(usize, Payload)) {
         if self.bytes == 0 {
             return;
         }
@@ -236,7 +236,7 @@ mod tests {
         }
         let fits = [238, 239].map(|bytes| packer.fit(bytes, Addressee::All));
         assert_eq!(fits, [Fit::Batch, Fit::Full]);
-        packer.flush(|_, _| {});
+        packer.take_batches(|_, _| {});
         let fits = [500, 501].map(|bytes| packer.fit(bytes, Addressee::All));
         assert_eq!(fits, [Fit::Batch, Fit::Single], "a message that is too large returns alone");
     }
@@ -250,7 +250,7 @@ mod tests {
         assert_eq!(pack(&mut packer, 96, Addressee::All), 4);
         assert_eq!(pack(&mut packer, 96, Addressee::One(0)), 0);
         assert_eq!(pack(&mut packer, 96, Addressee::One(1)), 5);
-        packer.flush(|_, _| {});
+        packer.take_batches(|_, _| {});
         assert_eq!(pack(&mut packer, 96, Addressee::One(0)), 4);
         assert_eq!(pack(&mut packer, 96, Addressee::All), 0);
         assert_eq!(pack(&mut packer, 96, Addressee::One(1)), 5);

@@ -122,7 +122,7 @@ impl TlsConnection {
         // TLS alert. So any incoming byte means that the connection has failed.
         match stream::read(self.socket.socket(), &mut [0]) {
             Ok(_) => Err(io::ErrorKind::InvalidData.into()),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.flush(),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.write_backlog(),
             Err(error) => Err(error),
         }
     }
@@ -134,12 +134,12 @@ impl TlsConnection {
         let bytes = self.client.encrypt(frame)?;
         let counted = self.held.count(bytes.len());
         self.backlog.push_back(Unsent { bytes, written: 0, _counted: counted });
-        self.flush()
+        self.write_backlog()
     }
 
     /// Writes as much of the backlog as the socket accepts. If some bytes remain, asks the input
     /// thread to report when the socket is writable again.
-    fn flush(&mut self) -> io::Result<()> {
+    fn write_backlog(&mut self) -> io::Result<()> {
         while let Some(unsent) = self.backlog.front_mut() {
             let mut rest = &unsent.bytes[unsent.written..];
             match stream::write(self.socket.socket(), &mut rest) {
