@@ -1,20 +1,67 @@
-//! The caller's side of `Server::flush`.
+//! Flushes from any thread.
 
-use std::process;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, process};
 
-use crossbeam_channel::{Receiver, Sender, bounded};
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use crate::id::Pid;
-use crate::threads::flush::{FinalLosses, FlushError, FlushRequest};
+use crate::threads::flush::{FinalResults, FlushError, FlushRequest};
 use crate::threads::request::Request;
 
-/// Passes flushes to the output thread.
-#[derive(Debug)]
-pub(crate) struct Flusher {
+/// How long after its timeout a caller gives up by itself. The output thread normally answers at
+/// the timeout, and names the cause, but a `tracing` subscriber can block that thread.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Lets any thread wait until messages have arrived. [`Server::flusher`](crate::Server::flusher)
+/// returns one.
+///
+/// Give this handle to your threads, and keep the `Server` in `main`. A server in an `Arc` cannot
+/// [`finish`](crate::Server::finish), so its last messages would be lost when the process exits.
+///
+/// Unlike an [`Asker`](crate::Asker), a flusher does not count as an outbox, so it keeps neither
+/// the inbox open nor the server running.
+///
+/// ```
+/// use std::thread;
+/// use std::time::Duration;
+/// use raft_cluster::{BoxError, Config, Envelope, Pid, Server};
+///
+/// let config = Config::local(2);
+/// let (one, server_one) = Server::start(&config, Pid::new(1))?;
+/// let (_two, _server_two) = Server::start(&config, Pid::new(2))?;
+///
+/// let outbox = one.outbox.clone();
+/// let flusher = server_one.flusher();
+/// let shipper = thread::spawn(move || -> Result<(), BoxError> {
+///     for segment in 1..=3 {
+///         outbox.send(Envelope::to(Pid::new(2), format!("segment {segment}")))?;
+///         flusher.flush(Pid::new(2), Duration::from_secs(30))?;
+///         println!("segment {segment} has arrived");
+///     }
+///     Ok(())
+/// });
+///
+/// shipper.join().expect("the shipper does not panic")?;
+/// server_one.finish()?;
+/// # Ok::<(), BoxError>(())
+/// ```
+///
+/// # When the server ends
+///
+/// A [drain](crate::Server::drain) is not yet the end, so flushes go on during it. The end begins
+/// with `finish`, `shutdown` or a drop of the server, or when the drain times out.
+///
+/// - A flush that is already open completes, with `Ok` or with its loss. It may then also wait for
+///   the later messages in the outboxes.
+/// - A later flush fails with [`FlushError::Ended`]. But if you had dropped all outboxes and askers
+///   and have not drained, no `send` can race with the end, so the flush works as usual, even after
+///   the server has ended.
+#[derive(Clone)]
+pub struct Flusher {
     requests: Sender<Request>,
-    final_losses: Arc<FinalLosses>,
+    final_results: Arc<FinalResults>,
     /// The OS id of the process that runs the server's threads.
     process: u32,
 }
@@ -23,16 +70,22 @@ pub(crate) struct Flusher {
 /// the server in between.
 pub(crate) struct PendingFlush {
     pid: Pid,
+    timeout: Duration,
     result: Receiver<Result<(), FlushError>>,
-    final_losses: Arc<FinalLosses>,
+    final_results: Arc<FinalResults>,
 }
 
 impl Flusher {
-    pub(super) fn new(requests: Sender<Request>, final_losses: Arc<FinalLosses>) -> Self {
-        Self { requests, final_losses, process: process::id() }
+    pub(super) fn new(requests: Sender<Request>, final_results: Arc<FinalResults>) -> Self {
+        Self { requests, final_results, process: process::id() }
     }
 
-    pub(super) fn flush(&self, pid: Pid, timeout: Duration) -> Result<(), FlushError> {
+    /// Works like [`Server::flush`](crate::Server::flush).
+    ///
+    /// # Errors
+    ///
+    /// Fails like `Server::flush`, and [when the server ends](Self#when-the-server-ends).
+    pub fn flush(&self, pid: Pid, timeout: Duration) -> Result<(), FlushError> {
         // A forked child lacks the output thread, and would wait for it for ever.
         if process::id() != self.process {
             return Err(FlushError::Forked { pid });
@@ -44,14 +97,27 @@ impl Flusher {
         let (sender, result) = bounded(1);
         // If the output thread has exited, this drops the request, which `wait` notices.
         let _ = self.requests.send(Request::Flush(FlushRequest { pid, timeout, result: sender }));
-        PendingFlush { pid, result, final_losses: Arc::clone(&self.final_losses) }
+        PendingFlush { pid, timeout, result, final_results: Arc::clone(&self.final_results) }
+    }
+}
+
+impl fmt::Debug for Flusher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Flusher").finish_non_exhaustive()
     }
 }
 
 impl PendingFlush {
-    /// Blocks until the output thread, which also keeps the deadline, answers or exits.
-    pub(crate) fn wait(&self) -> Result<(), FlushError> {
-        self.result.recv().unwrap_or_else(|_| self.final_losses.result(self.pid))
+    /// Blocks until the output thread answers or drops the request, or is overdue.
+    fn wait(&self) -> Result<(), FlushError> {
+        let pid = self.pid;
+        match self.result.recv_timeout(self.timeout.saturating_add(GRACE)) {
+            Ok(result) => result,
+            Err(RecvTimeoutError::Disconnected) => self.final_results.result(pid),
+            Err(RecvTimeoutError::Timeout) => {
+                Err(FlushError::TimedOut { pid, diagnosis: None, blocked_by: None })
+            }
+        }
     }
 }
 
@@ -85,6 +151,15 @@ mod tests {
         let flusher = Flusher { process: parent, ..Flusher::new(requests, Arc::default()) };
         let result = within_bound("the flush returns", move || flusher.flush(PEER, Duration::MAX));
         assert_eq!(result, Err(FlushError::Forked { pid: PEER }));
+    }
+
+    #[test]
+    fn a_caller_gives_up_on_an_output_thread_that_is_blocked() {
+        let (requests, _unread_requests) = unbounded();
+        let flusher = Flusher::new(requests, Arc::default());
+        let result = within_bound("the flush returns", move || flusher.flush(PEER, Duration::ZERO));
+        let timed_out = FlushError::TimedOut { pid: PEER, diagnosis: None, blocked_by: None };
+        assert_eq!(result, Err(timed_out));
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! What a caller of `Server::flush` and the output thread exchange. `output/flushes.rs` decides the
-//! result of each call.
+//! What a `Flusher` and the output thread exchange. `output/flushes.rs` decides the result of each
+//! call.
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -19,15 +19,23 @@ pub enum FlushError {
     /// Some messages have not arrived yet. The timeout has cancelled none of them, so do not send
     /// them again. You can call `flush` again, which also waits for what was sent meanwhile.
     ///
-    /// If there is no diagnosis, the peer reads slowly or drains, another peer
-    /// [blocks an outbox](crate::Event::Stalled), or the link has only just failed.
-    #[error("the flush to peer {pid} has timed out{}", because(.diagnosis.as_ref()))]
+    /// If the error names no cause, the peer reads slowly or drains, or the link has only just
+    /// failed. Or your `tracing` subscriber blocks the server, in which case the call gives up 1 s
+    /// after its timeout.
+    #[error(
+        "the flush to peer {pid} has timed out{}{}",
+        name_blocker(*.blocked_by),
+        because(.diagnosis.as_ref())
+    )]
     #[non_exhaustive]
     TimedOut {
         /// The peer.
         pid: Pid,
         /// Why this server cannot talk to the peer, or `None` if it can.
         diagnosis: Option<Diagnosis>,
+        /// Another peer, which [blocks the outbox](crate::Mailbox#backpressure) of the mailbox, and
+        /// with it this flush.
+        blocked_by: Option<Pid>,
     },
     /// Messages for the peer may have been lost, at any time since this server started. Every later
     /// flush to that peer fails too, even if you send the messages again.
@@ -38,6 +46,15 @@ pub enum FlushError {
         pid: Pid,
         /// The losses so far, with their counts.
         losses: Vec<Loss>,
+    },
+    /// The server had begun to end before the call, while you still had an outbox. A `send` that
+    /// races with the end can succeed although its message is lost, so no flush can confirm it.
+    /// The result of `finish` or `shutdown` says what else was lost.
+    #[error("cannot flush to peer {pid}, because this server is ending or has ended")]
+    #[non_exhaustive]
+    Ended {
+        /// The pid of the call.
+        pid: Pid,
     },
     /// The pid belongs to this server itself, or the configuration does not list it. If the peer
     /// was [removed](crate::Server#removed-peers), its unacknowledged messages are returned.
@@ -59,32 +76,67 @@ pub enum FlushError {
     },
 }
 
-/// One call of `Server::flush`.
+fn name_blocker(peer: Option<Pid>) -> String {
+    peer.map_or_else(String::new, |peer| format!(", because peer {peer} blocks the outbox"))
+}
+
+/// One call of `flush`.
 #[derive(Debug)]
 pub(crate) struct FlushRequest {
     pub(crate) pid: Pid,
     pub(crate) timeout: Duration,
-    /// If the output thread exits first, it drops this, and the caller reads the [`FinalLosses`].
+    /// If the output thread drops this without an answer, the caller reads the [`FinalResults`].
     pub(crate) result: Sender<Result<(), FlushError>>,
 }
 
-/// The losses of each peer, which the output thread leaves behind for the flushes that it can no
-/// longer answer.
+/// The results of the flushes that come too late for the output thread. It publishes them only
+/// once, so a refusal stays in force when that thread exits.
 #[derive(Debug, Default)]
-pub(crate) struct FinalLosses(OnceLock<BTreeMap<Pid, Vec<Loss>>>);
+pub(crate) struct FinalResults(OnceLock<End>);
 
-impl FinalLosses {
-    pub(super) fn publish(&self, losses: BTreeMap<Pid, Vec<Loss>>) {
-        self.0.get_or_init(|| losses);
+#[derive(Debug)]
+enum End {
+    /// The server has closed an outbox that the application still had.
+    Refusal,
+    /// The application had dropped its outboxes, and the output thread has exited.
+    Losses(PeerLosses),
+}
+
+impl FinalResults {
+    pub(super) fn publish_refusal(&self) {
+        self.0.get_or_init(|| End::Refusal);
     }
 
-    /// Returns the result of a flush. Call this only after the output thread has exited.
+    pub(super) fn publish_losses(&self, losses: PeerLosses) {
+        self.0.get_or_init(|| End::Losses(losses));
+    }
+
+    pub(super) fn are_published(&self) -> bool {
+        self.0.get().is_some()
+    }
+
+    /// Returns the result of a flush whose request the output thread has dropped.
     pub(crate) fn result(&self, pid: Pid) -> Result<(), FlushError> {
-        let Some(peers) = self.0.get() else {
+        match self.0.get() {
+            Some(End::Refusal) => Err(FlushError::Ended { pid }),
+            Some(End::Losses(losses)) => losses.result(pid),
             // The output thread has panicked.
-            return Err(FlushError::Lost { pid, losses: vec![Loss::Failed] });
-        };
-        match peers.get(&pid) {
+            None => Err(FlushError::Lost { pid, losses: vec![Loss::Failed] }),
+        }
+    }
+}
+
+/// The losses of each peer when the output thread exits.
+#[derive(Debug)]
+pub(super) struct PeerLosses(BTreeMap<Pid, Vec<Loss>>);
+
+impl PeerLosses {
+    pub(super) fn new(by_peer: BTreeMap<Pid, Vec<Loss>>) -> Self {
+        Self(by_peer)
+    }
+
+    pub(super) fn result(&self, pid: Pid) -> Result<(), FlushError> {
+        match self.0.get(&pid) {
             None => Err(FlushError::NoSuchPeer { pid }),
             Some(losses) if losses.is_empty() => Ok(()),
             Some(losses) => Err(FlushError::Lost { pid, losses: losses.clone() }),

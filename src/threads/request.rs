@@ -8,8 +8,8 @@ use crate::message::Envelope;
 use crate::threads::ending::Ending;
 use crate::threads::flush::FlushRequest;
 
-/// A request from the application to the output thread. Their number is bounded, because a
-/// thread that flushes waits for the result, and every other kind is sent at most once.
+/// A request from the application to the output thread. Few of them wait, because a thread that
+/// flushes waits for the result, or for at least a second, and every other kind is sent only once.
 #[derive(Debug)]
 pub(crate) enum Request {
     Flush(FlushRequest),

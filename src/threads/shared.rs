@@ -8,7 +8,7 @@ use crate::link::frame::ClusterId;
 use crate::link::{Ends, Limits};
 use crate::threads::counters::{Counters, PeerCounters};
 use crate::threads::events::{EventChannel, EventSink, Quota};
-use crate::threads::flush::FinalLosses;
+use crate::threads::flush::FinalResults;
 use crate::threads::questions::Questions;
 use crate::threads::rejections::RejectionReporter;
 use crate::transport::SumBody;
@@ -33,7 +33,7 @@ pub(crate) struct Shared {
     pub(crate) options: ServerOptions,
     pub(crate) counters: Arc<Counters>,
     pub(crate) questions: Arc<Questions>,
-    pub(crate) final_losses: Arc<FinalLosses>,
+    pub(crate) final_results: Arc<FinalResults>,
     /// The channel of events to the application. The reference is weak, so that the channel closes
     /// after both threads end.
     pub(crate) events: Weak<EventChannel>,

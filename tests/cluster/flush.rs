@@ -6,7 +6,7 @@ use std::time::Duration;
 use harness::{BOUND, poll};
 use raft_cluster::{Envelope, FlushError, Loss, Pid, ReturnReason};
 
-use crate::support::{Cluster, ONE, THREE, TWO, builder, finish, start, until_end};
+use crate::support::{Cluster, ONE, THREE, TWO, builder, finish, receive, start, until_end};
 
 #[test]
 fn after_a_flush_the_messages_of_all_outboxes_are_in_the_inbox() {
@@ -91,4 +91,59 @@ fn a_server_that_has_ended_by_itself_answers_from_its_final_losses() {
 
     server_one.flush(TWO, Duration::MAX).unwrap();
     assert!(matches!(server_one.flush(THREE, Duration::MAX), Err(FlushError::NoSuchPeer { .. })));
+}
+
+#[test]
+fn a_flusher_does_not_keep_the_inbox_open_and_outlives_its_server() {
+    let cluster = Cluster::new(2);
+    let [(one, server_one), (two, server_two)] = cluster.start_all();
+    let flusher = server_one.flusher();
+    one.outbox.send(Envelope::to(TWO, "last words")).unwrap();
+    drop(one.outbox);
+    drop(two.outbox);
+    assert_eq!(until_end(&two.inbox).count(), 1);
+    assert_eq!(until_end(&one.inbox).count(), 0);
+    finish(server_one);
+    finish(server_two);
+    flusher.flush(TWO, Duration::MAX).unwrap();
+}
+
+#[test]
+fn a_server_can_finish_while_a_thread_keeps_flushing() {
+    for cluster in Cluster::with_each_transport(2) {
+        let [(one, server_one), (two, _server_two)] = cluster.start_all();
+        let flusher = server_one.flusher();
+        let background = thread::spawn(move || {
+            loop {
+                if let Err(error) = flusher.flush(TWO, BOUND) {
+                    return error;
+                }
+            }
+        });
+        for _ in 0..1_000 {
+            one.outbox.send(Envelope::to(TWO, "record")).unwrap();
+        }
+        finish(server_one);
+        assert_eq!(two.inbox.len(), 1_000);
+        assert!(matches!(background.join().unwrap(), FlushError::Ended { pid: TWO, .. }));
+    }
+}
+
+#[test]
+fn responses_survive_a_crash_that_follows_their_flush() {
+    const LARGE: usize = 4 << 20;
+    for cluster in Cluster::with_each_transport(2) {
+        let [(one, client), (two, service)] = cluster.start_all();
+        one.outbox.send(Envelope::to(TWO, "request")).unwrap();
+        two.outbox.send(receive(&two).reply(vec![0; LARGE])).unwrap();
+        service.flush(ONE, BOUND).unwrap();
+        assert_eq!(one.inbox.try_recv().unwrap().msg.len(), LARGE);
+
+        let asker = client.asker();
+        let call = thread::spawn(move || asker.ask(TWO, "question", BOUND));
+        service.asker().answer(&receive(&two), vec![0; LARGE]).unwrap();
+        service.flush(ONE, BOUND).unwrap();
+        service.abort();
+        assert_eq!(call.join().unwrap().unwrap().msg.len(), LARGE);
+    }
 }

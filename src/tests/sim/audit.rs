@@ -29,6 +29,12 @@ use crate::tests::sim::audit::questions::QuestionAudit;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::{Mode, Record};
 
+/// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
+/// they need numbers of their own. All askers share their outboxes.
+pub(super) const REPLIES: u32 = 1_000_000;
+pub(super) const QUESTIONS: u32 = 1_000_001;
+pub(super) const ANSWERS: u32 = 1_000_002;
+
 /// Checks every step of every server. A violated guarantee fails the test.
 #[derive(Default)]
 pub(super) struct Audit {
@@ -107,6 +113,14 @@ enum Fate {
     Returned,
 }
 
+/// The kinds of messages that a flush or an ending waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Awaited {
+    Ordinary,
+    /// All except questions and those with `or_return`.
+    OrdinaryAndResponses,
+}
+
 /// What the sender knew when it returned an envelope.
 #[derive(Clone, Copy)]
 pub(super) struct Circumstances {
@@ -145,7 +159,7 @@ impl Audit {
         self.links.get(&(from, to)).map_or(0, |link| link.entries.len())
     }
 
-    /// Checks a successful flush, which confirms the ordinary messages among the first `sent`
+    /// Checks a successful flush, which confirms the `awaited` messages among the first `sent`
     /// envelopes. A message that is still pending can only be in the inbox of `receiver`, the
     /// current process of the peer, which has acknowledged a part of its batch.
     pub(super) fn confirm_flush(
@@ -153,17 +167,21 @@ impl Audit {
         from: ProcessId,
         to: Pid,
         sent: usize,
+        awaited: Awaited,
         receiver: Option<ProcessId>,
     ) {
         let Some(link) = self.links.get(&(from, to)) else { return };
-        let is_unread = |entry: &&Entry| entry.mode == Mode::Plain && entry.delivered_to.is_empty();
+        let is_unread = |entry: &&Entry| entry.is(awaited) && entry.delivered_to.is_empty();
         for entry in link.entries[..sent].iter().filter(is_unread) {
             let Entry { record, fate, .. } = entry;
+            // An answer bypasses the inbox, so it is never unread after its arrival.
+            let is_for_inbox = ![REPLIES, ANSWERS].contains(&entry.outbox);
             match (*fate, receiver) {
                 // The peer was removed before this broadcast left its outbox. After that, it would
                 // have come back as an event, which fails every flush.
                 (Fate::Returned, _) if entry.is_broadcast && entry.met_removal => {}
-                (Fate::Acknowledged { by }, _) | (Fate::Pending, Some(by)) => {
+                (Fate::Returned | Fate::Missed, _) if entry.mode != Mode::Plain => {}
+                (Fate::Acknowledged { by }, _) | (Fate::Pending, Some(by)) if is_for_inbox => {
                     self.flushes.confirm(by, *record);
                 }
                 _ => panic!("flush: {record:?} is {fate:?}"),
@@ -446,15 +464,9 @@ impl Link {
         self.pending.iter().filter(|at| self.entries[**at].mode == Mode::Plain).count() as u64
     }
 
-    /// Returns whether an ordinary message is pending among the first `sent` envelopes.
-    pub(super) fn has_ordinary_pending_among(&self, sent: usize) -> bool {
-        self.pending.range(..sent).any(|at| self.entries[*at].mode == Mode::Plain)
-    }
-
-    /// Returns whether any pending envelope is neither a question nor has `or_return`.
-    pub(super) fn has_pending_worth_any_wait(&self, questions: u32) -> bool {
-        let mut pending = self.pending.iter().map(|at| &self.entries[*at]);
-        pending.any(|entry| entry.outbox != questions && entry.mode != Mode::OrReturn)
+    /// Returns whether an `awaited` message is pending among the first `sent` envelopes.
+    pub(super) fn has_pending_among(&self, sent: usize, awaited: Awaited) -> bool {
+        self.pending.range(..sent).any(|at| self.entries[*at].is(awaited))
     }
 
     /// Returns how many ordinary messages the sender has given up.
@@ -555,6 +567,15 @@ impl Link {
 }
 
 impl Entry {
+    fn is(&self, awaited: Awaited) -> bool {
+        match awaited {
+            Awaited::Ordinary => self.mode == Mode::Plain,
+            Awaited::OrdinaryAndResponses => {
+                self.outbox != QUESTIONS && self.mode != Mode::OrReturn
+            }
+        }
+    }
+
     /// Records the sender's claim that a process has not received the envelope, and never will.
     fn forbid(&mut self, process: ProcessId) {
         let has_received = self.delivered_to.contains(&process);

@@ -10,10 +10,11 @@ use super::mistakes::Url;
 use super::plan::{HEARTBEAT, LINGER, NEVER, PEER_TIMEOUT, Plan, pick};
 use super::process::Change;
 use super::world::World;
-use crate::id::Pid;
+use crate::id::{Incarnation, Pid};
 use crate::link::OnOutage;
 use crate::message::Envelope;
 use crate::report::Loss;
+use crate::tests::fixtures::process;
 use crate::threads::ending::Ending;
 use crate::threads::flush::FlushError;
 
@@ -125,6 +126,87 @@ fn a_flush_asks_for_the_acknowledgement_of_a_message_that_had_to_wait() {
 }
 
 #[test]
+fn a_timeout_names_a_third_peer_that_blocks_the_outbox() {
+    with_new_sender(|world| {
+        block_outbox_for(world, HEARTBEAT);
+        send(world, TWO, 1);
+        flush(world, TWO, HEARTBEAT / 10);
+        let error = result_within(world, HEARTBEAT / 5).unwrap_err().to_string();
+        assert_eq!(error, "the flush to peer 2 has timed out, because peer 3 blocks the outbox");
+
+        flush(world, THREE, Duration::ZERO);
+        let error = result_within(world, DELAY).unwrap_err().to_string();
+        assert_eq!(error, "the flush to peer 3 has timed out");
+    });
+}
+
+/// Sends messages that only the current process of server 2 may receive.
+fn respond(world: &mut World, responses: usize) {
+    let incarnation = Incarnation::of(process(world.process(TWO).id));
+    for _ in 0..responses {
+        world.send(ONE, Envelope::to(TWO, vec![0; LENGTH]).for_incarnation(incarnation));
+    }
+}
+
+#[test]
+fn a_flush_of_a_response_takes_one_round_trip() {
+    with_new_sender(|world| {
+        for _ in 0..20 {
+            respond(world, 1);
+            flush(world, TWO, Duration::MAX);
+            assert_waits(world, Duration::ZERO);
+            result_within(world, ROUND_TRIP).unwrap();
+        }
+    });
+}
+
+#[test]
+fn responses_hold_up_a_flush_only_while_their_peer_is_up_with_an_open_inbox() {
+    let departures: [fn(&mut World); 3] = [
+        |world| world.kill(TWO, NEVER),
+        |world| world.isolate(TWO, NEVER),
+        |world| end(world, TWO, Ending::Shutdown),
+    ];
+    for depart in departures {
+        with_new_sender(|world| {
+            world.process(TWO).stop_reading();
+            respond(world, INBOX + 1);
+            flush(world, TWO, Duration::MAX);
+            assert_waits(world, PEER_TIMEOUT * 2);
+            depart(world);
+            result_within(world, PEER_TIMEOUT + HEARTBEAT).unwrap();
+        });
+    }
+}
+
+#[test]
+fn an_open_flush_completes_while_its_server_ends_but_a_later_one_is_refused() {
+    for ending in [Ending::Finish, Ending::Shutdown, Ending::Drop] {
+        with_new_sender(|world| {
+            send(world, TWO, INBOX);
+            flush(world, TWO, Duration::MAX);
+            end(world, ONE, ending);
+            flush(world, TWO, Duration::MAX);
+            assert_eq!(result_within(world, DELAY), Err(FlushError::Ended { pid: TWO }));
+            result_within(world, ROUND_TRIP).unwrap();
+        });
+    }
+}
+
+#[test]
+fn a_flush_works_during_a_drain() {
+    with_new_sender(|world| {
+        let now = world.now;
+        world.process(ONE).app.busy_until = NEVER;
+        world.process(ONE).drain(PEER_TIMEOUT, now);
+        world.run_for(HEARTBEAT);
+        send(world, TWO, 1);
+        flush(world, TWO, Duration::MAX);
+        result_within(world, ROUND_TRIP).unwrap();
+    });
+}
+
+#[test]
 fn a_flush_outlasts_a_long_outage() {
     with_new_sender(|world| {
         world.kill(TWO, NEVER);
@@ -185,7 +267,7 @@ fn later_messages_do_not_hold_up_a_flush() {
 }
 
 #[test]
-fn a_flush_ignores_other_peers_and_messages_that_are_not_ordinary() {
+fn a_flush_ignores_other_peers_and_messages_with_or_return() {
     with_new_sender(|world| {
         world.kill(THREE, NEVER);
         world.process(TWO).stop_reading();

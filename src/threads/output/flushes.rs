@@ -1,4 +1,4 @@
-//! Decides the result of each call of `Server::flush`.
+//! Decides the result of each flush.
 //!
 //! Outboxes and streams keep their order, so a flush follows only the last message that each of
 //! them held at the call. It learns nothing of returned messages that way, and reads those from the
@@ -11,42 +11,36 @@ use crossbeam_channel::Sender;
 
 use super::dispatcher::Dispatcher;
 use super::intake::{OutboxIntake, OutboxMark};
-use super::peer_sender::PeerSender;
 use crate::id::Pid;
-use crate::link::StreamMark;
 use crate::link::frame::StreamId;
+use crate::link::{Outgoing, StreamMark};
 use crate::report::{Loss, PeerReport};
-use crate::threads::flush::{FinalLosses, FlushError, FlushRequest};
-use crate::threads::peers::Peers;
+use crate::threads::flush::{FinalResults, FlushError, FlushRequest, PeerLosses};
+use crate::threads::peers::Peer;
 use crate::time::Time;
 
-/// The flushes whose callers are waiting. There is at most one for each thread of the application.
+/// The flushes whose callers are waiting.
 pub(super) struct Flushes {
     open: Vec<Flush>,
     /// The losses that may have hit the messages for any peer.
     general_losses: Vec<Loss>,
-    final_losses: Arc<FinalLosses>,
+    final_results: Arc<FinalResults>,
 }
 
 struct Flush {
     pid: Pid,
     deadline: Time,
-    /// The last message of each outbox and stream.
-    messages: Vec<Stage>,
+    /// The last message of each outbox. When it leaves, a mark in `streams` replaces this one.
+    outboxes: Vec<OutboxMark>,
+    /// The last messages of each stream. A mark stays until the flush ends, because its responses
+    /// count again if the peer comes back.
+    streams: Vec<StreamMark>,
     result: Sender<Result<(), FlushError>>,
 }
 
-/// Where a message is. It passes these stages in order.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    Outbox(OutboxMark),
-    Stream(StreamMark),
-    Inbox,
-}
-
 impl Flushes {
-    pub(super) fn new(final_losses: Arc<FinalLosses>) -> Self {
-        Self { open: Vec::new(), general_losses: Vec::new(), final_losses }
+    pub(super) fn new(final_results: Arc<FinalResults>) -> Self {
+        Self { open: Vec::new(), general_losses: Vec::new(), final_results }
     }
 
     pub(super) fn begin(
@@ -57,28 +51,40 @@ impl Flushes {
         now: Time,
     ) {
         let FlushRequest { pid, timeout, result } = request;
-        let mut messages: Vec<_> = intake.marks(pid).map(Stage::Outbox).collect();
-        let peers = dispatcher.peers();
-        if let Some(at) = peers.position(pid) {
-            let marks = StreamId::all().filter_map(|stream| peers[at].link.mark(stream));
-            messages.extend(marks.map(Stage::Stream));
+        if self.final_results.are_published() {
+            // This drops the request, so its caller reads those results.
+            return;
         }
-        self.open.push(Flush { pid, deadline: now.saturating_add(timeout), messages, result });
+        let outboxes = intake.marks(pid).collect();
+        let peers = dispatcher.peers();
+        let mut streams = Vec::new();
+        if let Some(at) = peers.position(pid) {
+            streams.extend(StreamId::all().filter_map(|stream| peers[at].link.mark(stream)));
+        }
+        let deadline = now.saturating_add(timeout);
+        self.open.push(Flush { pid, deadline, outboxes, streams, result });
     }
 
     /// Makes the next batch of each outbox end with the message that a flush follows. Otherwise
     /// later messages could join that batch, and the flush would have to wait for them too.
     pub(super) fn limit_batches(&self, intake: &mut OutboxIntake) {
-        for stage in self.open.iter().flat_map(|flush| &flush.messages) {
-            if let Stage::Outbox(mark) = stage {
-                intake.stop_at(*mark);
-            }
+        for mark in self.open.iter().flat_map(|flush| &flush.outboxes) {
+            intake.stop_at(*mark);
         }
     }
 
     /// Makes all flushes fail from now on.
     pub(super) fn note_loss(&mut self, loss: Loss) {
         self.general_losses.push(loss);
+    }
+
+    /// Makes all further flushes fail with [`FlushError::Ended`], and lets the open ones complete.
+    ///
+    /// Call this after closing an outbox that the application still has. A `send` that races with
+    /// the closing can succeed although its message is lost unnoticed. An open flush cannot cover
+    /// such a `send`, because this thread took its request before it closed the outbox.
+    pub(super) fn refuse_further_calls(&self) {
+        self.final_results.publish_refusal();
     }
 
     /// Answers the flushes that have a result. Call this after [`Dispatcher::serve`], which counts
@@ -88,10 +94,15 @@ impl Flushes {
             let Some(result) = flush.poll(&self.general_losses, intake, dispatcher, now) else {
                 return true;
             };
-            // This cannot block, and fails only if nobody waits for the result.
-            let _ = flush.result.try_send(result);
+            flush.answer(result);
             false
         });
+    }
+
+    /// Returns whether a flush waits for an acknowledgement from the peer of this link.
+    pub(super) fn wait_for(&self, link: &Outgoing, now: Time) -> bool {
+        let mut flushes = self.open.iter().filter(|flush| flush.pid == link.ends().peer);
+        flushes.any(|flush| flush.waits_for_ack(link, now))
     }
 
     /// Returns the time at which to call [`serve`](Self::serve) at the latest.
@@ -99,18 +110,22 @@ impl Flushes {
         self.open.iter().map(|flush| flush.deadline).min()
     }
 
-    /// Leaves the result for the open flushes, and for all later ones.
+    /// Answers the open flushes, and leaves the results for all later ones.
     pub(super) fn end(self, reports: &[PeerReport], dispatcher: &Dispatcher) {
-        let mut final_losses = BTreeMap::new();
+        let mut by_peer = BTreeMap::new();
         for report in reports {
             let mut losses = losses_of(report.pid, &self.general_losses, dispatcher);
             let count = report.count_ordinary();
             if count > 0 {
                 losses.push(Loss::Unacknowledged { peer: report.pid, count });
             }
-            final_losses.insert(report.pid, losses);
+            by_peer.insert(report.pid, losses);
         }
-        self.final_losses.publish(final_losses);
+        let losses = PeerLosses::new(by_peer);
+        for flush in &self.open {
+            flush.answer(losses.result(flush.pid));
+        }
+        self.final_results.publish_losses(losses);
     }
 }
 
@@ -134,35 +149,68 @@ impl Flush {
         if !losses.is_empty() {
             return Some(Err(FlushError::Lost { pid, losses }));
         }
-        for stage in &mut self.messages {
-            stage.advance(intake, dispatcher.peers_mut(), at);
-        }
-        if self.messages.iter().all(|stage| *stage == Stage::Inbox) {
+        self.follow_messages(intake, &dispatcher.peers()[at].link);
+        self.request_acks(dispatcher, at, now);
+        let link = &dispatcher.peers()[at].link;
+        if !self.waits_for_outbox(link, now) && !self.waits_for_ack(link, now) {
             return Some(Ok(()));
         }
         if now < self.deadline {
             return None;
         }
-        Some(Err(FlushError::TimedOut { pid, diagnosis: dispatcher.diagnose(pid, now) }))
+        let diagnosis = dispatcher.diagnose(pid, now);
+        let blocked_by = self.blocked_by(intake, dispatcher, now);
+        Some(Err(FlushError::TimedOut { pid, diagnosis, blocked_by }))
     }
-}
 
-impl Stage {
-    /// Moves on as far as possible. `at` is the index of the receiver in `peers`. That peer is
-    /// borrowed mutably only if necessary, because doing so makes the thread run another turn.
-    fn advance(&mut self, intake: &OutboxIntake, peers: &mut Peers<PeerSender>, at: usize) {
-        let link = &peers[at].link;
-        if let Self::Outbox(mark) = *self {
-            if intake.has_taken(mark) {
-                *self = link.mark(mark.stream).map_or(Self::Inbox, Self::Stream);
+    /// Follows the messages that have left their outboxes into their streams.
+    fn follow_messages(&mut self, intake: &OutboxIntake, link: &Outgoing) {
+        self.outboxes.retain(|mark| {
+            if !intake.has_taken(*mark) {
+                return true;
+            }
+            if let Some(mark) = link.mark(mark.stream) {
+                self.streams.push(mark);
+            }
+            false
+        });
+    }
+
+    /// Asks the peer at index `at` to acknowledge the messages at once. That peer is borrowed
+    /// mutably only if necessary, because doing so makes the thread run another turn.
+    fn request_acks(&self, dispatcher: &mut Dispatcher, at: usize, now: Time) {
+        for &mark in &self.streams {
+            let link = &dispatcher.peers()[at].link;
+            if link.is_pending(mark, now) && link.should_request_ack(mark) {
+                dispatcher.peers_mut()[at].link.request_ack(mark);
             }
         }
-        if let Self::Stream(mark) = *self {
-            if link.has_entered(mark) {
-                *self = Self::Inbox;
-            } else if link.should_request_ack(mark) {
-                peers[at].link.request_ack(mark);
+    }
+
+    fn waits_for_outbox(&self, link: &Outgoing, now: Time) -> bool {
+        // Only the outbox of the answers is known to hold no ordinary message.
+        let may_be_ordinary = |mark: &OutboxMark| mark.stream != StreamId::ANSWERS;
+        self.outboxes.iter().any(|mark| may_be_ordinary(mark) || link.awaits_responses(now))
+    }
+
+    fn waits_for_ack(&self, link: &Outgoing, now: Time) -> bool {
+        self.streams.iter().any(|mark| link.is_pending(*mark, now))
+    }
+
+    /// Returns a third peer that blocks an outbox which this flush waits for.
+    fn blocked_by(&self, intake: &OutboxIntake, dispatcher: &Dispatcher, now: Time) -> Option<Pid> {
+        for (at, peer) in dispatcher.peers().iter().enumerate() {
+            let is_blocked =
+                |mark: &OutboxMark| intake.is_mark_blocked_by(*mark, at, dispatcher, now);
+            if peer.pid() != self.pid && self.outboxes.iter().any(is_blocked) {
+                return Some(peer.pid());
             }
         }
+        None
+    }
+
+    fn answer(&self, result: Result<(), FlushError>) {
+        // This cannot block, and fails only if the caller has given up.
+        let _ = self.result.try_send(result);
     }
 }

@@ -4,6 +4,7 @@
 use super::{OutboxReceiver, Output, Wait};
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::Outgoing;
+use crate::link::frame::StreamId;
 use crate::link::wire::Envelopes;
 use crate::message::Envelope;
 use crate::threads::control::Control;
@@ -32,6 +33,15 @@ pub(crate) struct Acknowledged {
 pub(crate) struct Blocked<'a> {
     pub(crate) envelope: &'a Envelope,
     pub(crate) link: &'a Outgoing,
+}
+
+/// An outbox that is not empty.
+pub(crate) struct Backlog<'a> {
+    /// If set, the outbox sends to this peer only.
+    pub(crate) peer: Option<Pid>,
+    pub(crate) stream: StreamId,
+    /// The next envelope, if the thread has already taken it from the channel.
+    pub(crate) first: Option<&'a Envelope>,
 }
 
 impl Output {
@@ -75,10 +85,13 @@ impl Output {
         self.channels.requests.is_empty()
     }
 
-    /// Returns whether an outbox that can send ordinary messages to the peer is not empty.
-    pub(crate) fn has_waiting_envelopes_that_may_reach(&self, peer: Pid) -> bool {
-        let mut outboxes = self.intake.outboxes().iter();
-        outboxes.any(|outbox| outbox.ordinary_stream_to(peer).is_some() && outbox.waiting() > 0)
+    /// Returns the outboxes that are not empty.
+    pub(crate) fn backlogs(&self) -> impl Iterator<Item = Backlog<'_>> {
+        let outboxes = self.intake.outboxes().iter().filter(|outbox| outbox.waiting() > 0);
+        outboxes.map(|outbox| {
+            let (peer, stream) = outbox.route();
+            Backlog { peer, stream, first: outbox.first_deferred() }
+        })
     }
 
     fn has_deferred(&self) -> bool {

@@ -126,11 +126,12 @@ impl OutboxIntake {
         }
     }
 
-    /// Marks the contents of each outbox that may hold an ordinary message for the peer.
+    /// Marks the contents of each outbox that may hold an ordinary message or a response for the
+    /// peer.
     pub(super) fn marks(&mut self, pid: Pid) -> impl Iterator<Item = OutboxMark> {
         self.add_new_outboxes();
         self.outboxes.iter().filter_map(move |outbox| {
-            let stream = outbox.ordinary_stream_to(pid)?;
+            let stream = outbox.flushed_stream_to(pid)?;
             let waiting = outbox.waiting();
             let total = outbox.dispatched() + waiting as u64;
             (waiting > 0).then_some(OutboxMark { outbox: outbox.number, total, stream })
@@ -141,6 +142,17 @@ impl OutboxIntake {
     /// is empty.
     pub(super) fn has_taken(&self, mark: OutboxMark) -> bool {
         self.position(mark).is_none_or(|at| self.outboxes[at].dispatched() >= mark.total)
+    }
+
+    /// Returns whether the peer with this index blocks the outbox of the marked envelope.
+    pub(super) fn is_mark_blocked_by(
+        &self,
+        mark: OutboxMark,
+        peer: usize,
+        dispatcher: &Dispatcher,
+        now: Time,
+    ) -> bool {
+        self.position(mark).is_some_and(|at| self.outboxes[at].is_blocked_by(peer, dispatcher, now))
     }
 
     /// Keeps the next [`take`](Self::take) from going beyond the marked envelope.

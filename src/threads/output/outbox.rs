@@ -109,10 +109,16 @@ impl OutboxReceiver {
         Amount { envelopes, bytes }
     }
 
-    /// Returns the stream of this outbox, if the outbox can send ordinary messages to the peer.
-    pub(super) fn ordinary_stream_to(&self, pid: Pid) -> Option<StreamId> {
+    /// Returns the stream of this outbox, if the outbox can send ordinary messages or responses to
+    /// the peer.
+    pub(super) fn flushed_stream_to(&self, pid: Pid) -> Option<StreamId> {
         let reaches_peer = self.peer.is_none_or(|peer| peer == pid);
-        (reaches_peer && !self.stream.is_for_askers()).then_some(self.stream)
+        (reaches_peer && self.stream != StreamId::QUESTIONS).then_some(self.stream)
+    }
+
+    #[cfg(test)]
+    pub(super) fn route(&self) -> (Option<Pid>, StreamId) {
+        (self.peer, self.stream)
     }
 
     /// Returns how many envelopes have left this outbox.

@@ -19,7 +19,7 @@ pub(super) struct Stall {
     /// How long the peer has blocked outboxes in total, not counting a block that still lasts.
     before: Duration,
     reported: bool,
-    /// Since when an outbox or `finish` has waited for the peer while it was up with an open inbox.
+    /// Since when the application has waited for the peer while it was up with an open inbox.
     waiting_since: Option<Time>,
 }
 

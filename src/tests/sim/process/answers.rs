@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crossbeam_channel::TrySendError;
 
-use super::asking::{ANSWERS, REPLIES};
 use super::state::Process;
 use crate::message::Envelope;
 use crate::server::AnswerError;
+use crate::tests::sim::audit::{ANSWERS, REPLIES};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId};
 use crate::tests::sim::plan::up_to;

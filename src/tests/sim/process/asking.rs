@@ -12,12 +12,6 @@ use crate::tests::sim::plan::NEVER;
 use crate::threads::questions::NoAnswer;
 use crate::time::Time;
 
-/// The numbers of additional outboxes in the audit. Answers overtake the envelopes in the inbox, so
-/// they need numbers of their own. All askers share their outboxes.
-pub(super) const REPLIES: u32 = 1_000_000;
-pub(super) const QUESTIONS: u32 = 1_000_001;
-pub(super) const ANSWERS: u32 = 1_000_002;
-
 /// The questions that the application asks, and those that it must answer.
 #[derive(Default)]
 pub(crate) struct Asking {

@@ -6,15 +6,17 @@ use std::time::Duration;
 use super::state::Process;
 use crate::event::ReturnReason;
 use crate::id::Pid;
+use crate::link::Availability;
+use crate::link::frame::StreamId;
 use crate::report::Loss;
 use crate::server::flusher::PendingFlush;
-use crate::tests::sim::audit::Audit;
+use crate::tests::sim::audit::{Audit, Awaited};
 use crate::tests::sim::context::Context;
-use crate::tests::sim::message::UNKNOWN_PID;
+use crate::tests::sim::message::{Record, UNKNOWN_PID};
 use crate::tests::sim::plan::{HEARTBEAT, PEER_TIMEOUT, pick, up_to};
 use crate::tests::sim::runner::trace;
 use crate::threads::flush::FlushError;
-use crate::threads::output::Output;
+use crate::threads::output::{Backlog, Output};
 use crate::time::Time;
 
 /// How many threads of an application may flush at once.
@@ -34,6 +36,8 @@ pub(crate) struct Flushing {
     pub(crate) results: Vec<Result<(), FlushError>>,
     /// How many ordinary messages have come back as events, for each receiver and reason.
     returned: HashMap<(Pid, ReturnReason), u64>,
+    /// Whether the application had an outbox when its server began to end.
+    had_outbox_at_end: bool,
 }
 
 struct OpenFlush {
@@ -41,13 +45,27 @@ struct OpenFlush {
     peer: Pid,
     /// How many envelopes the application had sent to the peer at the call.
     sent_at_call: usize,
-    /// The same when the output thread took the request. The call may wait for these too.
-    sent_at_start: Option<usize>,
+    /// `None` until the output thread takes the request.
+    start: Option<Start>,
+    /// Whether the server had begun to end at the call.
+    is_late: bool,
+    /// Whether the server began to end while the call may have waited for an outbox.
+    has_met_ending_in_outbox: bool,
     /// Whether the output thread has exited without an answer.
     is_after_exit: bool,
     times_out_at: Time,
     /// When the call must have returned. A pause of the process moves this time.
     return_by: Time,
+}
+
+/// What the application had sent when the output thread took a request. The call may wait for all
+/// of it.
+#[derive(Clone, Copy)]
+struct Start {
+    /// The number of envelopes for the peer.
+    sent: usize,
+    /// The record of the first later envelope, for any peer.
+    next_record: Record,
 }
 
 impl Flushing {
@@ -76,11 +94,10 @@ impl Flushing {
 }
 
 impl Process {
-    /// Sometimes begins a flush, unless `finish`, `shutdown` or a drop has consumed the server.
+    /// Sometimes begins a flush. A `Flusher` can do so even while its server ends.
     pub(super) fn flush_at_random(&mut self, world: &mut Context<'_>) {
-        let has_server = self.app.ended.is_none() || self.app.books.has_timed_out;
         let is_busy = self.app.flushing.open.len() >= MAX_OPEN;
-        if !world.plan.flushes || world.healed || !has_server || is_busy || world.rng.bool() {
+        if !world.plan.flushes || world.healed || is_busy || world.rng.bool() {
             return;
         }
         let peer = match world.rng.u32(..30) {
@@ -104,23 +121,41 @@ impl Process {
             call: self.flusher.begin(peer, timeout),
             peer,
             sent_at_call: audit.sent(self.id, peer),
-            sent_at_start: None,
+            start: None,
+            is_late: self.app.ended.is_some()
+                || self.output.logic.as_ref().is_none_or(|output| output.ending().is_some()),
+            has_met_ending_in_outbox: false,
             is_after_exit: self.has_ended(),
             times_out_at,
             return_by: times_out_at.saturating_add(SLACK),
         });
     }
 
-    /// Checks the calls that have returned. Call this after each turn of the output thread.
+    /// Call this before each turn of the output thread in which the server may begin to end.
+    pub(super) fn note_outboxes_before_ending(&mut self) {
+        self.app.flushing.had_outbox_at_end = self.app.has_outbox();
+        let has_backlog = self.backlogs().next().is_some();
+        for flush in &mut self.app.flushing.open {
+            flush.has_met_ending_in_outbox = has_backlog;
+        }
+    }
+
+    fn backlogs(&self) -> impl Iterator<Item = Backlog<'_>> {
+        self.output.logic.iter().flat_map(Output::backlogs)
+    }
+
+    /// Checks the calls that have returned, and that the others have a reason to wait. Call this after each turn of the output thread.
     pub(super) fn check_flushes(&mut self, world: &mut Context<'_>) {
         let are_requests_taken = self.output.logic.as_ref().is_none_or(Output::has_taken_requests);
         for mut flush in std::mem::take(&mut self.app.flushing.open) {
             let sent = world.audit.sent(self.id, flush.peer);
             if are_requests_taken {
-                flush.sent_at_start.get_or_insert(sent);
+                flush.start.get_or_insert(Start { sent, next_record: self.next_record() });
             }
             let Some(result) = flush.call.poll() else {
                 assert!(!self.has_ended(), "flush: a call outlives {}", self.id);
+                let may_wait = flush.start.is_none() || self.has_reason_to_wait(&flush, world);
+                assert!(may_wait, "flush: {} waits for {} without a reason", self.id, flush.peer);
                 self.app.flushing.open.push(flush);
                 continue;
             };
@@ -146,6 +181,11 @@ impl Process {
     ) {
         let peer = flush.peer;
         let said = format!("flush: {} for {peer}: {result:?}", self.id);
+        let is_refused = *result == Err(FlushError::Ended { pid: peer });
+        assert_eq!(is_refused, flush.is_late && self.app.flushing.had_outbox_at_end, "{said}");
+        if is_refused {
+            return;
+        }
         let is_no_peer = *result == Err(FlushError::NoSuchPeer { pid: peer });
         assert_eq!(is_no_peer, !self.lists(peer), "{said}");
         if is_no_peer {
@@ -159,13 +199,17 @@ impl Process {
         match result {
             Ok(()) => {
                 let receiver = self.receivers.get(&peer).copied();
-                world.audit.confirm_flush(self.id, peer, flush.sent_at_call, receiver);
+                let awaited = self.awaited(peer, world.now);
+                world.audit.confirm_flush(self.id, peer, flush.sent_at_call, awaited, receiver);
             }
             Err(FlushError::Lost { .. }) => assert!(!losses.is_empty(), "{said}"),
-            Err(FlushError::TimedOut { diagnosis, .. }) => {
+            Err(FlushError::TimedOut { diagnosis, blocked_by, .. }) => {
                 assert!(world.now >= flush.times_out_at, "{said}, too early");
-                assert!(self.has_reason_to_wait(flush, world.audit), "{said}, without a reason");
+                assert!(self.has_reason_to_wait(flush, world), "{said}, without a reason");
                 assert_eq!(*diagnosis, self.diagnose(peer, world.audit), "{said}");
+                if let Some(blocker) = *blocked_by {
+                    assert!(blocker != peer && self.is_blocked_by(blocker, world.now), "{said}");
+                }
             }
             Err(_) => panic!("{said}"),
         }
@@ -190,17 +234,49 @@ impl Process {
         losses
     }
 
+    /// Returns what a flush must wait for now. After its exit, the server hears no peer.
+    fn awaited(&self, peer: Pid, now: Time) -> Awaited {
+        let mut links = self.output.logic.iter().flat_map(Output::links);
+        let link = links.find(|link| link.ends().peer == peer);
+        match link.map(|link| link.availability(self.own_time(now))) {
+            Some(Availability::Receiving) => Awaited::OrdinaryAndResponses,
+            _ => Awaited::Ordinary,
+        }
+    }
+
+    fn is_blocked_by(&self, peer: Pid, now: Time) -> bool {
+        let own_time = self.own_time(now);
+        let mut blocked = self.output.logic.iter().flat_map(|output| output.blocked(own_time));
+        blocked.any(|blocked| blocked.link.ends().peer == peer)
+    }
+
     /// Whether one of the call's messages is unacknowledged, or an outbox that it must pass waits.
-    fn has_reason_to_wait(&self, flush: &OpenFlush, audit: &mut Audit) -> bool {
+    fn has_reason_to_wait(&self, flush: &OpenFlush, world: &mut Context<'_>) -> bool {
         assert!(!flush.is_after_exit, "flush: {} times out after its end", self.id);
-        let mut output = self.output.logic.iter();
-        // In a shared stream, the later messages of one outbox can overtake those of another.
+        let awaited = self.awaited(flush.peer, world.now);
+        // In a shared stream, the later messages of one outbox can overtake those of another. And
+        // an ending queues whole outboxes at once.
         let may_share_streams = self.app.opened > OWN_STREAMS;
-        // An ending queues whole outboxes at once. A real program cannot end its server during a
-        // flush, which borrows it.
-        let may_await_later = may_share_streams || self.app.ended.is_some();
-        let awaited = flush.sent_at_start.filter(|_| !may_await_later).unwrap_or(usize::MAX);
-        audit.link(self.id, flush.peer).has_ordinary_pending_among(awaited)
-            || output.any(|output| output.has_waiting_envelopes_that_may_reach(flush.peer))
+        let is_ending = self.app.ended.is_some();
+        let may_await_later = may_share_streams || is_ending && flush.has_met_ending_in_outbox;
+        let sent = flush.start.filter(|_| !may_await_later).map_or(usize::MAX, |start| start.sent);
+        world.audit.link(self.id, flush.peer).has_pending_among(sent, awaited)
+            || self.backlogs().any(|backlog| flush.must_pass(&backlog, awaited))
+    }
+}
+
+impl OpenFlush {
+    /// Whether an awaited message of this call may be in the outbox.
+    fn must_pass(&self, backlog: &Backlog<'_>, awaited: Awaited) -> bool {
+        let may_hold_awaited = match backlog.stream {
+            StreamId::QUESTIONS => false,
+            StreamId::ANSWERS => awaited == Awaited::OrdinaryAndResponses,
+            _ => true,
+        };
+        let is_later = match (backlog.first, self.start) {
+            (Some(first), Some(start)) => Record::of(first) >= start.next_record,
+            _ => false,
+        };
+        may_hold_awaited && !is_later && backlog.peer.is_none_or(|peer| peer == self.peer)
     }
 }

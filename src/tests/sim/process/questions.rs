@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::asking::{Attempt, QUESTIONS, Question};
+use super::asking::{Attempt, Question};
 use super::state::Process;
 use crate::event::ReturnReason;
 use crate::id::Pid;
@@ -16,7 +16,7 @@ use crate::link::Outgoing;
 use crate::message::{Envelope, Recipient};
 use crate::server::call::{Call, Stage, Step};
 use crate::tests::fixtures;
-use crate::tests::sim::audit::Audit;
+use crate::tests::sim::audit::{Audit, QUESTIONS};
 use crate::tests::sim::context::Context;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::{Mode, QuestionId, Record};

@@ -9,12 +9,12 @@ use std::time::Duration;
 use crossbeam_channel::TrySendError;
 
 use super::application::Task;
-use super::asking::ANSWERS;
 use super::questions::MAX_OPEN;
 use super::state::Process;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::AnswerError;
+use crate::tests::sim::audit::ANSWERS;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId};
 use crate::tests::sim::plan::up_to;

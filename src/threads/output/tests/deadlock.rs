@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::link::OnOutage;
+use crate::server::flusher::PendingFlush;
 
 /// A server whose peers are heard once per second, and acknowledge only what a test tells them to.
 struct Bench {
@@ -32,6 +33,12 @@ impl Bench {
     /// Sends more than the window takes.
     fn block_outbox(&mut self) {
         while self.server.mailbox.outbox.try_send(Envelope::to(PEER, vec![0; 1_000])).is_ok() {}
+    }
+
+    /// Sends one message, and begins a flush that waits for it.
+    fn send_and_flush(&mut self) -> PendingFlush {
+        self.server.mailbox.outbox.send(Envelope::to(PEER, "hello")).unwrap();
+        self.server.flusher.begin(PEER, Duration::MAX)
     }
 
     fn end(&mut self, ending: Ending) {
@@ -118,6 +125,48 @@ fn a_server_that_has_dropped_its_outboxes_is_held_up_only_once_it_calls_finish()
     assert_eq!(bench.server.output.ending(), Some(Ending::Leave));
     bench.end(Ending::Finish);
     bench.expect_warning_after(10);
+}
+
+/// A flush causes no `Stalled`, so even an application that reads its events learns nothing else.
+#[test]
+fn a_server_warns_if_a_peer_holds_up_a_flush_for_ten_seconds() {
+    for drops_outbox in [false, true] {
+        let mut bench = Bench::new();
+        bench.reads_events = !drops_outbox;
+        bench.assert_quiet_for(20);
+        let _flush = bench.send_and_flush();
+        if drops_outbox {
+            bench.server.mailbox.outbox = crossbeam_channel::bounded(0).0;
+        }
+        bench.expect_warning_after(10);
+    }
+}
+
+#[test]
+fn a_flush_causes_no_warning_beside_a_steady_reader_or_an_absent_peer() {
+    let mut bench = Bench::new();
+    let mut flushes = Vec::new();
+    for _ in 0..5 {
+        flushes.push(bench.send_and_flush());
+        bench.assert_quiet_for(1);
+    }
+    for _ in 0..4 {
+        bench.acknowledge_one_batch();
+        bench.assert_quiet_for(9);
+    }
+    bench.status.presence = Presence::Down;
+    bench.assert_quiet_for(30);
+    assert_eq!(flushes[4].poll(), None);
+}
+
+#[test]
+fn a_flush_that_waits_for_a_third_peer_does_not_blame_its_own() {
+    let mut bench = Bench::with(vec![PEER, Pid::new(3)], Limits::TEST.heartbeat);
+    bench.block_outbox();
+    let flush = bench.server.flusher.begin(Pid::new(3), Duration::MAX);
+    bench.reads_events = true;
+    bench.assert_quiet_for(30);
+    assert_eq!(flush.poll(), None);
 }
 
 #[test]

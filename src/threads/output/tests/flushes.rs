@@ -1,0 +1,167 @@
+//! Flushes in the states that a whole cluster rarely holds for long.
+
+use std::thread;
+
+use harness::within_bound;
+
+use super::*;
+use crate::link::OnOutage;
+use crate::threads::flush::FlushError;
+
+const THIRD: Pid = Pid::new(3);
+
+/// Creates a server with two peers that are up, and that acknowledge nothing by themselves.
+fn server_with_two_peers() -> ServerParts {
+    let limits = Limits { on_outage: OnOutage::Wait, ..Limits::TEST };
+    let options =
+        ServerOptions { peers: vec![PEER, THIRD], limits, outbox_capacity: 100, ..options() };
+    let (mut server, _departures, _) = assemble(options, crossbeam_channel::unbounded(), at(0));
+    for peer in [PEER, THIRD] {
+        tell(&mut server, Feedback { peer, ..news(8, Presence::Up) });
+    }
+    server
+}
+
+fn run(server: &mut ServerParts) {
+    while server.output.turn(NOW) == Next::Again {}
+}
+
+fn tell(server: &mut ServerParts, feedback: Feedback) {
+    server.output.dispatcher.handle_feedback(&feedback);
+    run(server);
+}
+
+/// Sends more than a window takes.
+fn block(server: &mut ServerParts, outbox: &Sender<Envelope>, envelope: &Envelope) {
+    for _ in 0..20 {
+        outbox.send(Envelope { msg: vec![0; 1_000].into(), ..envelope.clone() }).unwrap();
+    }
+    run(server);
+    assert_eq!(server.output.blocked(NOW).len(), 1);
+}
+
+#[test]
+fn the_blocked_outbox_of_another_peer_does_not_hold_up_a_flush() {
+    let mut server = server_with_two_peers();
+    let outbox = server.outboxes.open(THIRD);
+    block(&mut server, &outbox, &Envelope::to(THIRD, ""));
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    run(&mut server);
+    assert_eq!(flush.poll(), Some(Ok(())));
+}
+
+/// Opens an outbox with the stream of the questions or of the answers.
+fn open_for_askers(server: &mut ServerParts, stream: StreamId) -> Sender<Envelope> {
+    let (outbox, end) = crossbeam_channel::unbounded();
+    server.output.intake.add(OutboxReceiver::new(end, Some(PEER), stream));
+    outbox
+}
+
+#[test]
+fn a_flush_ignores_questions_in_their_outbox_and_in_their_stream() {
+    let mut server = server_with_two_peers();
+    let questions = open_for_askers(&mut server, StreamId::QUESTIONS);
+    block(&mut server, &questions, &reply_of(Bytes::new()));
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    run(&mut server);
+    assert_eq!(flush.poll(), Some(Ok(())));
+}
+
+#[test]
+fn answers_that_block_their_outbox_hold_up_a_flush_only_while_their_peer_is_up() {
+    let mut server = server_with_two_peers();
+    let answers = open_for_askers(&mut server, StreamId::ANSWERS);
+    block(&mut server, &answers, &reply_of(Bytes::new()));
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    run(&mut server);
+    assert_eq!(flush.poll(), None);
+
+    tell(&mut server, news(8, Presence::Down));
+    assert_eq!(server.output.blocked(NOW).len(), 1);
+    assert_eq!(flush.poll(), Some(Ok(())));
+}
+
+#[test]
+fn a_flush_does_not_wait_for_the_empty_payloads_that_returned_replies_leave_behind() {
+    let mut server = server_with_two_peers();
+    for _ in 0..3 {
+        server.mailbox.outbox.send(reply_of("reply".into())).unwrap();
+        run(&mut server);
+    }
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    run(&mut server);
+    server.mailbox.outbox.send(Envelope::to(PEER, "later")).unwrap();
+    run(&mut server);
+    assert_eq!(flush.poll(), None);
+
+    tell(&mut server, news(9, Presence::Up));
+    assert_eq!(returned_messages(&server).len(), 3);
+    assert_eq!(flush.poll(), Some(Ok(())));
+}
+
+#[test]
+fn a_response_holds_up_an_open_flush_again_when_its_peer_comes_back() {
+    let mut server = server_with_two_peers();
+    server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
+    let replies = server.outboxes.open(PEER);
+    replies.send(reply_of("reply".into())).unwrap();
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    run(&mut server);
+    tell(&mut server, news(8, Presence::Down));
+
+    let mut back = news(8, Presence::Up);
+    back.status.received_ack.of = Some(process(7));
+    let next = &mut back.status.received_ack.streams[StreamId::MAILBOX].next;
+    next.sequence = next.sequence.next();
+    tell(&mut server, back);
+    assert!(!server.output.link().has_unacknowledged_ordinary());
+    assert_eq!(flush.poll(), None);
+}
+
+#[test]
+fn a_failure_of_the_input_thread_releases_a_flush_and_fails_later_ones() {
+    let (mut server, _departures) = server(1);
+    server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    server.output.turn(NOW);
+    assert_eq!(flush.poll(), None);
+
+    drop(server.input);
+    assert_eq!(server.output.turn(NOW), Next::End);
+    server.output.exit(NOW);
+    let losses = vec![Loss::Failed, Loss::Unacknowledged { peer: PEER, count: 1 }];
+    assert_eq!(flush.poll(), Some(Err(FlushError::Lost { pid: PEER, losses })));
+    assert_eq!(server.flusher.flush(PEER, Duration::MAX), Err(FlushError::Ended { pid: PEER }));
+}
+
+#[test]
+fn messages_that_are_discarded_at_the_end_fail_an_open_flush() {
+    within_bound("the senders outrun the closing of their outbox", || {
+        loop {
+            let (result, count) = finish_during_a_flush_and_a_flood();
+            if count > 0 {
+                let losses = vec![Loss::Discarded { count }];
+                assert_eq!(result, Some(Err(FlushError::Lost { pid: PEER, losses })));
+                return;
+            }
+            assert_eq!(result, None);
+        }
+    });
+}
+
+/// Returns the result of the flush so far, and how many messages were discarded. That happens only
+/// if the senders win a real race, by refilling the outbox twice while it closes.
+fn finish_during_a_flush_and_a_flood() -> (Option<Result<(), FlushError>>, u64) {
+    let (mut server, _departures) = server(20_000);
+    let outbox = server.mailbox.outbox.clone();
+    while outbox.try_send(Envelope::to(PEER, "")).is_ok() {}
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    server.requests.send(Request::End(Ending::Finish)).unwrap();
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| while outbox.send(Envelope::to(PEER, "")).is_ok() {});
+        }
+        server.output.turn(NOW);
+    });
+    (flush.poll(), server.shared.counters.snapshot(NOW).discarded)
+}
