@@ -11,12 +11,17 @@ mod steps;
 mod thief;
 mod traffic;
 
+use std::fs;
+
 use harness::free_address;
 use serde_json::json;
 
 use self::cluster::{Cluster, Reload, Transport};
 use self::steps::Step;
 use self::thief::Thief;
+
+/// The opening of the step that moves a new key into place. These servers need no group.
+const INSTALL_KEY: &str = "If the server reads its key through a group";
 
 /// Defines two tests of each procedure: one for each way to reload.
 macro_rules! tests {
@@ -57,6 +62,8 @@ tests! {
     a_server_is_moved_with_tls: move_a_server(Tls),
     #[ignore = "the other transport runs nightly"]
     all_servers_are_upgraded_with_tls: upgrade(Tls),
+    #[ignore = "runs nightly"]
+    a_rotation_is_abandoned_and_repeated: abandon_a_rotation(Tls),
 }
 
 fn add_a_server(mut cluster: Cluster) {
@@ -128,6 +135,19 @@ fn rotate_a_key_by_the_page(mut cluster: Cluster) {
     cluster.audit(&[1, 2, 3]);
 }
 
+fn abandon_a_rotation(mut cluster: Cluster) {
+    for step in &steps::on_page("Rotating a key")[..2] {
+        take_step_of_rotation(&mut cluster, step);
+    }
+    cluster.edit_entries(|entries| {
+        entries[2]["public_key"].as_array_mut().unwrap().remove(1);
+    });
+    cluster.reload(&[1, 2, 3], "changed 3");
+    fs::remove_file(cluster.hosts.key_file(3).with_extension("new.key")).unwrap();
+    cluster.exchange_messages(&[1, 2, 3]);
+    rotate_a_key_by_the_page(cluster);
+}
+
 /// Takes only the first step from the page.
 fn rotate_a_key_by_the_hints(mut cluster: Cluster) {
     let thief = Thief::steal_key(&cluster, 3);
@@ -146,7 +166,7 @@ fn follow_hints(cluster: &mut Cluster, step: &Step) {
 fn take_step_of_rotation(cluster: &mut Cluster, step: &Step) -> Vec<Step> {
     let mut hint = Vec::new();
     match step.opening() {
-        "Run" => hint = steps::parse(&cluster.run(step)),
+        "Run" | INSTALL_KEY => hint = steps::parse(&cluster.run(step)),
         "Copy the configuration to every server" => {
             cluster.hosts.copy_configuration();
             cluster.reload(&[1, 2, 3], step.confirmation());
@@ -165,7 +185,7 @@ fn revoke_a_key(mut cluster: Cluster) {
     let mut output = String::new();
     for step in steps::on_page("Revoking a stolen key") {
         match step.opening() {
-            "Run" => output = cluster.run(&step),
+            "Run" | INSTALL_KEY => output = cluster.run(&step),
             "Replace the old public key in every configuration file" => {
                 cluster.edit_entries(|entries| entries[2]["public_key"] = json!(output));
             }
