@@ -22,6 +22,7 @@ const FAILURES: &str = "peer_connection_failures_total";
 const THREE_RUNS: Series = (3, "server_info", "pid='3'", CONSTANT);
 const THREE_IS_UP: Series = (2, "peer_state", "peer='3',state='up'", CONSTANT);
 const THREE_IS_DOWN: Series = (2, "peer_state", "peer='3',state='down'", CONSTANT);
+const THREE_HAS_LEFT: Series = (2, "peer_state", "peer='3',state='left'", CONSTANT);
 const RESENDS: Series = (2, "peer_resent_messages_total", "peer='3'", RISING);
 
 #[test]
@@ -55,6 +56,7 @@ fn the_rules_name_a_faulty_server() {
         ("name unknown", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='name'", RISING)),
         ("port taken", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='handshake'", RISING)),
         ("not running", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='refused'", RISING)),
+        ("not running", THREE_HAS_LEFT, (2, FAILURES, "peer='3',cause='refused'", RISING)),
         ("stopped", THREE_IS_DOWN, (2, FAILURES, "peer='3',cause='unanswered'", RISING)),
         ("other cluster", THREE_RUNS, (3, "rejected_total", "reason='other_cluster'", RISING)),
         ("other key", THREE_RUNS, (3, "rejected_total", "reason='wrong_server_key'", RISING)),
@@ -75,6 +77,13 @@ fn the_rules_name_a_faulty_link() {
         let culprit = format!("fault='{fault}',pid='2',peer='3'");
         assert_culprit(&[THREE_RUNS, state, symptom], Some(&culprit));
     }
+}
+
+/// A server that has dropped its outboxes has left, but may keep receiving for a long time.
+#[test]
+#[ignore = "needs promtool; `.ci/run` runs it"]
+fn a_server_that_has_left_but_still_runs_is_no_culprit() {
+    assert_culprit(&[THREE_RUNS, THREE_HAS_LEFT], None);
 }
 
 /// A suspended server acknowledges late, so its peers resend messages.
