@@ -121,13 +121,23 @@ fn subscribe(config: &Config, pid: Pid) -> Result<Tally> {
             // A gap in `msg_id` reveals lost votes only when a later vote arrives. The `Missed`
             // event reports the loss even if none does.
             recv(server.events()) -> event => {
-                if let Event::Missed { .. } | Event::Restarted { peer: PUBLISHER, .. } = event? {
+                // Take all waiting events first. A slow subscriber can have a thousand of them, and
+                // one snapshot covers them all.
+                let mut is_stale = makes_tally_stale(&event?);
+                for event in server.events().try_iter() {
+                    is_stale |= makes_tally_stale(&event);
+                }
+                if is_stale {
                     (source, tally) = snapshot(&asker)?;
                 }
             }
         }
     }
     Ok(tally)
+}
+
+fn makes_tally_stale(event: &Event) -> bool {
+    matches!(event, Event::Missed { .. } | Event::Restarted { peer: PUBLISHER, .. })
 }
 
 /// Asks the publisher for its current tally, and also returns which of its processes answered.

@@ -38,7 +38,8 @@ pub enum FlushError {
         blocked_by: Option<Pid>,
     },
     /// Messages for the peer may have been lost, at any time since this server started. Every later
-    /// flush to that peer fails too, even if you send the messages again.
+    /// flush to that peer fails too, even if you send the messages again. Only a new server starts
+    /// without losses.
     #[error("messages for peer {pid} may be lost: {}", describe(.losses, &[]))]
     #[non_exhaustive]
     Lost {

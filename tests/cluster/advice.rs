@@ -4,22 +4,34 @@
 mod registration;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{fs, thread};
 
 use harness::{BOUND, poll, within_bound};
-use raft_cluster::crossbeam_channel::{Select, TryRecvError, select, tick, unbounded};
+use raft_cluster::crossbeam_channel::{Select, TryRecvError, bounded, select, tick, unbounded};
 use raft_cluster::{
-    BoxError, Builder, Envelope, Event, Incarnation, Job, Mailbox, OnOutage, PeerState, Pid, Server,
+    BoxError, Builder, Envelope, Event, Incarnation, Job, Mailbox, OnOutage, PeerState, Pid,
+    Receiver, Server,
 };
 
-use crate::support::{Cluster, ONE, THREE, TWO, await_stats, finish, receive, shut_down, start};
+use crate::support::{
+    Call, Cluster, ONE, THREE, TWO, await_event, await_stats, finish, receive, shut_down, start,
+    until_end,
+};
 
 /// Many more messages than [`small_buffers`] hold.
 const MESSAGES: i64 = 500;
 
 fn small_buffers(builder: Builder) -> Builder {
     builder.window(16_000).outbox_capacity(8).inbox_capacity(8)
+}
+
+fn quick_to_notice_outages(builder: Builder) -> Builder {
+    builder.heartbeat(Duration::from_millis(50)).peer_timeout(Duration::from_millis(300))
 }
 
 fn message(to: Pid, id: i64) -> Envelope {
@@ -52,9 +64,10 @@ fn the_book_and_the_api_show_the_tested_loop_over_events() {
     assert!(lines.join("\n").contains(code));
 }
 
-/// Runs the loop of `sending.md`, "Knowing who is up", during `act`. Returns the processes that it
-/// has registered.
-fn register_during(mailbox: &Mailbox, server: &Server, act: impl FnOnce()) -> Vec<Incarnation> {
+type Workers = HashMap<Pid, Incarnation>;
+
+/// Runs the loop of `sending.md`, "Knowing who is up", during `act`, which gets its updates.
+fn serve_during(mailbox: &Mailbox, server: &Server, act: impl FnOnce(&Receiver<Workers>)) {
     /// Ends the loop even if `act` panics.
     struct DrainOnDrop<'a>(&'a Server);
 
@@ -64,14 +77,20 @@ fn register_during(mailbox: &Mailbox, server: &Server, act: impl FnOnce()) -> Ve
         }
     }
 
-    let (sender, registered) = unbounded();
-    let register = |envelope: Envelope| sender.send(envelope.incarnation).unwrap();
+    let (sender, updates) = unbounded();
+    let update = |workers| sender.send(workers).unwrap();
     thread::scope(|scope| {
-        scope.spawn(|| registration::serve(mailbox, server, register));
+        scope.spawn(|| registration::serve(mailbox, server, update));
         let _drain = DrainOnDrop(server);
-        act();
+        act(&updates);
     });
-    registered.try_iter().collect()
+}
+
+/// Waits until the loop has a worker, and checks that it is this one.
+#[track_caller]
+fn expect_worker(updates: &Receiver<Workers>, worker: &Server) {
+    let workers = until_end(updates).find(|workers| !workers.is_empty()).unwrap();
+    assert_eq!(workers, [(worker.pid(), worker.incarnation())].into());
 }
 
 fn start_registered_worker(cluster: &Cluster) -> (Mailbox, Server) {
@@ -86,18 +105,16 @@ fn start_registered_worker(cluster: &Cluster) -> (Mailbox, Server) {
 fn a_worker_is_registered_after_many_restarts_without_a_message() {
     let cluster = Cluster::simulated(2);
     let (mailbox, boss) = cluster.start(ONE);
-    let mut last_worker = None;
-    let registered = register_during(&mailbox, &boss, || {
+    serve_during(&mailbox, &boss, |updates| {
         for _ in 0..20 {
             let (_mailbox, worker) = cluster.start(TWO);
             await_stats(&boss, TWO, |peer| peer.incarnation == Some(worker.incarnation()));
             shut_down(worker);
             poll("the loop to read the events", || boss.events().len(), |unread| *unread == 0);
         }
-        last_worker = Some(start_registered_worker(&cluster));
+        let (_mailbox, worker) = start_registered_worker(&cluster);
+        expect_worker(updates, &worker);
     });
-    let (_mailbox, worker) = last_worker.unwrap();
-    assert_eq!(registered, [worker.incarnation()]);
 }
 
 #[test]
@@ -107,7 +124,92 @@ fn a_worker_that_has_crashed_while_the_boss_was_busy_is_not_registered() {
     let (_old_mailbox, crashed) = start_registered_worker(&cluster);
     crashed.abort();
     let (_new_mailbox, worker) = start_registered_worker(&cluster);
-    assert_eq!(register_during(&mailbox, &boss, || {}), [worker.incarnation()]);
+    serve_during(&mailbox, &boss, |updates| expect_worker(updates, &worker));
+}
+
+#[test]
+fn a_worker_that_was_only_silent_is_taken_back_without_a_new_registration() {
+    let cluster = Cluster::simulated(2);
+    let (mailbox, boss) = start(quick_to_notice_outages(cluster.builder(ONE)));
+    let (_mailbox, worker) = start_registered_worker(&cluster);
+    serve_during(&mailbox, &boss, |updates| {
+        expect_worker(updates, &worker);
+        cluster.network().cut_one_way(TWO, ONE);
+        until_end(updates).find(Workers::is_empty);
+        cluster.network().heal();
+        expect_worker(updates, &worker);
+    });
+}
+
+/// `sending.md`, "Waiting until messages have arrived".
+#[test]
+fn the_incarnation_of_an_answer_reveals_a_crash_that_has_lost_flushed_messages() {
+    let cluster = Cluster::simulated(2);
+    let [(one, client), (two, store)] = cluster.start_all();
+    let ask = |mailbox: &Mailbox, store: &Server, msg: &'static str| {
+        let call = Call::start(&client, TWO, msg);
+        let question = receive(mailbox);
+        assert_eq!(question.msg, msg, "the store has got another message first");
+        store.asker().answer(&question, "done").unwrap();
+        call.result().unwrap().incarnation
+    };
+    let before = ask(&two, &store, "begin");
+    one.outbox.send(Envelope::to(TWO, "handled")).unwrap();
+    client.flush(TWO, BOUND).unwrap();
+    assert_eq!(receive(&two).msg, "handled");
+    assert_eq!(ask(&two, &store, "commit"), before);
+
+    one.outbox.send(Envelope::to(TWO, "lost")).unwrap();
+    client.flush(TWO, BOUND).unwrap();
+    store.abort();
+    let (two, store) = cluster.start(TWO);
+    await_stats(&client, TWO, |peer| peer.incarnation == Some(store.incarnation()));
+    assert_ne!(ask(&two, &store, "commit"), before);
+}
+
+/// `sending.md`, guarantee 1.
+#[test]
+fn a_get_sees_a_set_that_was_a_question_although_several_threads_read_the_inbox() {
+    let cluster = Cluster::simulated(2);
+    let [(_one, client), (two, store)] = cluster.start_all();
+    let value = Arc::new(AtomicI64::new(0));
+    let (applied, slow_disk) = bounded(0);
+    for _ in 0..4 {
+        let inbox = two.inbox.clone();
+        let asker = store.asker();
+        let value = Arc::clone(&value);
+        let applied = applied.clone();
+        thread::spawn(move || {
+            for envelope in inbox {
+                if let Ok(new) = envelope.parse_json() {
+                    applied.send(()).unwrap();
+                    value.store(new, SeqCst);
+                }
+                asker.answer_json(&envelope, &value.load(SeqCst)).unwrap();
+            }
+        });
+    }
+    let get = || client.asker().ask_json::<i64>(TWO, "get", BOUND).unwrap();
+
+    let set = Call::start(&client, TWO, "7");
+    poll("the set to arrive", || store.stats().messages_received, |count| *count == 1);
+    assert_eq!(get(), 0, "the arrival of a set, which a flush awaits, is not enough");
+    slow_disk.recv_timeout(BOUND).unwrap();
+    set.result().unwrap();
+    assert_eq!(get(), 7);
+}
+
+/// `ending.md`, on `process::exit`. Returning from `main` drops the server.
+#[test]
+fn a_worker_that_returns_from_main_leaves_no_restart_command_for_its_next_process() {
+    let cluster = Cluster::simulated(2);
+    let (one, _boss) = cluster.start(ONE);
+    for id in 1..=5 {
+        let (two, worker) = cluster.start(TWO);
+        one.outbox.send(Envelope::to(TWO, "restart").with_id(id)).unwrap();
+        assert_eq!(receive(&two).msg_id, id);
+        drop(worker);
+    }
 }
 
 /// `sending.md`, "Sending a returned message again". No `Up` follows a full window.
@@ -188,6 +290,24 @@ fn stored_ids_skip_the_repeats_of_a_crash_but_nothing_of_a_restarted_sender() {
     one.outbox.send(message(TWO, 1)).unwrap();
     store.handle(&receive(&two));
     assert_eq!(store.results, [1, 2, 1]);
+}
+
+/// `sending.md`, guarantee 3. The store would skip a message that was returned and resent.
+#[test]
+fn stored_ids_skip_no_message_of_a_sender_that_waits_through_an_outage() {
+    let cluster = Cluster::simulated(2);
+    let builder = quick_to_notice_outages(small_buffers(cluster.builder(ONE)));
+    let (one, sender) = start(builder.on_outage(OnOutage::Wait));
+    let outbox = one.outbox.clone();
+    thread::spawn(move || (1..=MESSAGES).try_for_each(|id| outbox.send(message(TWO, id))));
+    await_event(&sender, |event| matches!(event, Event::Absent { .. }));
+
+    let (two, _receiver) = cluster.start(TWO);
+    let mut store = Store::default();
+    while store.results.last() != Some(&MESSAGES) {
+        store.handle(&receive(&two));
+    }
+    assert!(store.results.into_iter().eq(1..=MESSAGES));
 }
 
 /// `sending.md`, "Slow peers", and the costs of `OnOutage::Wait`.
@@ -286,23 +406,44 @@ fn a_reader_that_never_waits_for_its_sending_thread_cannot_deadlock() {
     });
 }
 
-/// `ending.md`, "Ending a program whose work is done". Without the flush, the closed inbox would
-/// block the service before it has read all requests, and `finish` would wait for ever.
+/// Starts a service that responds to [`MESSAGES`] requests, and then finishes without a loss.
+fn start_responder(cluster: &Cluster, respond: fn(&Envelope) -> Envelope) -> JoinHandle<()> {
+    let (two, service) = start(small_buffers(cluster.builder(TWO)).on_outage(OnOutage::Wait));
+    thread::spawn(move || {
+        for _ in 0..MESSAGES {
+            two.outbox.send_timeout(respond(&receive(&two)), BOUND).unwrap();
+        }
+        finish(service);
+    })
+}
+
+/// `ending.md`, "Ending a program whose work is done".
 #[test]
-fn a_flush_beside_a_reader_lets_a_program_finish_although_its_peer_responds() {
+fn a_program_and_its_peer_both_finish_if_it_reads_the_responses_first() {
     let cluster = Cluster::simulated(2);
     let (one, producer) = cluster.start(ONE);
-    let (two, service) = start(small_buffers(cluster.builder(TWO)).on_outage(OnOutage::Wait));
-    thread::spawn(move || two.inbox.iter().try_for_each(|_| two.outbox.send(message(ONE, 0))));
-    let inbox = one.inbox.clone();
-    thread::spawn(move || inbox.iter().count());
-
-    for id in 0..MESSAGES {
-        one.outbox.send_timeout(message(TWO, id), BOUND).unwrap();
+    let responder = start_responder(&cluster, |_| message(ONE, RESPONSE));
+    for _ in 0..MESSAGES {
+        one.outbox.send(message(TWO, REQUEST)).unwrap();
     }
-    producer.flush(TWO, BOUND).unwrap();
+    for _ in 0..MESSAGES {
+        receive(&one);
+    }
     finish(producer);
-    service.abort();
+    responder.join().unwrap();
+}
+
+/// `ending.md`, "Ending a program whose work is done".
+#[test]
+fn a_program_and_its_peer_both_finish_if_the_responses_are_replies() {
+    let cluster = Cluster::simulated(2);
+    let (one, producer) = cluster.start(ONE);
+    let responder = start_responder(&cluster, |request| request.reply(vec![0; 1_000]));
+    for _ in 0..MESSAGES {
+        one.outbox.send(message(TWO, REQUEST)).unwrap();
+    }
+    finish(producer);
+    responder.join().unwrap();
 }
 
 /// `jobs.md`, "When a job fails".

@@ -1,10 +1,11 @@
 use std::collections::HashMap;
 
 use raft_cluster::crossbeam_channel::select;
-use raft_cluster::{Envelope, Event, Incarnation, Mailbox, Pid, Server};
+use raft_cluster::{Event, Incarnation, Mailbox, Pid, Server};
 
-/// Calls `register` for each message whose sending process is still up.
-pub fn serve(mailbox: &Mailbox, server: &Server, register: impl Fn(Envelope)) {
+/// Keeps telling `update` which workers have registered with a message, and are up.
+pub fn serve(mailbox: &Mailbox, server: &Server, update: impl Fn(HashMap<Pid, Incarnation>)) {
+    let mut registered = HashMap::new();
     let mut up = HashMap::new();
     loop {
         select! {
@@ -14,14 +15,15 @@ pub fn serve(mailbox: &Mailbox, server: &Server, register: impl Fn(Envelope)) {
             }
             recv(mailbox.inbox) -> envelope => {
                 let Ok(envelope) = envelope else { return };
-                for event in server.events().try_iter() {
-                    track(&mut up, &event);
-                }
-                if up.get(&envelope.from) == Some(&envelope.incarnation) {
-                    register(envelope);
-                }
+                registered.insert(envelope.from, envelope.incarnation);
             }
         }
+        for event in server.events().try_iter() {
+            track(&mut up, &event);
+        }
+        let mut workers = registered.clone();
+        workers.retain(|pid, incarnation| up.get(pid) == Some(incarnation));
+        update(workers);
     }
 }
 
