@@ -55,9 +55,9 @@ const GRACE: Duration = Duration::from_secs(1);
 ///
 /// - A flush that is already open completes, with `Ok` or with its loss. It may then also wait for
 ///   the later messages in the outboxes.
-/// - A later flush fails with [`FlushError::Ended`]. But if you had dropped all outboxes and askers
-///   and have not drained, no `send` can race with the end, so the flush works as usual, even after
-///   the server has ended.
+/// - A later flush fails with [`FlushError::Ended`] if you still had an outbox, because a `send` can
+///   race with the end. An asker and a drain each count as an outbox. If you had dropped them all,
+///   flushes work as usual, even after the server has ended.
 #[derive(Clone)]
 pub struct Flusher {
     requests: Sender<Request>,

@@ -19,9 +19,9 @@ pub enum FlushError {
     /// Some messages have not arrived yet. The timeout has cancelled none of them, so do not send
     /// them again. You can call `flush` again, which also waits for what was sent meanwhile.
     ///
-    /// If the error names no cause, the peer reads slowly or drains, or the link has only just
-    /// failed. Or your `tracing` subscriber blocks the server, in which case the call gives up 1 s
-    /// after its timeout.
+    /// If the error names no cause, the peer reads slowly, drains or is in a deadlock, or the link
+    /// has only just failed. Or your `tracing` subscriber blocks the server, in which case the call
+    /// gives up 1 s after its timeout.
     #[error(
         "the flush to peer {pid} has timed out{}{}",
         name_blocker(*.blocked_by),

@@ -35,6 +35,9 @@ struct Flush {
     /// The last messages of each stream. A mark stays until the flush ends, because its responses
     /// count again if the peer comes back.
     streams: Vec<StreamMark>,
+    /// The peer that was last seen to block one of the `outboxes`. A slow peer lets a batch through
+    /// now and then, so a single look at the deadline could miss it.
+    blocker: Option<Pid>,
     result: Sender<Result<(), FlushError>>,
 }
 
@@ -62,7 +65,7 @@ impl Flushes {
             streams.extend(StreamId::all().filter_map(|stream| peers[at].link.mark(stream)));
         }
         let deadline = now.saturating_add(timeout);
-        self.open.push(Flush { pid, deadline, outboxes, streams, result });
+        self.open.push(Flush { pid, deadline, outboxes, streams, blocker: None, result });
     }
 
     /// Makes the next batch of each outbox end with the message that a flush follows. Otherwise
@@ -155,11 +158,12 @@ impl Flush {
         if !self.waits_for_outbox(link, now) && !self.waits_for_ack(link, now) {
             return Some(Ok(()));
         }
+        self.note_blocker(intake, dispatcher, now);
         if now < self.deadline {
             return None;
         }
         let diagnosis = dispatcher.diagnose(pid, now);
-        let blocked_by = self.blocked_by(intake, dispatcher, now);
+        let blocked_by = self.blocker.filter(|blocker| *blocker != pid);
         Some(Err(FlushError::TimedOut { pid, diagnosis, blocked_by }))
     }
 
@@ -197,16 +201,21 @@ impl Flush {
         self.streams.iter().any(|mark| link.is_pending(*mark, now))
     }
 
-    /// Returns a third peer that blocks an outbox which this flush waits for.
-    fn blocked_by(&self, intake: &OutboxIntake, dispatcher: &Dispatcher, now: Time) -> Option<Pid> {
+    fn note_blocker(&mut self, intake: &OutboxIntake, dispatcher: &Dispatcher, now: Time) {
+        if self.outboxes.is_empty() {
+            self.blocker = None;
+            return;
+        }
         for (at, peer) in dispatcher.peers().iter().enumerate() {
-            let is_blocked =
-                |mark: &OutboxMark| intake.is_mark_blocked_by(*mark, at, dispatcher, now);
-            if peer.pid() != self.pid && self.outboxes.iter().any(is_blocked) {
-                return Some(peer.pid());
+            let mut marks = self.outboxes.iter();
+            if marks.any(|mark| intake.is_mark_blocked_by(*mark, at, dispatcher, now)) {
+                self.blocker = Some(peer.pid());
+                // A broadcast can wait for several peers. The error names this flush's peer anyway.
+                if peer.pid() != self.pid {
+                    return;
+                }
             }
         }
-        None
     }
 
     fn answer(&self, result: Result<(), FlushError>) {

@@ -51,6 +51,8 @@ struct OpenFlush {
     is_late: bool,
     /// Whether the server began to end while the call may have waited for an outbox.
     has_met_ending_in_outbox: bool,
+    /// The peers that have blocked an outbox during the call.
+    blockers: HashSet<Pid>,
     /// Whether the output thread has exited without an answer.
     is_after_exit: bool,
     times_out_at: Time,
@@ -125,6 +127,7 @@ impl Process {
             is_late: self.app.ended.is_some()
                 || self.output.logic.as_ref().is_none_or(|output| output.ending().is_some()),
             has_met_ending_in_outbox: false,
+            blockers: HashSet::new(),
             is_after_exit: self.has_ended(),
             times_out_at,
             return_by: times_out_at.saturating_add(SLACK),
@@ -152,6 +155,7 @@ impl Process {
             if are_requests_taken {
                 flush.start.get_or_insert(Start { sent, next_record: self.next_record() });
             }
+            flush.blockers.extend(self.blockers(world.now));
             let Some(result) = flush.call.poll() else {
                 assert!(!self.has_ended(), "flush: a call outlives {}", self.id);
                 let may_wait = flush.start.is_none() || self.has_reason_to_wait(&flush, world);
@@ -208,7 +212,7 @@ impl Process {
                 assert!(self.has_reason_to_wait(flush, world), "{said}, without a reason");
                 assert_eq!(*diagnosis, self.diagnose(peer, world.audit), "{said}");
                 if let Some(blocker) = *blocked_by {
-                    assert!(blocker != peer && self.is_blocked_by(blocker, world.now), "{said}");
+                    assert!(blocker != peer && flush.blockers.contains(&blocker), "{said}");
                 }
             }
             Err(_) => panic!("{said}"),
@@ -244,10 +248,10 @@ impl Process {
         }
     }
 
-    fn is_blocked_by(&self, peer: Pid, now: Time) -> bool {
+    fn blockers(&self, now: Time) -> impl Iterator<Item = Pid> {
         let own_time = self.own_time(now);
-        let mut blocked = self.output.logic.iter().flat_map(|output| output.blocked(own_time));
-        blocked.any(|blocked| blocked.link.ends().peer == peer)
+        let blocked = self.output.logic.iter().flat_map(move |output| output.blocked(own_time));
+        blocked.map(|blocked| blocked.link.ends().peer)
     }
 
     /// Whether one of the call's messages is unacknowledged, or an outbox that it must pass waits.

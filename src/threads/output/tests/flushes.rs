@@ -6,6 +6,7 @@ use harness::within_bound;
 
 use super::*;
 use crate::link::OnOutage;
+use crate::link::frame::Sequence;
 use crate::threads::flush::FlushError;
 
 const THIRD: Pid = Pid::new(3);
@@ -31,6 +32,14 @@ fn tell(server: &mut ServerParts, feedback: Feedback) {
     run(server);
 }
 
+/// Returns the news that the peer is up, and has received this many payloads of a stream.
+fn acknowledgement(peer: Pid, stream: StreamId, payloads: usize) -> Feedback {
+    let mut status = news(8, Presence::Up).status;
+    status.received_ack.of = Some(process(7));
+    status.received_ack.streams[stream].next = Position::start_of(Sequence::FIRST.plus(payloads));
+    Feedback { peer, status }
+}
+
 /// Sends more than a window takes.
 fn block(server: &mut ServerParts, outbox: &Sender<Envelope>, envelope: &Envelope) {
     for _ in 0..20 {
@@ -50,6 +59,23 @@ fn the_blocked_outbox_of_another_peer_does_not_hold_up_a_flush() {
     assert_eq!(flush.poll(), Some(Ok(())));
 }
 
+#[test]
+fn a_timeout_names_a_slow_third_peer_even_if_that_peer_has_just_made_space() {
+    let mut server = server_with_two_peers();
+    let outbox = server.mailbox.outbox.clone();
+    block(&mut server, &outbox, &Envelope::to(THIRD, ""));
+    let flush = server.flusher.begin(PEER, ms(100));
+    run(&mut server);
+
+    server.output.dispatcher.handle_feedback(&acknowledgement(THIRD, StreamId::MAILBOX, 3));
+    server.output.turn(NOW + ms(100));
+    assert!(server.output.blocked(NOW + ms(100)).is_empty());
+    let Some(Err(FlushError::TimedOut { blocked_by, .. })) = flush.poll() else {
+        panic!("the flush has not timed out");
+    };
+    assert_eq!(blocked_by, Some(THIRD));
+}
+
 /// Opens an outbox with the stream of the questions or of the answers.
 fn open_for_askers(server: &mut ServerParts, stream: StreamId) -> Sender<Envelope> {
     let (outbox, end) = crossbeam_channel::unbounded();
@@ -64,6 +90,19 @@ fn a_flush_ignores_questions_in_their_outbox_and_in_their_stream() {
     block(&mut server, &questions, &reply_of(Bytes::new()));
     let flush = server.flusher.begin(PEER, Duration::MAX);
     run(&mut server);
+    assert_eq!(flush.poll(), Some(Ok(())));
+}
+
+#[test]
+fn a_flush_waits_for_an_answer_that_is_still_in_its_outbox() {
+    let mut server = server_with_two_peers();
+    let answers = open_for_askers(&mut server, StreamId::ANSWERS);
+    answers.send(reply_of("answer".into())).unwrap();
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    run(&mut server);
+    assert_eq!(flush.poll(), None);
+
+    tell(&mut server, acknowledgement(PEER, StreamId::ANSWERS, 1));
     assert_eq!(flush.poll(), Some(Ok(())));
 }
 
@@ -109,11 +148,7 @@ fn a_response_holds_up_an_open_flush_again_when_its_peer_comes_back() {
     run(&mut server);
     tell(&mut server, news(8, Presence::Down));
 
-    let mut back = news(8, Presence::Up);
-    back.status.received_ack.of = Some(process(7));
-    let next = &mut back.status.received_ack.streams[StreamId::MAILBOX].next;
-    next.sequence = next.sequence.next();
-    tell(&mut server, back);
+    tell(&mut server, acknowledgement(PEER, StreamId::MAILBOX, 1));
     assert!(!server.output.link().has_unacknowledged_ordinary());
     assert_eq!(flush.poll(), None);
 }
