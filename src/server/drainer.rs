@@ -81,11 +81,13 @@ mod tests {
     use harness::within_bound;
 
     use super::*;
+    use crate::threads::output::Registrar;
 
     #[test]
     fn a_forked_child_does_not_wait_for_the_threads_of_its_parent() {
         let (requests, _unread_requests) = bounded(1);
-        let (outboxes, _ends) = Outboxes::new(1);
+        let (registrar, _new_outboxes) = Registrar::new();
+        let outboxes = Outboxes::new(1, registrar);
         let parent = process::id() + 1;
         let drainer = Drainer { process: parent, ..Drainer::new(requests, Arc::new(outboxes)) };
         within_bound("the drain returns", move || drainer.drain(Duration::ZERO));

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crossbeam_channel::{Receiver, never};
+use crossbeam_channel::Receiver;
 
 use super::channel::try_next;
 use super::dispatcher::Dispatcher;
 use super::outbox::{Amount, OutboxReceiver};
 use super::packer::MAX_BATCH;
+use super::registrar::Registrar;
 use crate::id::Pid;
 use crate::link::frame::StreamId;
 use crate::message::Envelope;
@@ -31,6 +32,7 @@ pub(crate) struct OutboxIntake {
     newest_number: u64,
     /// Outboxes that the application opens later.
     new_outboxes: Receiver<OutboxReceiver>,
+    registrar: Registrar,
     /// The outbox from which the next loop iteration takes envelopes first.
     next_outbox: usize,
     taken: Taken,
@@ -66,11 +68,13 @@ impl OutboxIntake {
         shared: &Shared,
         mailbox: Receiver<Envelope>,
         new_outboxes: Receiver<OutboxReceiver>,
+        registrar: Registrar,
     ) -> Self {
         Self {
             outboxes: vec![OutboxReceiver::new(mailbox, None, StreamId::MAILBOX)],
             newest_number: 0,
             new_outboxes,
+            registrar,
             next_outbox: 0,
             taken: Taken::default(),
             any_stall: false,
@@ -211,8 +215,8 @@ impl OutboxIntake {
     /// Closes the outboxes to new envelopes. The envelopes that are already in the outboxes will
     /// still be sent. Returns how many were discarded instead, because a thread kept sending.
     pub(super) fn close(&mut self) -> u64 {
+        self.registrar.close();
         self.add_new_outboxes();
-        self.new_outboxes = never();
         let mut discarded = 0;
         for outbox in &mut self.outboxes {
             discarded += outbox.close() as u64;

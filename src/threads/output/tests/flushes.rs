@@ -169,6 +169,23 @@ fn a_failure_of_the_input_thread_releases_a_flush_and_fails_later_ones() {
     assert_eq!(server.flusher.flush(PEER, Duration::MAX), Err(FlushError::Ended { pid: PEER }));
 }
 
+/// The application has dropped its mailbox's outbox, so its server is about to end.
+#[test]
+fn an_outbox_that_opens_as_the_server_ends_either_delivers_or_is_disconnected() {
+    let (mut server, _departures) = server(1);
+    drop(server.mailbox.outbox);
+    let in_time = server.outboxes.open(PEER);
+    in_time.send(Envelope::to(PEER, "in time")).unwrap();
+    server.output.begin_ending(Ending::Leave, NOW);
+    assert!(server.output.link().has_unacknowledged_ordinary());
+    let too_late = server.outboxes.open(PEER);
+    too_late.send(Envelope::to(PEER, "too late")).unwrap_err();
+
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    server.output.turn(NOW);
+    assert_eq!(flush.poll(), Some(Err(FlushError::Ended { pid: PEER })));
+}
+
 #[test]
 fn messages_that_are_discarded_at_the_end_fail_an_open_flush() {
     within_bound("the senders outrun the closing of their outbox", || {
