@@ -18,7 +18,7 @@ const GRACE: Duration = Duration::from_secs(1);
 /// returns one.
 ///
 /// Give this handle to your threads, and keep the `Server` in `main`. A server in an `Arc` cannot
-/// [`finish`](crate::Server::finish), so its last messages would be lost when the process exits.
+/// [`finish`](crate::Server::finish), so its last messages can be lost when the process exits.
 ///
 /// Unlike an [`Asker`](crate::Asker), a flusher does not count as an outbox, so it keeps neither
 /// the inbox open nor the server running.
@@ -55,9 +55,9 @@ const GRACE: Duration = Duration::from_secs(1);
 ///
 /// - A flush that is already open completes, with `Ok` or with its loss. It may then also wait for
 ///   the later messages in the outboxes.
-/// - A later flush fails with [`FlushError::Ended`] if you still had an outbox, because a `send` can
-///   race with the end. An asker and a drain each count as an outbox. If you had dropped them all,
-///   flushes work as usual, even after the server has ended.
+/// - A later flush fails with [`FlushError::Ended`] if you still had an outbox, because a `send`
+///   can race with the end. An asker and a drain each count as an outbox. If you had dropped them
+///   all, flushes work as usual, even after the server has ended.
 #[derive(Clone)]
 pub struct Flusher {
     requests: Sender<Request>,

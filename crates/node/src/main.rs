@@ -72,16 +72,16 @@ fn key_advice(step: NextStep) -> String {
         NextStep::Switch { pid, install, retire, .. } => format!(
             "1. Copy the configuration to every server, and reload. Wait until each confirms \
                 \"changed {pid}\".\n\
-             2. If the server reads its key through a group, first give the new file the owner root, \
-                that group and mode 640. {install}\n\
+             2. If the server reads its key through a group, first set the new file's owner to \
+                root, its group to that group, and its mode to 640. {install}\n\
              3. Reload server {pid}. Wait until it confirms \"changed {pid}\" a second time.\n\
              4. Run `{retire}`.\n\
              See docs/reconfiguring.md."
         ),
         NextStep::Revoke { pid, .. } => format!(
             "1. Copy the configuration to every server, and reload. Wait until each confirms \
-                \"changed {pid}\" once more, and do not take an earlier confirmation for it. Only then \
-                does it reject the old key.\n\
+                \"changed {pid}\" again: an earlier line does not count. Only then does it reject \
+                the old key.\n\
              2. Delete all copies of the old secret key."
         ),
     }

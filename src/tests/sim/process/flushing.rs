@@ -147,7 +147,8 @@ impl Process {
         self.output.logic.iter().flat_map(Output::backlogs)
     }
 
-    /// Checks the calls that have returned, and that the others have a reason to wait. Call this after each turn of the output thread.
+    /// Checks the calls that have returned, and that the others have a reason to wait. Call this
+    /// after each turn of the output thread.
     pub(super) fn check_flushes(&mut self, world: &mut Context<'_>) {
         let are_requests_taken = self.output.logic.as_ref().is_none_or(Output::has_taken_requests);
         for mut flush in std::mem::take(&mut self.app.flushing.open) {
