@@ -406,9 +406,11 @@ fn a_reader_that_never_waits_for_its_sending_thread_cannot_deadlock() {
     });
 }
 
-/// Starts a service that responds to [`MESSAGES`] requests, and then finishes without a loss.
+/// Starts a service that responds to [`MESSAGES`] requests, and then finishes without a loss. Its
+/// inbox holds them all, so they arrive long before the last response leaves.
 fn start_responder(cluster: &Cluster, respond: fn(&Envelope) -> Envelope) -> JoinHandle<()> {
-    let (two, service) = start(small_buffers(cluster.builder(TWO)).on_outage(OnOutage::Wait));
+    let builder = small_buffers(cluster.builder(TWO)).inbox_capacity(MESSAGES as usize);
+    let (two, service) = start(builder.on_outage(OnOutage::Wait));
     thread::spawn(move || {
         for _ in 0..MESSAGES {
             two.outbox.send_timeout(respond(&receive(&two)), BOUND).unwrap();
@@ -424,7 +426,7 @@ fn a_program_and_its_peer_both_finish_if_it_reads_the_responses_first() {
     let (one, producer) = cluster.start(ONE);
     let responder = start_responder(&cluster, |_| message(ONE, RESPONSE));
     for _ in 0..MESSAGES {
-        one.outbox.send(message(TWO, REQUEST)).unwrap();
+        one.outbox.send(Envelope::to(TWO, "task")).unwrap();
     }
     for _ in 0..MESSAGES {
         receive(&one);
@@ -440,7 +442,7 @@ fn a_program_and_its_peer_both_finish_if_the_responses_are_replies() {
     let (one, producer) = cluster.start(ONE);
     let responder = start_responder(&cluster, |request| request.reply(vec![0; 1_000]));
     for _ in 0..MESSAGES {
-        one.outbox.send(message(TWO, REQUEST)).unwrap();
+        one.outbox.send(Envelope::to(TWO, "task")).unwrap();
     }
     finish(producer);
     responder.join().unwrap();
