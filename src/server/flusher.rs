@@ -55,9 +55,9 @@ const GRACE: Duration = Duration::from_secs(1);
 ///
 /// - A flush that is already open completes, with `Ok` or with its loss. It may then also wait for
 ///   the later messages in the outboxes.
-/// - A later flush fails with [`FlushError::Ended`] if you still had an outbox, because a `send`
-///   can race with the end. An asker and a drain each count as an outbox. If you had dropped them
-///   all, flushes work as usual, even after the server has ended.
+/// - A later flush fails with [`FlushError::Ended`], because a `send` can race with the end. But if
+///   you had dropped all outboxes and askers, and had not drained, flushes work as usual, even
+///   after the server has ended.
 #[derive(Clone)]
 pub struct Flusher {
     requests: Sender<Request>,
@@ -70,7 +70,8 @@ pub struct Flusher {
 /// the server in between.
 pub(crate) struct PendingFlush {
     pid: Pid,
-    timeout: Duration,
+    /// How long the caller waits for the output thread.
+    max_wait: Duration,
     result: Receiver<Result<(), FlushError>>,
     final_results: Arc<FinalResults>,
 }
@@ -97,7 +98,8 @@ impl Flusher {
         let (sender, result) = bounded(1);
         // If the output thread has exited, this drops the request, which `wait` notices.
         let _ = self.requests.send(Request::Flush(FlushRequest { pid, timeout, result: sender }));
-        PendingFlush { pid, timeout, result, final_results: Arc::clone(&self.final_results) }
+        let max_wait = timeout.saturating_add(GRACE);
+        PendingFlush { pid, max_wait, result, final_results: Arc::clone(&self.final_results) }
     }
 }
 
@@ -111,7 +113,7 @@ impl PendingFlush {
     /// Blocks until the output thread answers or drops the request, or is overdue.
     fn wait(&self) -> Result<(), FlushError> {
         let pid = self.pid;
-        match self.result.recv_timeout(self.timeout.saturating_add(GRACE)) {
+        match self.result.recv_timeout(self.max_wait) {
             Ok(result) => result,
             Err(RecvTimeoutError::Disconnected) => self.final_results.result(pid),
             Err(RecvTimeoutError::Timeout) => {
@@ -123,6 +125,10 @@ impl PendingFlush {
 
 #[cfg(test)]
 impl PendingFlush {
+    pub(crate) fn max_wait(&self) -> Duration {
+        self.max_wait
+    }
+
     /// Returns whether [`wait`](Self::wait) would return at once.
     pub(crate) fn is_ready(&self) -> bool {
         let mut select = crossbeam_channel::Select::new();

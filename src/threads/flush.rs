@@ -48,9 +48,9 @@ pub enum FlushError {
         /// The losses so far, with their counts.
         losses: Vec<Loss>,
     },
-    /// The server had begun to end before the call, while you still had an outbox. A `send` that
-    /// races with the end can succeed although its message is lost, so no flush can confirm it.
-    /// The result of `finish` or `shutdown` says what else was lost.
+    /// The server had [begun to end](crate::Flusher#when-the-server-ends) before the call. A `send`
+    /// that races with the end can succeed although its message is lost, so no flush can confirm
+    /// it. The result of `finish` or `shutdown` says what else was lost.
     #[error("cannot flush to peer {pid}, because this server is ending or has ended")]
     #[non_exhaustive]
     Ended {

@@ -76,6 +76,44 @@ fn a_timeout_names_a_slow_third_peer_even_if_that_peer_has_just_made_space() {
     assert_eq!(blocked_by, Some(THIRD));
 }
 
+#[test]
+fn a_timeout_does_not_name_a_third_peer_once_the_messages_have_left_the_outbox() {
+    let mut server = server_with_two_peers();
+    let outbox = server.mailbox.outbox.clone();
+    block(&mut server, &outbox, &Envelope::to(THIRD, ""));
+    outbox.send(Envelope::to(PEER, "order")).unwrap();
+    let flush = server.flusher.begin(PEER, ms(100));
+    run(&mut server);
+
+    let mut payloads = 0;
+    while !server.output.blocked(NOW).is_empty() {
+        payloads += 1;
+        tell(&mut server, acknowledgement(THIRD, StreamId::MAILBOX, payloads));
+    }
+    assert!(server.output.link().has_unacknowledged_ordinary());
+    server.output.turn(NOW + ms(100));
+    let Some(Err(FlushError::TimedOut { blocked_by, .. })) = flush.poll() else {
+        panic!("the flush has not timed out");
+    };
+    assert_eq!(blocked_by, None);
+}
+
+/// The timeout begins only when the output thread takes the request, so it ends later there.
+#[test]
+fn a_busy_output_thread_names_the_cause_of_a_timeout_before_the_caller_gives_up() {
+    let mut server = server_with_two_peers();
+    let outbox = server.mailbox.outbox.clone();
+    block(&mut server, &outbox, &Envelope::to(THIRD, ""));
+    let flush = server.flusher.begin(PEER, ms(100));
+    server.output.turn(NOW + ms(50));
+
+    server.output.turn(NOW + flush.max_wait());
+    let Some(Err(FlushError::TimedOut { blocked_by, .. })) = flush.poll() else {
+        panic!("the caller gives up without a cause");
+    };
+    assert_eq!(blocked_by, Some(THIRD));
+}
+
 /// Opens an outbox with the stream of the questions or of the answers.
 fn open_for_askers(server: &mut ServerParts, stream: StreamId) -> Sender<Envelope> {
     let (outbox, end) = crossbeam_channel::unbounded();
@@ -136,6 +174,28 @@ fn a_flush_does_not_wait_for_the_empty_payloads_that_returned_replies_leave_behi
     tell(&mut server, news(9, Presence::Up));
     assert_eq!(returned_messages(&server).len(), 3);
     assert_eq!(flush.poll(), Some(Ok(())));
+}
+
+#[test]
+fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
+    let (mut server, _departures) = server(10);
+    let replies = server.outboxes.open(PEER);
+    for bytes in [10, 500] {
+        replies.send(reply_of(vec![0; bytes].into())).unwrap();
+        run(&mut server);
+    }
+    // This keeps the flush open until the peer is up, and announces its limit.
+    server.mailbox.outbox.send(Envelope::to(PEER, "order")).unwrap();
+    let flush = server.flusher.begin(PEER, Duration::MAX);
+    run(&mut server);
+
+    for mut feedback in [news(8, Presence::Up), acknowledgement(PEER, StreamId::MAILBOX, 1)] {
+        feedback.status.max_message = 100;
+        tell(&mut server, feedback);
+    }
+    assert_eq!(returned_messages(&server), [vec![0; 500]]);
+    assert!(!server.output.link().has_unacknowledged_ordinary());
+    assert_eq!(flush.poll(), None);
 }
 
 #[test]
