@@ -48,9 +48,11 @@ fn finish_waits_for_a_slow_reader_and_names_it() {
     finish(server_two);
 }
 
+/// With real sockets, an attempt to connect can race with the peer's end, and its failed handshake
+/// then adds a cause to the diagnosis.
 #[test]
 fn finish_returns_exactly_the_messages_that_have_not_entered_a_closed_inbox() {
-    let cluster = Cluster::new(2);
+    let cluster = Cluster::simulated(2);
     let [(one, server_one), (two, server_two)] =
         cluster.start_all_with(|builder| builder.inbox_capacity(4).linger(SHORT));
     send_numbered(&one, TWO, 100);
@@ -58,8 +60,7 @@ fn finish_returns_exactly_the_messages_that_have_not_entered_a_closed_inbox() {
     finish(server_two);
 
     let error = fail_to_finish(server_one);
-    let url = cluster.url(TWO);
-    let diagnosis = format!("peer 2 at {url} has finished, and has closed its inbox");
+    let diagnosis = "peer 2 at server-2:1 has finished, and has closed its inbox";
     assert_eq!(error.to_string(), format!("peer 2 has not acknowledged 96 messages; {diagnosis}"));
     assert!(error.report.peers[0].undelivered().map(|envelope| envelope.msg_id).eq(4..100));
 }
