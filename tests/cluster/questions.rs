@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use harness::{BOUND, wait_until};
 use raft_cluster::{
-    AnswerError, AskError, Asker, Envelope, Mailbox, NoAnswer, Pid, ReturnReason, Server,
+    AnswerError, AskError, Asker, Envelope, Event, Mailbox, NoAnswer, Pid, ReturnReason, Server,
 };
 
 use crate::support::{
-    Call, Cluster, ONE, THREE, TWO, await_connection, await_stats, finish, receive, shut_down,
-    start, until_end,
+    Call, Cluster, ONE, THREE, TWO, await_connection, await_event, await_stats, finish, receive,
+    shut_down, start, until_end,
 };
 
 /// Answers questions until the inbox ends. Returns how many other envelopes arrived.
@@ -319,4 +319,25 @@ fn typed_questions_get_typed_answers() {
     let nobody = asker.ask_json::<u32>(THREE, &[5], BOUND);
     assert!(matches!(nobody, Err(AskError::NoAnswer(NoAnswer::NoSuchPeer { .. }))), "{nobody:?}");
     serving.join().unwrap();
+}
+
+#[test]
+fn a_returned_answer_is_printed_without_the_id_that_the_library_gave_it() {
+    let cluster = Cluster::simulated(2);
+    let [(_one, client), (two, service)] = cluster.start_all();
+    let _call = Call::start(&client, TWO, "who leads?");
+    let question = receive(&two);
+    cluster.network().cut(ONE, TWO);
+    service.asker().answer(&question, "I do").unwrap();
+    await_stats(&service, ONE, |peer| peer.accepted == 1);
+    client.abort();
+    cluster.network().heal();
+    let _restarted = cluster.start(ONE);
+
+    let event = await_event(&service, |event| matches!(event, Event::Returned { .. }));
+    let reason = ReturnReason::Restarted;
+    assert_eq!(
+        event.to_string(),
+        format!("an answer to peer 1 was returned to the sender: {reason}")
+    );
 }

@@ -54,6 +54,21 @@ fn messages_to_a_removed_server_are_returned() {
 }
 
 #[test]
+fn a_removal_causes_no_event_about_the_state_of_the_peer() {
+    let cluster = Cluster::new(2);
+    let [(_one, server_one), (_two, server_two)] = cluster.start_all();
+    server_one.reconfigure(&cluster.only(&[ONE])).unwrap();
+    await_event(&server_two, |event| matches!(event, Event::Left { .. }));
+    shut_down(server_two);
+
+    let events = server_one.events().clone();
+    shut_down(server_one);
+    for event in until_end(&events) {
+        assert!(!matches!(event, Event::Down { .. } | Event::Left { .. }), "{event}");
+    }
+}
+
+#[test]
 fn adding_a_removed_peer_again_reports_no_restart() {
     let cluster = Cluster::new(2);
     let [(one, server_one), (two, server_two)] = cluster.start_all();
@@ -114,6 +129,7 @@ fn an_invalid_change_is_rejected_and_changes_nothing() {
     let renamed = Config::builder().cluster("orders").server(ONE, cluster.url(ONE));
     let renamed = refused(&renamed.build().unwrap());
     assert!(renamed.to_string().contains("orders"), "{renamed}");
+    assert!(renamed.to_string().contains("stop all its servers first"), "{renamed}");
     let cluster = cluster.with_keys();
     let keyed = refused(&cluster.config);
     let is_refused = matches!(keyed, ReconfigureError::OtherSecurity { has_keys: false, .. });

@@ -36,10 +36,11 @@ pub enum ReconfigureError {
         /// Where the server would [listen](crate::Config::listen) with the new configuration.
         listed: String,
     },
-    /// The configuration belongs to another cluster.
+    /// The configuration belongs to another cluster. Servers with different names cannot talk, so
+    /// restarting them one at a time loses messages.
     #[error(
         "the configuration belongs to {}, but this server belongs to {}: to change the name of a \
-         cluster, restart all its servers",
+         cluster, stop all its servers first, and only then start them again",
         cluster(.listed),
         cluster(.current)
     )]
@@ -50,7 +51,8 @@ pub enum ReconfigureError {
         /// The name in the configuration, if there is one.
         listed: Option<String>,
     },
-    /// The change would switch encryption on or off.
+    /// The change would switch encryption on or off. Servers with and without TLS cannot talk, so
+    /// stop them all before you start any again.
     #[error("{}", other_security(*.has_keys))]
     #[non_exhaustive]
     OtherSecurity {
