@@ -78,7 +78,7 @@ pub(crate) fn list(pids: &[Pid]) -> String {
 /// A [`reply`](crate::Envelope::reply) goes only to the process that asked, and
 /// [`for_incarnation`](crate::Envelope::for_incarnation) does the same for any envelope. If the
 /// peer has restarted in the meantime, such an envelope is returned to the sender. The events about
-/// a process name its incarnation too, and [`Event`](crate::Event#events-and-envelopes) shows how
+/// a process name its incarnation too, and [`Event`](crate::Event#events-and-envelopes) says how
 /// to match events with envelopes safely.
 ///
 /// ```

@@ -18,15 +18,16 @@
 //! seed decides when:
 //!
 //! ```
+//! use std::collections::HashSet;
 //! use std::time::Duration;
 //!
 //! use raft_cluster::testing::Network;
-//! use raft_cluster::{Config, Envelope, Mailbox, Pid, Server};
+//! use raft_cluster::{Bytes, Config, Envelope, Pid, Server};
 //!
 //! #[derive(Default)]
 //! struct Disk {
 //!     count: u64,
-//!     last: Option<i64>,
+//!     handled: HashSet<Bytes>,
 //! }
 //!
 //! fn apply(disk: &mut Disk, _envelope: &Envelope) {
@@ -46,20 +47,22 @@
 //!     let start = |pid| Server::builder(&config, pid).network(&network).start();
 //!     let (counting, server_1) = start(one)?;
 //!     let (keeping, server_2) = start(two)?;
+//!     // Each message consists of a unique id.
+//!     let increment = || Envelope::to(two, fastrand::u128(..).to_string());
 //!
 //!     // Delays the acknowledgements, among others.
 //!     network.delay(one, two, Duration::ZERO..Duration::from_millis(20));
 //!     let mut disk = Disk::default();
 //!     let before_the_crash = random.i64(1..10);
-//!     for id in 0..before_the_crash {
-//!         counting.outbox.send(Envelope::to(two, "+1").with_id(id))?;
+//!     for _ in 0..before_the_crash {
+//!         counting.outbox.send(increment())?;
 //!         apply(&mut disk, &keeping.inbox.recv()?);
 //!     }
 //!     server_2.abort();
 //!
 //!     let (keeping, server_2) = start(two)?;
-//!     for id in before_the_crash..10 {
-//!         counting.outbox.send(Envelope::to(two, "+1").with_id(id))?;
+//!     for _ in before_the_crash..10 {
+//!         counting.outbox.send(increment())?;
 //!     }
 //!     // Both servers leave. The inbox ends after the last message.
 //!     drop(counting);
@@ -77,8 +80,8 @@
 //!
 //! /// Corrects the bug.
 //! fn apply_once(disk: &mut Disk, envelope: &Envelope) {
-//!     if disk.last.is_none_or(|last| envelope.msg_id > last) {
-//!         disk.last = Some(envelope.msg_id);
+//!     let is_new = disk.handled.insert(envelope.msg.clone());
+//!     if is_new {
 //!         disk.count += 1;
 //!     }
 //! }
@@ -88,8 +91,7 @@
 //!
 //! The test finds a wrong count within a second. If the server is killed before its acknowledgement
 //! arrives, the message is resent to the new process, as guarantee 3 in [`docs/sending.md`] says.
-//! `apply` then counts it twice. `apply_once` stores the last id with the count, and skips repeats.
-//! If the sender could restart too, it would have to store the sender's incarnation with that id.
+//! `apply` then counts it twice. `apply_once` stores each id with the count, and skips repeats.
 //!
 //! [`docs/sending.md`]: https://docs.rs/crate/raft-cluster/latest/source/docs/sending.md
 //!

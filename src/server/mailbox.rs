@@ -75,6 +75,7 @@ use crate::message::Envelope;
 ///
 /// - Answer with an [`Asker`](crate::Asker), and ask from a thread that does not read the inbox.
 /// - Send from another thread, and hand it the reader's messages through an unbounded channel.
+///   When you [stop](crate::Server#stopping-a-service), let it read that channel to the end.
 /// - Run a finite program as a [`Job`](crate::Job), whose inboxes grow to resolve a deadlock.
 #[derive(Clone, Debug)]
 #[non_exhaustive]

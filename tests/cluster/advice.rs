@@ -2,8 +2,9 @@
 //! unnoticed. Each test names the place of its advice.
 
 mod registration;
+mod repeats;
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::SeqCst;
@@ -12,15 +13,17 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use harness::{BOUND, poll, within_bound};
-use raft_cluster::crossbeam_channel::{Select, TryRecvError, bounded, select, tick, unbounded};
+use raft_cluster::crossbeam_channel::{
+    Select, TryRecvError, after, bounded, select, tick, unbounded,
+};
 use raft_cluster::{
     BoxError, Builder, Envelope, Event, Incarnation, Job, Mailbox, OnOutage, PeerState, Pid,
-    Receiver, Server,
+    Receiver, ReturnReason, Server,
 };
 
 use crate::support::{
-    Call, Cluster, ONE, THREE, TWO, await_event, await_stats, finish, receive, shut_down, start,
-    until_end,
+    Call, Cluster, ONE, THREE, TWO, await_connection, await_stats, finish, receive, shut_down,
+    start, try_shut_down, until_end,
 };
 
 /// Many more messages than [`small_buffers`] hold.
@@ -55,13 +58,9 @@ fn a_flush_waits_for_a_peer_although_another_thread_takes_the_events() {
 }
 
 #[test]
-fn the_book_and_the_api_show_the_tested_loop_over_events() {
+fn the_book_shows_the_tested_loop_of_the_boss() {
     let code = include_str!("advice/registration.rs");
     assert!(fs::read_to_string("docs/sending.md").unwrap().contains(code));
-    let source = fs::read_to_string("src/event.rs").unwrap();
-    let comments = source.lines().filter_map(|line| line.strip_prefix("///"));
-    let lines: Vec<_> = comments.map(|line| line.strip_prefix(' ').unwrap_or(line)).collect();
-    assert!(lines.join("\n").contains(code));
 }
 
 type Workers = HashMap<Pid, Incarnation>;
@@ -86,10 +85,16 @@ fn serve_during(mailbox: &Mailbox, server: &Server, act: impl FnOnce(&Receiver<W
     });
 }
 
+/// Skips updates until one matches, and returns it.
+#[track_caller]
+fn await_update(updates: &Receiver<Workers>, is_wanted: fn(&Workers) -> bool) -> Workers {
+    poll("an update of the boss", || updates.recv_timeout(BOUND).unwrap(), is_wanted)
+}
+
 /// Waits until the loop has a worker, and checks that it is this one.
 #[track_caller]
 fn expect_worker(updates: &Receiver<Workers>, worker: &Server) {
-    let workers = until_end(updates).find(|workers| !workers.is_empty()).unwrap();
+    let workers = await_update(updates, |workers| !workers.is_empty());
     assert_eq!(workers, [(worker.pid(), worker.incarnation())].into());
 }
 
@@ -100,20 +105,27 @@ fn start_registered_worker(cluster: &Cluster) -> (Mailbox, Server) {
     (mailbox, worker)
 }
 
-/// Unread, the events of these restarts would exceed their limit.
 #[test]
-fn a_worker_is_registered_after_many_restarts_without_a_message() {
+fn a_worker_is_listed_although_the_events_of_its_restarts_were_dropped() {
     let cluster = Cluster::simulated(2);
     let (mailbox, boss) = cluster.start(ONE);
-    serve_during(&mailbox, &boss, |updates| {
-        for _ in 0..20 {
-            let (_mailbox, worker) = cluster.start(TWO);
-            await_stats(&boss, TWO, |peer| peer.incarnation == Some(worker.incarnation()));
-            shut_down(worker);
-            poll("the loop to read the events", || boss.events().len(), |unread| *unread == 0);
-        }
+    while boss.stats().events_missed == 0 {
         let (_mailbox, worker) = start_registered_worker(&cluster);
+        shut_down(worker);
+    }
+    let (_mailbox, worker) = start_registered_worker(&cluster);
+    serve_during(&mailbox, &boss, |updates| expect_worker(updates, &worker));
+}
+
+#[test]
+fn a_worker_that_is_removed_while_it_is_up_is_no_longer_listed() {
+    let cluster = Cluster::simulated(2);
+    let (mailbox, boss) = cluster.start(ONE);
+    let (_mailbox, worker) = start_registered_worker(&cluster);
+    serve_during(&mailbox, &boss, |updates| {
         expect_worker(updates, &worker);
+        boss.reconfigure(&cluster.only(&[ONE])).unwrap();
+        await_update(updates, Workers::is_empty);
     });
 }
 
@@ -135,36 +147,47 @@ fn a_worker_that_was_only_silent_is_taken_back_without_a_new_registration() {
     serve_during(&mailbox, &boss, |updates| {
         expect_worker(updates, &worker);
         cluster.network().cut_one_way(TWO, ONE);
-        until_end(updates).find(Workers::is_empty);
+        await_update(updates, Workers::is_empty);
         cluster.network().heal();
         expect_worker(updates, &worker);
     });
 }
 
-/// `sending.md`, "Waiting until messages have arrived".
 #[test]
-fn the_incarnation_of_an_answer_reveals_a_crash_that_has_lost_flushed_messages() {
+fn a_worker_that_cannot_hear_the_boss_is_not_listed_until_it_can() {
     let cluster = Cluster::simulated(2);
-    let [(one, client), (two, store)] = cluster.start_all();
-    let ask = |mailbox: &Mailbox, store: &Server, msg: &'static str| {
-        let call = Call::start(&client, TWO, msg);
-        let question = receive(mailbox);
-        assert_eq!(question.msg, msg, "the store has got another message first");
-        store.asker().answer(&question, "done").unwrap();
-        call.result().unwrap().incarnation
-    };
-    let before = ask(&two, &store, "begin");
-    one.outbox.send(Envelope::to(TWO, "handled")).unwrap();
-    client.flush(TWO, BOUND).unwrap();
-    assert_eq!(receive(&two).msg, "handled");
-    assert_eq!(ask(&two, &store, "commit"), before);
+    let (mailbox, boss) = start(quick_to_notice_outages(cluster.builder(ONE)));
+    let (_mailbox, worker) = start_registered_worker(&cluster);
+    serve_during(&mailbox, &boss, |updates| {
+        expect_worker(updates, &worker);
+        cluster.network().cut_one_way(ONE, TWO);
+        await_update(updates, Workers::is_empty);
+        cluster.network().heal();
+        expect_worker(updates, &worker);
+    });
+}
 
-    one.outbox.send(Envelope::to(TWO, "lost")).unwrap();
-    client.flush(TWO, BOUND).unwrap();
-    store.abort();
-    let (two, store) = cluster.start(TWO);
-    await_stats(&client, TWO, |peer| peer.incarnation == Some(store.incarnation()));
-    assert_ne!(ask(&two, &store, "commit"), before);
+#[test]
+fn a_restarted_boss_lists_a_worker_that_registers_at_every_up() {
+    let cluster = Cluster::simulated(2);
+    let (mailbox, worker) = cluster.start(TWO);
+    let outbox = mailbox.outbox.clone();
+    let events = worker.events().clone();
+    thread::spawn(move || {
+        for event in events {
+            if let Event::Up { peer: ONE, .. } = event {
+                outbox.send(Envelope::to(ONE, "register")).unwrap();
+            }
+        }
+    });
+    let start_boss = || {
+        let (mailbox, boss) = cluster.start(ONE);
+        serve_during(&mailbox, &boss, |updates| expect_worker(updates, &worker));
+        boss
+    };
+    shut_down(start_boss());
+    start_boss().abort();
+    shut_down(start_boss());
 }
 
 /// `sending.md`, guarantee 1.
@@ -199,115 +222,133 @@ fn a_get_sees_a_set_that_was_a_question_although_several_threads_read_the_inbox(
     assert_eq!(get(), 7);
 }
 
-/// `ending.md`, on `process::exit`. Returning from `main` drops the server.
+/// `ending.md`, on the message "restart".
 #[test]
-fn a_worker_that_returns_from_main_leaves_no_restart_command_for_its_next_process() {
+fn a_worker_that_drains_at_a_restart_command_handles_it_and_its_backlog_once() {
+    const RESTART: i64 = 3;
     let cluster = Cluster::simulated(2);
-    let (one, _boss) = cluster.start(ONE);
-    for id in 1..=5 {
-        let (two, worker) = cluster.start(TWO);
-        one.outbox.send(Envelope::to(TWO, "restart").with_id(id)).unwrap();
-        assert_eq!(receive(&two).msg_id, id);
-        drop(worker);
+    let (one, boss) = cluster.start(ONE);
+    let (two, worker) = cluster.start(TWO);
+    for id in 0..10 {
+        one.outbox.send(message(TWO, id)).unwrap();
     }
+    boss.flush(TWO, BOUND).unwrap();
+
+    let mut handled = Vec::new();
+    for envelope in until_end(&two.inbox) {
+        if envelope.msg_id == RESTART {
+            worker.drain(BOUND);
+        }
+        handled.push(envelope.msg_id);
+    }
+    try_shut_down(worker).unwrap();
+    assert_eq!(handled, Vec::from_iter(0..10));
+
+    let (two, _worker) = cluster.start(TWO);
+    one.outbox.send(message(TWO, 10)).unwrap();
+    assert_eq!(receive(&two).msg_id, 10);
 }
 
-/// `sending.md`, "Sending a returned message again". No `Up` follows a full window.
+/// `ending.md`, "Stopping a service", step 3.
+#[test]
+fn a_stop_delivers_the_backlog_of_a_sending_thread_that_reads_its_channel_to_the_end() {
+    let cluster = Cluster::simulated(2);
+    let [(one, service), (two, _sink)] = cluster.start_all_with(small_buffers);
+    let (queue, queued) = unbounded();
+    for id in 0..MESSAGES {
+        queue.send(message(TWO, id)).unwrap();
+    }
+    let outbox = one.outbox.clone();
+    let sender = thread::spawn(move || {
+        for envelope in queued {
+            outbox.send(envelope).unwrap();
+        }
+    });
+    service.drain(BOUND);
+    assert_eq!(until_end(&one.inbox).count(), 0);
+    assert!(!queue.is_empty());
+
+    drop(queue);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            sender.join().unwrap();
+            service.shutdown().unwrap();
+        });
+        for id in 0..MESSAGES {
+            assert_eq!(receive(&two).msg_id, id);
+        }
+    });
+}
+
+/// Resends the envelopes whose reason is temporary according to `sending.md`, "Sending a returned
+/// message again", until `inbox` has yielded this many messages. Returns their ids.
+fn resend_until_received(
+    (mailbox, server): (&Mailbox, &Server),
+    inbox: &Receiver<Envelope>,
+    count: usize,
+) -> Vec<i64> {
+    let temporary = [ReturnReason::PeerDown, ReturnReason::WindowFull, ReturnReason::InboxClosed];
+    let ticker = tick(Duration::from_millis(10));
+    let deadline = after(BOUND);
+    let mut returned = Vec::new();
+    let mut received = Vec::new();
+    while received.len() < count {
+        select! {
+            recv(server.events()) -> event => match event.unwrap() {
+                Event::Returned { envelope, reason, .. } if temporary.contains(&reason) => {
+                    returned.push(envelope);
+                }
+                _ => {}
+            },
+            recv(ticker) -> _ => {
+                if server.diagnose(TWO).is_none() {
+                    for envelope in returned.drain(..) {
+                        mailbox.outbox.send(envelope).unwrap();
+                    }
+                }
+            }
+            recv(inbox) -> envelope => received.push(envelope.unwrap().msg_id),
+            recv(deadline) -> _ => panic!("only these messages have arrived: {received:?}"),
+        }
+    }
+    received.sort_unstable();
+    received
+}
+
+/// No `Up` follows a full window.
 #[test]
 fn a_ticker_resends_what_has_returned_from_a_healthy_peer() {
     let cluster = Cluster::simulated(2);
     let [(one, server_one), (two, _server_two)] = cluster.start_all_with(small_buffers);
-    for id in 0..MESSAGES {
+    await_connection(&server_one, (&one, &two));
+    cluster.network().cut(ONE, TWO);
+    // The window takes all but a few of these.
+    for id in 0..20 {
         one.outbox.send(message(TWO, id).or_return()).unwrap();
     }
     await_stats(&server_one, TWO, |peer| peer.returned.window_full > 0);
-
-    let arrived = within_bound("all messages arrive", move || {
-        let ticker = tick(Duration::from_millis(10));
-        let mut returned = Vec::new();
-        let mut arrived = BTreeSet::new();
-        while arrived.len() < MESSAGES as usize {
-            select! {
-                recv(server_one.events()) -> event => {
-                    if let Ok(Event::Returned { envelope, .. }) = event {
-                        returned.push(envelope);
-                    }
-                }
-                recv(ticker) -> _ => {
-                    if server_one.diagnose(TWO).is_none() {
-                        for envelope in returned.drain(..) {
-                            one.outbox.send(envelope).unwrap();
-                        }
-                    }
-                }
-                recv(two.inbox) -> envelope => assert!(arrived.insert(envelope.unwrap().msg_id)),
-            }
-        }
-        arrived
-    });
-    assert!(arrived.into_iter().eq(0..MESSAGES));
-}
-
-/// What a receiver writes to its disk in one transaction.
-#[derive(Default)]
-struct Store {
-    results: Vec<i64>,
-    last_ids: HashMap<(Pid, Incarnation), i64>,
-}
-
-impl Store {
-    fn handle(&mut self, envelope: &Envelope) {
-        let last_id = self.last_ids.entry((envelope.from, envelope.incarnation)).or_default();
-        if envelope.msg_id > *last_id {
-            *last_id = envelope.msg_id;
-            self.results.push(envelope.msg_id);
-        }
-    }
-}
-
-/// `sending.md`, guarantee 3.
-#[test]
-fn stored_ids_skip_the_repeats_of_a_crash_but_nothing_of_a_restarted_sender() {
-    let cluster = Cluster::simulated(2);
-    let mut store = Store::default();
-    let [(one, sender), (two, receiver)] = cluster.start_all();
-    one.outbox.send(message(TWO, 1)).unwrap();
-    sender.flush(TWO, BOUND).unwrap();
-    store.handle(&receive(&two));
-
-    cluster.network().cut_one_way(TWO, ONE); // loses the acknowledgement
-    one.outbox.send(message(TWO, 2)).unwrap();
-    store.handle(&receive(&two));
-    receiver.abort();
     cluster.network().heal();
-    let (two, _receiver) = cluster.start(TWO);
-    let repeat = receive(&two);
-    assert_eq!(repeat.msg_id, 2);
-    store.handle(&repeat);
 
-    finish(sender);
-    let (one, _sender) = cluster.start(ONE);
-    one.outbox.send(message(TWO, 1)).unwrap();
-    store.handle(&receive(&two));
-    assert_eq!(store.results, [1, 2, 1]);
+    let received = resend_until_received((&one, &server_one), &two.inbox, 20);
+    assert_eq!(received, Vec::from_iter(0..20));
 }
 
-/// `sending.md`, guarantee 3. The store would skip a message that was returned and resent.
 #[test]
-fn stored_ids_skip_no_message_of_a_sender_that_waits_through_an_outage() {
+fn a_ticker_resends_what_has_returned_from_a_peer_that_was_absent_or_had_stopped() {
     let cluster = Cluster::simulated(2);
-    let builder = quick_to_notice_outages(small_buffers(cluster.builder(ONE)));
-    let (one, sender) = start(builder.on_outage(OnOutage::Wait));
-    let outbox = one.outbox.clone();
-    thread::spawn(move || (1..=MESSAGES).try_for_each(|id| outbox.send(message(TWO, id))));
-    await_event(&sender, |event| matches!(event, Event::Absent { .. }));
+    let (one, server_one) = cluster.start(ONE);
+    one.outbox.send(message(TWO, 1).or_return()).unwrap();
+    await_stats(&server_one, TWO, |peer| peer.returned.peer_down == 1);
 
-    let (two, _receiver) = cluster.start(TWO);
-    let mut store = Store::default();
-    while store.results.last() != Some(&MESSAGES) {
-        store.handle(&receive(&two));
-    }
-    assert!(store.results.into_iter().eq(1..=MESSAGES));
+    let (two, server_two) = cluster.start(TWO);
+    await_connection(&server_one, (&one, &two));
+    shut_down(server_two);
+    await_stats(&server_one, TWO, |peer| peer.state == PeerState::Left);
+    one.outbox.send(message(TWO, 2).or_return()).unwrap();
+    await_stats(&server_one, TWO, |peer| peer.returned.inbox_closed == 1);
+
+    let (two, _server_two) = cluster.start(TWO);
+    assert_eq!(resend_until_received((&one, &server_one), &two.inbox, 2), [1, 2]);
 }
 
 /// `sending.md`, "Slow peers", and the costs of `OnOutage::Wait`.
@@ -406,14 +447,13 @@ fn a_reader_that_never_waits_for_its_sending_thread_cannot_deadlock() {
     });
 }
 
-/// Starts a service that responds to [`MESSAGES`] requests, and then finishes without a loss. Its
-/// inbox holds them all, so they arrive long before the last response leaves.
-fn start_responder(cluster: &Cluster, respond: fn(&Envelope) -> Envelope) -> JoinHandle<()> {
-    let builder = small_buffers(cluster.builder(TWO)).inbox_capacity(MESSAGES as usize);
+/// Starts a service that replies to [`MESSAGES`] requests, and then finishes without a loss.
+fn start_responder(builder: Builder) -> JoinHandle<()> {
     let (two, service) = start(builder.on_outage(OnOutage::Wait));
     thread::spawn(move || {
         for _ in 0..MESSAGES {
-            two.outbox.send_timeout(respond(&receive(&two)), BOUND).unwrap();
+            let reply = receive(&two).reply(vec![0; 1_000]);
+            two.outbox.send_timeout(reply, BOUND).unwrap();
         }
         finish(service);
     })
@@ -421,26 +461,27 @@ fn start_responder(cluster: &Cluster, respond: fn(&Envelope) -> Envelope) -> Joi
 
 /// `ending.md`, "Ending a program whose work is done".
 #[test]
-fn a_program_and_its_peer_both_finish_if_it_reads_the_responses_first() {
+fn a_program_that_reads_while_it_sends_does_not_deadlock_with_its_responder() {
     let cluster = Cluster::simulated(2);
-    let (one, producer) = cluster.start(ONE);
-    let responder = start_responder(&cluster, |_| message(ONE, RESPONSE));
-    for _ in 0..MESSAGES {
-        one.outbox.send(Envelope::to(TWO, "task")).unwrap();
-    }
-    for _ in 0..MESSAGES {
-        receive(&one);
+    let (one, producer) = start(small_buffers(cluster.builder(ONE)));
+    let responder = start_responder(small_buffers(cluster.builder(TWO)));
+    let inbox = one.inbox.clone();
+    thread::spawn(move || inbox.iter().count());
+    for id in 0..MESSAGES {
+        one.outbox.send_timeout(message(TWO, id), BOUND).unwrap();
     }
     finish(producer);
     responder.join().unwrap();
 }
 
-/// `ending.md`, "Ending a program whose work is done".
+/// `ending.md`, "Ending a program whose work is done". The responder's inbox holds all requests, so
+/// they arrive long before the last reply leaves.
 #[test]
-fn a_program_and_its_peer_both_finish_if_the_responses_are_replies() {
+fn the_last_responses_to_a_program_that_has_finished_do_no_harm_if_they_are_replies() {
     let cluster = Cluster::simulated(2);
     let (one, producer) = cluster.start(ONE);
-    let responder = start_responder(&cluster, |request| request.reply(vec![0; 1_000]));
+    let builder = small_buffers(cluster.builder(TWO)).inbox_capacity(MESSAGES as usize);
+    let responder = start_responder(builder);
     for _ in 0..MESSAGES {
         one.outbox.send(Envelope::to(TWO, "task")).unwrap();
     }

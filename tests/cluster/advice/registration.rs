@@ -1,40 +1,28 @@
 use std::collections::HashMap;
+use std::time::Duration;
 
-use raft_cluster::crossbeam_channel::select;
-use raft_cluster::{Event, Incarnation, Mailbox, Pid, Server};
+use raft_cluster::crossbeam_channel::RecvTimeoutError;
+use raft_cluster::{Incarnation, Mailbox, PeerState, Pid, Server};
 
 /// Keeps telling `update` which workers have registered with a message, and are up.
 pub fn serve(mailbox: &Mailbox, server: &Server, update: impl Fn(HashMap<Pid, Incarnation>)) {
     let mut registered = HashMap::new();
-    let mut up = HashMap::new();
     loop {
-        select! {
-            recv(server.events()) -> event => {
-                let Ok(event) = event else { return };
-                track(&mut up, &event);
-            }
-            recv(mailbox.inbox) -> envelope => {
-                let Ok(envelope) = envelope else { return };
+        match mailbox.inbox.recv_timeout(Duration::from_millis(100)) {
+            Ok(envelope) => {
                 registered.insert(envelope.from, envelope.incarnation);
             }
-        }
-        for event in server.events().try_iter() {
-            track(&mut up, &event);
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
         }
         let mut workers = registered.clone();
-        workers.retain(|pid, incarnation| up.get(pid) == Some(incarnation));
+        workers.retain(|pid, incarnation| is_up(server, *pid, *incarnation));
         update(workers);
     }
 }
 
-fn track(up: &mut HashMap<Pid, Incarnation>, event: &Event) {
-    match event {
-        Event::Up { peer, incarnation, .. } => {
-            up.insert(*peer, *incarnation);
-        }
-        Event::Down { peer, .. } | Event::Restarted { peer, .. } | Event::Left { peer, .. } => {
-            up.remove(peer);
-        }
-        _ => {}
-    }
+/// A worker that is `Down`, `OneWay`, `Left` or removed is not up.
+fn is_up(server: &Server, pid: Pid, incarnation: Incarnation) -> bool {
+    let Some(peer) = server.stats_of(pid) else { return false };
+    peer.state == PeerState::Up && peer.incarnation == Some(incarnation)
 }
