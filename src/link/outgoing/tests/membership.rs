@@ -32,6 +32,18 @@ fn silent_peer_is_removed_without_a_frame() {
     assert_eq!(dropped(&mut outgoing), [ReturnReason::Removed]);
 }
 
+/// The link to a removed peer is kept for ever, in case the peer is added again.
+#[test]
+fn removed_peer_keeps_no_memory_for_the_payloads_that_waited() {
+    let mut outgoing = outgoing();
+    for _ in 0..1_000 {
+        outgoing.push(pair(), MAILBOX, None, at(0));
+    }
+    outgoing.retire(at(1));
+    assert_eq!(dropped(&mut outgoing).len(), 1_000);
+    assert_eq!(outgoing.streams[MAILBOX].allocated_slots(), 0);
+}
+
 #[test]
 fn peer_that_is_added_again_continues_after_the_goodbye() {
     let mut outgoing = connected();
