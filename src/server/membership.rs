@@ -199,6 +199,9 @@ impl Membership {
             }
         }
 
+        // New keys cancel the attempts to connect, so frequent reloads of the same configuration
+        // could otherwise keep a peer unreachable.
+        let keys = if changes.is_empty() { None } else { keys };
         let (done, is_done) = bounded(1);
         let change =
             Change { removed: changes.removed.clone(), senders, receivers, rerouted, keys, done };
@@ -244,4 +247,67 @@ pub(super) fn keyring(
     }
     peers.remove(&pid);
     Ok(Some(Keyring { secret, peers }))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use crossbeam_channel::unbounded;
+
+    use super::*;
+    use crate::config::ServerEntry;
+    use crate::tests::fixtures::{OWN, PEER, assemble, options};
+    use crate::time::Time;
+    use crate::transport::Outlet;
+    use crate::transport::memory::MemoryOutlet;
+
+    struct Unconnected;
+
+    impl Dialer for Unconnected {
+        fn outlet(&self, _: Pid, _: &str, _: Option<&Arc<Keyring>>) -> Box<dyn Outlet> {
+            let (outlet, _departures) = MemoryOutlet::new();
+            Box::new(outlet)
+        }
+    }
+
+    fn config(own_key: &SecretKey, peer_key: &SecretKey) -> Config {
+        let own = ServerEntry::new(OWN, "127.0.0.1:4001").public_key(own_key.public_key());
+        let peer = ServerEntry::new(PEER, "127.0.0.1:4002").public_key(peer_key.public_key());
+        Config::builder().entry(own).entry(peer).build().unwrap()
+    }
+
+    /// New keys make the transport abandon its attempts to connect.
+    #[test]
+    fn the_threads_get_keys_only_if_the_configuration_has_changed() {
+        let [own_key, old_key, new_key] = [(); 3].map(|()| SecretKey::generate().unwrap());
+        let old = config(&own_key, &old_key);
+        let new = config(&own_key, &new_key);
+        let endpoint = old.endpoint(OWN).unwrap();
+        let secret = Some(own_key);
+        let current = Current { config: old.clone(), secret, endpoint, follows_config: true };
+        let (server, ..) = assemble(options(), unbounded(), Time::START);
+        let (sender, changes) = unbounded();
+        let dialer = Box::new(Unconnected);
+        let membership = Membership::new(
+            current,
+            dialer,
+            server.shared,
+            sender,
+            Clock::start(),
+            Scope::current(),
+        );
+
+        let hands_over_keys = |config: &Config| {
+            thread::scope(|scope| {
+                scope.spawn(|| membership.change(config, None).unwrap());
+                let change = changes.recv().unwrap();
+                change.done.send(()).unwrap();
+                change.keys.is_some()
+            })
+        };
+        assert!(!hands_over_keys(&old));
+        assert!(hands_over_keys(&new));
+        assert!(!hands_over_keys(&new));
+    }
 }

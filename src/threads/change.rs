@@ -23,7 +23,7 @@ pub(crate) struct Change {
     pub(crate) receivers: Vec<PeerReceiver>,
     /// New connections to peers whose url changed.
     pub(crate) rerouted: Vec<(Pid, Box<dyn Outlet>)>,
-    /// The new keys, if they changed.
+    /// The keys of a cluster with TLS, unless the configuration is unchanged.
     pub(crate) keys: Option<Arc<Keyring>>,
     /// Tells the caller of `reconfigure` that both threads have applied the change.
     pub(crate) done: Sender<()>,
