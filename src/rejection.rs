@@ -29,6 +29,12 @@ pub enum Rejection {
     /// This can also occur briefly after the peer has restarted, if delayed frames arrive from an
     /// old process that this server never heard from before. This server then cannot tell that the
     /// old process has ended.
+    ///
+    /// If the newer process ends, this server returns to the older one, and continues where it had
+    /// stopped. For that it remembers eight replaced processes. So a copy that keeps crashing can
+    /// make it deliver messages and questions of the older process twice, but only if that process is
+    /// not heard during seven or more starts of the copy, each of which delivers a message or stops
+    /// cleanly.
     Conflict(Pid),
     /// The peer sent a message that is larger than this server accepts.
     TooLarge(Pid),

@@ -297,15 +297,51 @@ fn late_frames_are_dropped_from_recent_processes_and_rejected_from_older_ones() 
 
 #[test]
 fn replaced_process_continues_where_it_was() {
-    let mut incoming = incoming(10_000);
-    incoming.receive(batch(1), 0);
-    incoming.pop_next(at(1));
+    let mut incoming = with_one_delivery();
     assert_eq!(hear(&mut incoming, PEER - 1, 5_001), Ok(PEER - 1));
     incoming.receive(heartbeat(1), 8_000);
     incoming.receive(batch(1), 11_000);
     assert_eq!(incoming.next_arrival(), None);
     incoming.receive(batch(2), 11_001);
     assert_eq!(incoming.next_arrival().map(|arrival| arrival.sequence.to_wire()), Some(2));
+}
+
+/// Returns a link whose peer has delivered its first batch.
+fn with_one_delivery() -> Incoming {
+    let mut incoming = incoming(10_000);
+    incoming.receive(batch(1), 0);
+    incoming.pop_next(at(1));
+    incoming
+}
+
+/// Lets the first process of the peer resend that batch until it is accepted again.
+fn assert_first_batch_is_not_repeated(incoming: &mut Incoming) {
+    for millis in [10_000, 13_000, 16_000] {
+        incoming.receive(batch(1), millis);
+    }
+    assert_eq!(incoming.peer_process(), Some(process(PEER)));
+    assert_eq!(incoming.next_arrival(), None);
+}
+
+#[test]
+fn paused_process_is_remembered_beside_a_crashing_copy_that_delivers_nothing() {
+    let mut incoming = with_one_delivery();
+    for start in 1..=3 * MAX_REPLACED as u64 {
+        incoming.receive(heartbeat_of(PEER + start), start * 100);
+    }
+    assert_first_batch_is_not_repeated(&mut incoming);
+}
+
+#[test]
+fn running_process_is_remembered_beside_a_crashing_copy_that_delivers() {
+    let mut incoming = with_one_delivery();
+    for start in 1..=3 * MAX_REPLACED as u64 {
+        let header = Header { incarnation: process(PEER + start), ..header(1) };
+        incoming.receive(Frame { header, payload: pair() }, start * 100);
+        incoming.pop_next(at(start * 100));
+        incoming.receive(heartbeat(2), start * 100 + 50);
+    }
+    assert_first_batch_is_not_repeated(&mut incoming);
 }
 
 /// A heartbeat from a peer that heard this server so many milliseconds ago, or never.
