@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::reminder::ReminderTimer;
 use super::streams::Streams;
 use crate::link::frame::{Kind, STREAMS, Sequence, StreamId};
 use crate::time::Time;
@@ -30,7 +29,8 @@ pub(super) struct Heartbeats {
     last_sent: Option<Time>,
     /// When the last frame with a payload was sent.
     last_payload: Option<Time>,
-    reminder: ReminderTimer,
+    /// When the last frame of the mailbox's stream was sent.
+    last_of_mailbox: Option<Time>,
     /// For each stream, whether to send a heartbeat that asks the peer to acknowledge that stream's
     /// frames.
     ack_requests: [bool; STREAMS],
@@ -44,7 +44,7 @@ impl Heartbeats {
             interval,
             last_sent: None,
             last_payload: None,
-            reminder: ReminderTimer::default(),
+            last_of_mailbox: None,
             ack_requests: [false; STREAMS],
             flushed: [None; STREAMS],
         }
@@ -59,6 +59,11 @@ impl Heartbeats {
         self.last_sent.map_or(Time::START, |sent| sent + self.interval)
     }
 
+    /// Returns whether the mailbox's stream has sent no frame for a heartbeat interval.
+    pub(super) fn is_mailbox_quiet(&self, now: Time) -> bool {
+        self.last_of_mailbox.is_none_or(|sent| now >= sent + self.interval)
+    }
+
     /// Returns the time until which this server holds back an acknowledgement, in the hope of
     /// sending it in the same frame as its next payload.
     pub(super) fn ack_due(&self) -> Time {
@@ -66,33 +71,32 @@ impl Heartbeats {
     }
 
     /// Returns the time at which to send the next reminder (a request for an overdue
-    /// acknowledgement). `timeout` is the wait before the first one, and each unanswered reminder
-    /// doubles the wait.
-    pub(super) fn reminder_due(&self, timeout: Duration) -> Time {
-        self.reminder.due(timeout, self.interval)
+    /// acknowledgement), or `None` if nothing is in flight. `timeout` is the wait before a stream's
+    /// first one, and each unanswered reminder doubles the wait.
+    pub(super) fn reminder_due(&self, streams: &Streams, timeout: Duration) -> Option<Time> {
+        streams.reminder_due(timeout, self.interval)
     }
 
-    pub(super) fn handle_sent(&mut self, kind: Kind, now: Time) {
+    pub(super) fn handle_sent(&mut self, kind: Kind, stream: StreamId, now: Time) {
         self.last_sent = Some(now);
         if kind != Kind::Heartbeat {
             self.last_payload = Some(now);
         }
+        if stream == StreamId::MAILBOX {
+            self.last_of_mailbox = Some(now);
+        }
     }
 
-    /// Restarts the timer that detects an overdue acknowledgement.
-    pub(super) fn handle_progress(&mut self, now: Time) {
-        self.reminder.handle_progress(now);
-    }
-
-    pub(super) fn handle_pause(&mut self, pause: Duration) {
-        self.reminder.handle_pause(pause);
-    }
-
-    /// Handles an overdue acknowledgement: every stream with unacknowledged frames will request
-    /// one. The wait before the next such request doubles.
-    pub(super) fn remind(&mut self, streams: &Streams, now: Time) {
-        self.reminder.handle_reminder(now);
-        self.request_acks(streams);
+    /// Requests an acknowledgement for each stream whose reminder is due, and doubles the wait
+    /// before its next one.
+    pub(super) fn remind(&mut self, streams: &mut Streams, timeout: Duration, now: Time) {
+        for stream in StreamId::all() {
+            let due = streams[stream].reminder_due(timeout, self.interval);
+            if due.is_some_and(|due| now >= due) {
+                streams[stream].reminder.handle_reminder(now);
+                self.ack_requests[stream] = true;
+            }
+        }
     }
 
     /// Requests an acknowledgement for each stream with something in flight.

@@ -16,8 +16,7 @@ impl Outgoing {
         self.streams.reset_times(now);
         self.pacer.reset_times(&self.limits, now);
         self.progressed_at = now;
-        self.heartbeats.handle_sent(Kind::Goodbye, now);
-        self.heartbeats.handle_progress(now);
+        self.heartbeats.handle_sent(Kind::Goodbye, StreamId::MAILBOX, now);
     }
 
     /// Records the newly acknowledged payloads, each with the peer's current incarnation number.

@@ -35,8 +35,6 @@ pub(super) struct Transmission {
     pub(super) start: FrameStart,
     pub(super) piece: Piece,
     pub(super) wants_ack: bool,
-    /// Whether nothing was in flight before this frame.
-    pub(super) is_first: bool,
 }
 
 impl Pacer {
@@ -64,17 +62,20 @@ impl Pacer {
         let max_frame = self.congestion.max_frame();
         let mut ready = streams.next_ready(limits);
         let stream = ready.find(|stream| self.has_capacity_for(streams, *stream, max_frame))?;
-        let is_first = streams.flight() == 0;
+        let was_idle = streams.flight() == 0;
 
         let start = FrameStart { stream, position: streams[stream].next() };
         let is_resend = start.position < streams[stream].end_of_sent();
-        let piece = streams[stream].take_next(max_frame)?;
-        if is_first {
+        let piece = streams[stream].take_next(max_frame, now)?;
+        if was_idle {
             self.congestion.on_idle_end(now);
         }
 
         let bytes = piece.payload.len() + FRAME_OVERHEAD;
         streams.count_turn(stream, bytes, max_frame);
+        if piece.payload.whole_len as usize > limits.large_message {
+            streams.count_large_turn(stream);
+        }
         self.bytes_since_ack_request += bytes;
         let is_blocked = |next| !self.has_capacity_for(streams, next, max_frame);
         let wants_ack = piece.payload.kind == Kind::Goodbye
@@ -88,7 +89,7 @@ impl Pacer {
             self.ack_requested_at = now;
             self.congestion.on_send(start, is_resend, streams.flight(), now);
         }
-        Some(Transmission { start, piece, wants_ack, is_first })
+        Some(Transmission { start, piece, wants_ack })
     }
 
     /// Whether the next frame of a stream fits into the congestion window. If nothing is in flight,

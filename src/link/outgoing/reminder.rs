@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// The timer for overdue acknowledgements. It works like the probe timeout of QUIC (RFC 9002,
-/// §6.2).
+/// The timer for the overdue acknowledgements of one stream. It works like the probe timeout of
+/// QUIC (RFC 9002, §6.2).
 ///
 /// Frames can be lost when a connection breaks, and the peer notices the gap only when a later
 /// frame arrives. If an acknowledgement is overdue, the sender therefore sends a *reminder*: a

@@ -1,6 +1,7 @@
 //! The streams of a link, and the order in which they send.
 
 use std::ops::{Index, IndexMut};
+use std::time::Duration;
 
 use super::counts::Counts;
 use super::send_queue::{Returned, SendQueue, Undelivered};
@@ -26,11 +27,19 @@ pub(super) struct Streams {
     next_stream: StreamId,
     /// How many bytes `next_stream` has already sent in its turn.
     turn_bytes: usize,
+    /// The stream that is next, in round-robin order, to begin a large payload. `next_stream`
+    /// cannot serve for this, because each small frame moves it past the streams that wait.
+    next_large: StreamId,
 }
 
 impl Streams {
     pub(super) fn new() -> Self {
-        Self { queues: PerStream::default(), next_stream: StreamId::MAILBOX, turn_bytes: 0 }
+        Self {
+            queues: PerStream::default(),
+            next_stream: StreamId::MAILBOX,
+            turn_bytes: 0,
+            next_large: StreamId::MAILBOX,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -62,6 +71,18 @@ impl Streams {
         self.queues.used().map(SendQueue::flight).sum()
     }
 
+    /// Returns the earliest [`SendQueue::reminder_due`] of all streams.
+    pub(super) fn reminder_due(&self, timeout: Duration, max_timeout: Duration) -> Option<Time> {
+        self.queues.used().filter_map(|queue| queue.reminder_due(timeout, max_timeout)).min()
+    }
+
+    /// Postpones the reminders by `pause`, a period in which this server was suspended.
+    pub(super) fn handle_pause(&mut self, pause: Duration) {
+        for queue in self.queues.used_mut() {
+            queue.reminder.handle_pause(pause);
+        }
+    }
+
     /// How many of the bytes in flight count against the congestion window when `stream` sends.
     pub(super) fn competing_flight(&self, stream: StreamId) -> usize {
         let competes = |other: &StreamId| other.competes_with(stream);
@@ -89,13 +110,26 @@ impl Streams {
         [answers, other].into_iter().flatten()
     }
 
-    /// Whether `stream` must wait because its next payload exceeds `large` bytes, and a competing
-    /// stream is still sending one that does too. That bounds the peer's memory.
+    /// Whether `stream` must wait before it begins a payload of more than `large` bytes.
+    ///
+    /// To bound the peer's memory, only one of the competing streams may have such payloads under
+    /// way. They take turns, so that one with a steady supply cannot keep the others waiting.
     fn waits_for_large(&self, stream: StreamId, large: usize) -> bool {
-        let is_sending = |other: StreamId| {
-            other.competes_with(stream) && self[other].has_begun_larger_than(large)
-        };
-        self[stream].next_len() > large && stream.onwards().skip(1).any(is_sending)
+        if !self[stream].is_about_to_begin_larger_than(large) {
+            return false;
+        }
+        let rivals = || self.next_large.onwards().filter(|other| other.competes_with(stream));
+        let is_under_way = |other| other != stream && self[other].has_begun_larger_than(large);
+        let first = rivals().find(|other| self[*other].is_about_to_begin_larger_than(large));
+        first != Some(stream) || rivals().any(is_under_way)
+    }
+
+    /// Records that `stream` has sent a large payload or a part of it, so the other streams go
+    /// first with their next ones. The answers of `Asker` do not change the order.
+    pub(super) fn count_large_turn(&mut self, stream: StreamId) {
+        if stream != StreamId::ANSWERS {
+            self.next_large = stream.next();
+        }
     }
 
     /// Records that `stream` has sent a frame of `bytes`. The stream keeps its turn if its next
@@ -134,7 +168,7 @@ impl Streams {
     /// empty batch to carry the count.
     pub(super) fn queue_markers(&mut self, window: usize) {
         for queue in self.queues.used_mut() {
-            if queue.has_missed() && queue.fits(0, window) {
+            if queue.has_missed() && queue.fits_marker(window) {
                 queue.push(Payload::MARKER, None, Time::START);
             }
         }
@@ -149,10 +183,10 @@ impl Streams {
     }
 
     /// Removes the acknowledged payloads. Returns how many bytes this frees in the send windows.
-    pub(super) fn acknowledge(&mut self, ack: &Acknowledgement) -> usize {
+    pub(super) fn acknowledge(&mut self, ack: &Acknowledgement, now: Time) -> usize {
         let mut bytes = 0;
         for (queue, progress) in self.queues.used_mut().zip(&ack.streams) {
-            bytes += queue.acknowledge(progress.next);
+            bytes += queue.acknowledge(progress.next, now);
         }
         bytes
     }

@@ -120,7 +120,7 @@ fn each_byte_is_acknowledged_once() {
     let mut acknowledged = Vec::new();
     for (sequence, offset) in [(1, 100), (1, 200), (2, 0), (3, 0)] {
         let next = partial_ack(3, sequence, offset).received_ack.streams[MAILBOX].next;
-        acknowledged.push(outgoing.streams[MAILBOX].acknowledge(next));
+        acknowledged.push(outgoing.streams[MAILBOX].acknowledge(next, at(0)));
     }
     assert_eq!(acknowledged, [100, 100, 50 + FRAME_OVERHEAD, 50 + FRAME_OVERHEAD]);
 }

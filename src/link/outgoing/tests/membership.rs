@@ -66,6 +66,27 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     assert!(!goodbye.header.resumed && goodbye.payload == Payload::GOODBYE);
 }
 
+/// Only a frame of the mailbox's stream can cancel the goodbye, and the first one may be lost.
+#[test]
+fn traffic_in_another_stream_does_not_hide_that_a_peer_was_added_again() {
+    let mut outgoing = connected();
+    outgoing.retire(at(1));
+    outgoing.revive(at(2));
+    let mut announced_at = Vec::new();
+    for millis in (100..=2_100).step_by(100) {
+        let mut status = ack(millis, 1);
+        status.received_ack.streams[OTHER].next = outgoing.streams[OTHER].next();
+        outgoing.handle_status(&status).unwrap();
+        outgoing.push(pair(), OTHER, None, at(millis));
+        while let Some(Frame { header, .. }) = outgoing.poll_transmit(at(millis)) {
+            if header.resumed && header.stream == MAILBOX {
+                announced_at.push(millis);
+            }
+        }
+    }
+    assert_eq!(announced_at, [100, 1_100, 2_100]);
+}
+
 /// A peer takes a phase beyond that of the last goodbye as a sign that this server has returned.
 /// If the phase went back, the peer would therefore ignore the goodbye of the second removal.
 #[test]

@@ -83,6 +83,64 @@ fn a_gap_rewinds_one_stream_once_per_epoch() {
     assert_eq!(sent_on(&mut outgoing, 5), []);
 }
 
+/// No later frame reveals the loss of a stream's last frame, so only a reminder can.
+#[test]
+fn progress_in_one_stream_does_not_postpone_the_reminder_of_another() {
+    let mut outgoing = connected();
+    outgoing.push(single(10), OTHER, None, at(0));
+    sent_on(&mut outgoing, 2);
+    for (next, millis) in [(2, 10), (3, 70)] {
+        outgoing.push(single(10), MAILBOX, None, at(millis));
+        sent_on(&mut outgoing, millis);
+        outgoing.handle_status(&ack(millis + 50, next)).unwrap();
+    }
+    outgoing.push(single(10), MAILBOX, None, at(150));
+    sent_on(&mut outgoing, 150);
+
+    assert_eq!(outgoing.poll_timeout(at(150)), Some(at(152)));
+    let reminder = outgoing.poll_transmit(at(152)).unwrap().header;
+    assert!(reminder.stream == OTHER && reminder.wants_ack);
+    assert_eq!(outgoing.poll_transmit(at(152)), None, "the other stream is not overdue");
+}
+
+#[test]
+fn large_payloads_take_turns_although_one_stream_always_has_one_under_way() {
+    let mut outgoing = connected();
+    outgoing.limits.large_message = 50;
+    outgoing.push(single(60), MAILBOX, None, at(0));
+    assert_eq!(sent_on(&mut outgoing, 2), [(MAILBOX, 60)]);
+
+    outgoing.push(single(70), MAILBOX, None, at(3));
+    outgoing.push(single(80), OTHER, None, at(3));
+    outgoing.push(single(90), OTHER, None, at(3));
+    assert_eq!(sent_on(&mut outgoing, 3), []);
+    outgoing.handle_status(&ack_of_streams(4, 2, 1)).unwrap();
+    assert_eq!(sent_on(&mut outgoing, 4), [(OTHER, 80)]);
+    outgoing.handle_status(&ack_of_streams(5, 2, 2)).unwrap();
+    assert_eq!(sent_on(&mut outgoing, 5), [(MAILBOX, 70)]);
+}
+
+#[test]
+fn small_frames_and_answers_do_not_pass_on_the_turn_for_a_large_payload() {
+    let busy = StreamId::of_outbox(0);
+    let waiting = StreamId::of_outbox(1);
+    let mut outgoing = connected();
+    outgoing.limits.large_message = 50;
+    outgoing.push(single(60), busy, None, at(0));
+    assert_eq!(sent_on(&mut outgoing, 2), [(busy, 60)]);
+
+    outgoing.push(single(70), busy, None, at(3));
+    outgoing.push(single(80), waiting, None, at(3));
+    outgoing.push(single(10), MAILBOX, None, at(3));
+    outgoing.push(single(90), StreamId::ANSWERS, None, at(3));
+    assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 90), (MAILBOX, 10)]);
+
+    let mut status = ack(4, 2);
+    status.received_ack.streams[busy].next = outgoing.streams[busy].next();
+    outgoing.handle_status(&status).unwrap();
+    assert_eq!(sent_on(&mut outgoing, 4), [(waiting, 80)]);
+}
+
 #[test]
 fn a_full_stream_leaves_room_in_another() {
     let mut outgoing = with_small_frames();
