@@ -16,7 +16,8 @@
 //! Each process has a clock of its own, which starts at zero.
 //!
 //! The [`audit`] tracks every envelope and every question, and checks each step. After the last
-//! fault, the servers must settle within a bounded time and a bounded number of frames.
+//! fault, the servers must settle within a bounded time and a bounded number of frames. Where steady
+//! traffic goes on instead, all other messages must get past it within the same time.
 //!
 //! Each run depends only on its seed. The tests print the seeds that fail. `SIMULATION_SEED=<seed>`
 //! runs a single seed, and `SIMULATION_TRACE=1` prints all its frames.
@@ -63,6 +64,27 @@ fn servers_keep_their_promises_for_every_seed() {
         world.check_questions();
         world.check_delivery(HEARTBEAT);
         world.leave();
+    });
+}
+
+#[test]
+fn no_message_waits_for_ever_behind_steady_traffic() {
+    run_seeds(seeds(), |seed| {
+        let mut world = World::new(seed, |plan, _| plan);
+        world.run_with_faults();
+        world.heal_under_steady_traffic();
+        world.idle();
+        world.leave();
+    });
+}
+
+#[test]
+fn no_message_waits_for_ever_behind_large_messages() {
+    run_seeds(seeds() * 2, |seed| {
+        let mut world = World::new(seed, Plan::with_large_messages);
+        world.run_with_faults();
+        world.heal_under_steady_traffic();
+        world.idle();
     });
 }
 

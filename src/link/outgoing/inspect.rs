@@ -7,6 +7,13 @@ use crate::link::PeerStatus;
 use crate::link::frame::{InboxState, Kind, Payload, StreamId};
 use crate::time::Time;
 
+/// What the window of one stream holds.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WindowUse {
+    pub(crate) bytes: usize,
+    pub(crate) envelopes: u64,
+}
+
 impl Outgoing {
     /// Sets all stored times to `now`, and clears counters and measurements, so that the model
     /// checker treats states that differ only in these as equal.
@@ -31,6 +38,14 @@ impl Outgoing {
     /// process that acknowledged it.
     pub(crate) fn take_acknowledged(&mut self) -> Vec<(IncarnationNumber, Payload)> {
         std::mem::take(&mut self.acknowledged)
+    }
+
+    /// Returns what the window of each stream holds.
+    pub(crate) fn windows(&self) -> impl Iterator<Item = WindowUse> {
+        StreamId::all().map(|stream| {
+            let counts = &self.streams[stream].counts;
+            WindowUse { bytes: counts.window_bytes, envelopes: counts.queued + counts.in_flight }
+        })
     }
 
     /// Whether the peer has removed this server.

@@ -15,6 +15,7 @@
 pub(super) mod endings;
 mod flushes;
 mod questions;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -78,6 +79,10 @@ pub(super) struct Link {
     clean_stops: BTreeMap<ProcessId, bool>,
     /// The first entry that the statistics count. They restart when the peer is added again.
     first: usize,
+    /// The numbers of the additional outboxes to the peer, in the order in which they were opened.
+    extra_outboxes: Vec<u32>,
+    /// Those that keep sending through the healing.
+    steady_outboxes: Vec<u32>,
 }
 
 #[derive(Default)]

@@ -36,6 +36,13 @@ impl Record {
         body.put_u64(self.serial);
         body
     }
+
+    /// Returns a message of `bytes` that begins with this record, and [is intact](is_intact).
+    fn fill(self, bytes: usize) -> Bytes {
+        let mut body = self.write(bytes);
+        body.resize(bytes, (self.serial % 251) as u8);
+        body.freeze()
+    }
 }
 
 /// Identifies a question by the asking process, and by its number among the questions of this
@@ -140,11 +147,14 @@ pub(super) fn draw(
         Some(chunk) => chunk,
         None => rng.usize(lengths),
     };
-    let mut body = record.write(bytes);
-    body.resize(bytes, (record.serial % 251) as u8);
-    let envelope = Envelope { to, ..Envelope::broadcast(body.freeze()) };
+    let envelope = Envelope { to, ..Envelope::broadcast(record.fill(bytes)) };
     // Batches leave out repeated and consecutive ids. Both these and other ids are used.
     if chunk.is_none() && rng.bool() { envelope.with_id(record.serial as i64) } else { envelope }
+}
+
+/// Returns an ordinary message with this length in bytes.
+pub(super) fn of_length(bytes: usize, to: Pid, record: Record) -> Envelope {
+    Envelope::to(to, record.fill(bytes))
 }
 
 /// Whether a message is not mixed with another one: all bytes after the record are equal.

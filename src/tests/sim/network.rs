@@ -193,6 +193,23 @@ impl SimNetwork {
         self.set_delay(Duration::from_millis(5));
     }
 
+    /// Sets the share of frames that are lost, although their connections stay open.
+    pub(super) fn set_loss(&mut self, loss: f64) {
+        for route in self.routes() {
+            self.network.line(route).faults.loss = loss;
+        }
+    }
+
+    /// Gives all links a constant delay, and a rate that steady traffic can exceed.
+    pub(super) fn make_regular(&mut self) {
+        const DELAY: Duration = Duration::from_millis(3);
+        for route in self.routes() {
+            let faults = &mut self.network.line(route).faults;
+            faults.delay = DELAY..DELAY;
+            faults.rate = Some(1_000_000);
+        }
+    }
+
     /// Sets the longest transit time of a frame.
     pub(super) fn set_delay(&mut self, delay: Duration) {
         for route in self.routes() {

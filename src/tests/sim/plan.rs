@@ -28,7 +28,7 @@ const BULK: u32 = 30_000;
 const MAX_WINDOW: usize = 8_000;
 
 /// The size above which payloads are sent one at a time, in bytes.
-const LARGE: usize = 1_000;
+pub(super) const LARGE: usize = 1_000;
 
 /// The frame sizes of a cluster. The first ones split many messages, the last ones none.
 const FRAMES: [FrameSizes; 3] =
@@ -218,6 +218,27 @@ impl Plan {
             extra_outboxes: true,
             idle_timeout: None,
             chunk: self.chunk.map(|_| LARGE * 3 / 2),
+            ..self
+        }
+    }
+
+    /// Two servers accept large messages, which may exceed their windows. Their connections
+    /// stay open, and are mostly so good that steady traffic never has to pause.
+    pub(super) fn with_large_messages(self, rng: &mut Rng) -> Self {
+        Self {
+            servers: 2,
+            late_starts: false,
+            faults: vec![pick(rng, &[Fault::RemovePeer, Fault::StopReading, Fault::StopReading])],
+            fault_period: Duration::from_secs(1),
+            longest_fault: Duration::from_millis(500),
+            clock_jumps: false,
+            loss: pick(rng, &[0, 0, 2, 30]),
+            detours: 0,
+            delay: Duration::from_millis(pick(rng, &[1, 10])),
+            rate: None,
+            idle_timeout: None,
+            questions: rng.bool(),
+            chunk: Some(LARGE * 3 / 2),
             ..self
         }
     }

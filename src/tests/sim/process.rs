@@ -16,6 +16,7 @@ mod questions;
 mod recipe;
 mod service;
 mod state;
+mod steady;
 mod traffic;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -1,6 +1,7 @@
 //! The servers, the network between them, and the faults of both.
 
 mod phases;
+mod starvation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat;
@@ -125,10 +126,11 @@ impl World {
     fn poll_timeout(&self) -> Time {
         let threads = self.processes.iter().map(Process::poll_timeout);
         let applications = self.processes.iter().map(Process::application_due);
+        let sources = self.processes.iter().map(Process::steady_traffic_due);
         let starts = self.starts.iter().map(|(_, at)| *at);
         let arrival = self.network.network.poll_timeout().unwrap_or(NEVER);
         let strangers = self.strangers.iter().map(|stranger| stranger.due);
-        let others = threads.chain(applications).chain(starts).chain(strangers);
+        let others = threads.chain(applications).chain(sources).chain(starts).chain(strangers);
         others.fold(self.next_fault.min(arrival), Time::min)
     }
 
@@ -317,15 +319,14 @@ impl World {
     }
 
     fn run_processes(&mut self) {
-        let now = self.now;
-        let healed = self.healed;
-        let Self { plan, rng, network, audit, processes, .. } = self;
-        let mut context = Context { now, healed, plan, rng, network, audit };
+        let Self { now, healed, .. } = *self;
+        let (processes, mut context) = self.split();
         for process in processes.iter_mut().filter(|process| now >= process.paused_until) {
             process.clock.set(process.own_time(now));
             if process.application_due() <= now {
                 process.use_channels(&mut context);
             }
+            process.send_steady_traffic(&mut context);
             process.add_removed_peer(healed, now);
             process.run(&mut context);
         }
@@ -334,9 +335,14 @@ impl World {
     /// Lets an application send an envelope at once, so that several in a row share a batch.
     pub(super) fn send(&mut self, pid: Pid, envelope: Envelope) {
         let at = self.newest(pid).expect("the server runs");
-        let Self { now, healed, plan, rng, network, audit, processes, .. } = self;
-        let mut context = Context { now: *now, healed: *healed, plan, rng, network, audit };
+        let (processes, mut context) = self.split();
         processes[at].send(envelope, &mut context);
+    }
+
+    /// Borrows the processes together with their view of the world.
+    fn split(&mut self) -> (&mut [Process], Context<'_>) {
+        let Self { now, healed, plan, rng, network, audit, processes, .. } = self;
+        (processes, Context { now: *now, healed: *healed, plan, rng, network, audit })
     }
 
     pub(super) fn start(&mut self, pid: Pid) {

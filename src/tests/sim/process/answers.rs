@@ -60,7 +60,11 @@ impl Process {
     fn answer(&mut self, question: &Envelope, world: &mut Context<'_>) -> bool {
         let id = QuestionId::of(question);
         let to = question.from;
-        let bytes = if world.healed { QuestionId::LEN } else { self.draw_length(world) };
+        let bytes = match (world.healed, self.app.asking.echoes) {
+            (false, _) => self.draw_length(world),
+            (true, false) => QuestionId::LEN,
+            (true, true) => question.msg.len(),
+        };
         let msg = id.write(self.next_record(), bytes);
         let mailbox = match self.app.free_outbox() {
             Some(outbox) if world.rng.u32(..4) == 0 && !self.app.asking.avoids_mailbox => {

@@ -8,6 +8,7 @@ use super::asking::Asking;
 use super::books::Books;
 use super::flushing::Flushing;
 use super::recipe::Program;
+use super::steady::Source;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Mailbox;
@@ -24,6 +25,8 @@ pub(crate) struct Application {
     pub(super) extra_outboxes: Vec<ExtraOutbox>,
     /// How many additional outboxes were opened.
     pub(super) opened: u32,
+    /// The threads that keep sending through the healing.
+    pub(super) sources: Vec<Source>,
     pub(crate) asking: Asking,
     pub(crate) flushing: Flushing,
     /// The last process of each peer that an envelope came from.

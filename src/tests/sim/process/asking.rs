@@ -26,6 +26,8 @@ pub(crate) struct Asking {
     pub(super) scheduled: Vec<(Time, Envelope)>,
     /// Whether all answers go through the asker, and none through the outbox of the mailbox.
     pub(crate) avoids_mailbox: bool,
+    /// Whether the answers after the faults are as long as their questions, instead of short.
+    pub(crate) echoes: bool,
     /// How many answers arrived, for any question.
     pub(super) answers: usize,
     /// How many questions to ask each peer after the faults.

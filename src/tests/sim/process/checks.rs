@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use super::state::{PeerRoute, Process};
 use crate::id::Pid;
-use crate::link::{Availability, FRAME_OVERHEAD, OnOutage};
+use crate::link::{Availability, FRAME_OVERHEAD, OnOutage, Outgoing};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId, Record};
 use crate::tests::sim::mistakes::Url;
 use crate::tests::sim::plan::{HEARTBEAT, PEER_TIMEOUT};
-use crate::threads::output::{Acknowledged, Blocked};
+use crate::threads::output::{Acknowledged, Blocked, Output};
 use crate::time::Time;
 use crate::transport::memory::Sent;
 use crate::transport::memory::network::Route;
@@ -36,6 +36,7 @@ impl Process {
         self.check_answers(world);
         self.note_output_change(world);
         self.check_stats(world);
+        self.check_windows();
         if self.feedback.is_taken() {
             self.check_feedback_was_applied(world.audit);
         }
@@ -115,19 +116,25 @@ impl Process {
         assert_eq!(all.events_missed, 0, "no silent loss: {} loses events", self.id);
         for stats in &all.peers {
             world.audit.link(self.id, stats.pid).check_stats(stats);
-            // The payload that crosses the limit is accepted, and so is one that exceeds an empty
-            // window.
-            let window = self.limits.window;
-            let largest_payload = self.limits.max_message as usize;
-            let crossing = window + largest_payload.max(window / 4).min(window);
-            let limit = (crossing.max(largest_payload) + 3 * FRAME_OVERHEAD) as u64;
-            // An ending server accepts everything that is left, even if there is no space.
-            let is_ending = self.app.outbox.is_none() || self.app.stop.is_none();
-            assert!(
-                is_ending || stats.window_bytes <= limit,
-                "bounded memory: {}: {stats:?}",
-                self.id
-            );
+        }
+    }
+
+    fn check_windows(&self) {
+        // An ending server accepts everything that is left, even if there is no space.
+        if self.app.outbox.is_none() || self.app.stop.is_none() {
+            return;
+        }
+        let window = self.limits.window;
+        let largest_payload = self.limits.max_message as usize;
+        // The payload that crosses the limit is accepted.
+        let crossing = window + largest_payload.max(window / 4).min(window);
+        let links = self.output.logic.iter().flat_map(Output::links);
+        for used in links.flat_map(Outgoing::windows) {
+            // So is a message of any size, if the window holds nothing but markers.
+            let limit =
+                if used.envelopes == 1 { crossing.max(window + largest_payload) } else { crossing };
+            let is_bounded = used.bytes <= limit + 3 * FRAME_OVERHEAD;
+            assert!(is_bounded, "bounded memory: {}: {used:?}", self.id);
         }
     }
 }

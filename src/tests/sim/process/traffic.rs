@@ -115,6 +115,10 @@ impl Process {
         let receiver = self.receivers.get(&peer).copied();
         let had_space = self.had_space(peer, bytes, world.now);
         let on_outage = self.limits.on_outage;
+        // Feedback in the middle of the turn may have emptied the stream only afterwards.
+        if reason == ReturnReason::WindowFull && !self.had_late_feedback {
+            link.check_stream_holds_another(record);
+        }
         link.return_to_sender(record, reason, Circumstances { receiver, had_space, on_outage });
     }
 
@@ -217,9 +221,7 @@ impl Process {
     fn write_to_extra_outbox(&mut self, world: &mut Context<'_>) {
         if self.app.extra_outboxes.len() < 4 && world.rng.u32(..4) == 0 {
             let peer = self.draw_peer(world);
-            self.app.opened += 1;
-            let sender = self.outboxes.open(peer);
-            self.app.extra_outboxes.push(ExtraOutbox { peer, id: self.app.opened, sender });
+            self.open_outbox(peer, world.audit);
             return;
         }
         let app = &mut self.app;
@@ -246,6 +248,16 @@ impl Process {
             // The audit knows no link for this envelope, so it fails if the envelope arrives.
             self.app.written += 1;
         }
+    }
+
+    /// Opens an additional outbox, and returns its number in the audit.
+    pub(super) fn open_outbox(&mut self, peer: Pid, audit: &mut Audit) -> u32 {
+        self.app.opened += 1;
+        let id = self.app.opened;
+        let sender = self.outboxes.open(peer);
+        self.app.extra_outboxes.push(ExtraOutbox { peer, id, sender });
+        audit.link(self.id, peer).open_outbox(id);
+        id
     }
 
     fn draw(&self, world: &mut Context<'_>) -> Envelope {
@@ -275,7 +287,7 @@ impl Process {
         }
     }
 
-    pub(super) fn next_record(&self) -> Record {
+    pub(crate) fn next_record(&self) -> Record {
         Record { writer: self.id, serial: self.app.written }
     }
 

@@ -65,19 +65,26 @@ impl World {
     pub(crate) fn heal(&mut self) {
         self.end_faults();
         self.network.traffic = Traffic::default();
+        let outstanding = self.outstanding();
+        self.expect_within(self.time_to_deliver(outstanding), Self::is_quiet);
+        self.check_traffic(outstanding);
+    }
+
+    /// Returns how many envelopes must still be delivered at most, if the applications send nothing
+    /// new.
+    pub(super) fn outstanding(&self) -> usize {
         let scheduled: usize =
             self.processes.iter().map(|process| process.app.asking.pending_answers()).sum();
         let calls = self.processes.iter().flat_map(|it| it.app.asking.unsent_calls()).count();
         // A question in flight is answered twice at most.
         let in_flight = if self.plan.questions { (self.pending() + calls) * 2 } else { 0 };
-        let pending = self.pending()
-            + calls
-            + in_flight
-            + scheduled
-            + self.unsent() * self.plan.servers as usize;
-        let frames = pending * (1 + self.plan.largest as usize / self.plan.frames.min);
-        self.expect_within(self.recovery_time() + FRAME_TIME * frames as u32, Self::is_quiet);
-        self.check_traffic(pending);
+        self.pending() + calls + in_flight + scheduled + self.unsent() * self.plan.servers as usize
+    }
+
+    /// Returns the longest time from the last fault until this many envelopes are delivered.
+    pub(super) fn time_to_deliver(&self, envelopes: usize) -> Duration {
+        let frames = envelopes * (1 + self.plan.largest as usize / self.plan.frames.min);
+        self.recovery_time() + FRAME_TIME * frames as u32
     }
 
     /// The longest time from the last fault until everything settles.
