@@ -119,6 +119,7 @@ fn a_question_to_a_removed_server_fails() {
 
 #[test]
 fn an_invalid_change_is_rejected_and_changes_nothing() {
+    const LOSSLESS_RESTART: &str = "stop the traffic, stop all servers, and only then start them";
     let cluster = Cluster::new(2);
     let (_one, server) = cluster.start(ONE);
     let refused = |config: &Config| server.reconfigure(config).unwrap_err();
@@ -126,13 +127,15 @@ fn an_invalid_change_is_rejected_and_changes_nothing() {
     assert!(matches!(unlisted, ReconfigureError::NotListed { pid: ONE, .. }), "{unlisted}");
     let moved = refused(&cluster.moved(ONE, "127.0.0.1:9"));
     assert!(matches!(moved, ReconfigureError::OtherUrl { pid: ONE, .. }), "{moved}");
+    assert!(moved.to_string().contains("stop it first"), "{moved}");
     let renamed = Config::builder().cluster("orders").server(ONE, cluster.url(ONE));
     let renamed = refused(&renamed.build().unwrap());
     assert!(renamed.to_string().contains("orders"), "{renamed}");
-    assert!(renamed.to_string().contains("stop all its servers first"), "{renamed}");
+    assert!(renamed.to_string().contains(LOSSLESS_RESTART), "{renamed}");
     let cluster = cluster.with_keys();
     let keyed = refused(&cluster.config);
     let is_refused = matches!(keyed, ReconfigureError::OtherSecurity { has_keys: false, .. });
     assert!(is_refused, "{keyed}");
+    assert!(keyed.to_string().contains(LOSSLESS_RESTART), "{keyed}");
     assert_eq!(server.peers(), [TWO]);
 }

@@ -227,11 +227,6 @@ fn control(
             Ok(settings) => match reconfigure(settings) {
                 Ok(changes) => Ok(changes),
                 Err(ReconfigureError::Ended) => return Ending::Finish,
-                // The library says to restart all servers, but a rolling restart would lose
-                // messages, because servers with and without TLS cannot talk.
-                Err(error @ ReconfigureError::OtherSecurity { .. }) => Err(anyhow!(
-                    "{error} (stop the traffic, stop all servers, and only then start them)"
-                )),
                 Err(error) => Err(error.into()),
             },
             Err(error) => Err(error),

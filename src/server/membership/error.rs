@@ -5,6 +5,10 @@ use thiserror::Error;
 use crate::id::{Pid, list};
 use crate::server::StartError;
 
+/// How to make a change after which the old and the new processes cannot talk. A rolling restart
+/// would lose messages, and so would a stop of all servers under traffic.
+const RESTART_ALL: &str = "stop the traffic, stop all servers, and only then start them";
+
 /// Why a running server rejected a configuration. It keeps its current configuration.
 #[derive(Error)]
 #[non_exhaustive]
@@ -22,10 +26,11 @@ pub enum ReconfigureError {
         /// The servers in the configuration.
         listed: Vec<Pid>,
     },
-    /// With this configuration, the server would have to listen on another address.
+    /// With this configuration, the server would have to listen on another address. Stop it before
+    /// you start it there, or two processes run with the same pid, and both get messages.
     #[error(
         "server {pid} listens on {current}, and the configuration says {listed}: to move a server, \
-         start it again"
+         stop it first, and only then start it at the new address"
     )]
     #[non_exhaustive]
     OtherUrl {
@@ -37,10 +42,10 @@ pub enum ReconfigureError {
         listed: String,
     },
     /// The configuration belongs to another cluster. Servers with different names cannot talk, so
-    /// restarting them one at a time loses messages.
+    /// stop the traffic, stop all servers, and only then start them.
     #[error(
         "the configuration belongs to {}, but this server belongs to {}: to change the name of a \
-         cluster, stop all its servers first, and only then start them again",
+         cluster, {RESTART_ALL}",
         cluster(.listed),
         cluster(.current)
     )]
@@ -52,8 +57,8 @@ pub enum ReconfigureError {
         listed: Option<String>,
     },
     /// The change would switch encryption on or off. Servers with and without TLS cannot talk, so
-    /// stop them all before you start any again.
-    #[error("{}", other_security(*.has_keys))]
+    /// stop the traffic, stop all servers, and only then start them.
+    #[error("{}, {RESTART_ALL}", other_security(*.has_keys))]
     #[non_exhaustive]
     OtherSecurity {
         /// Whether this server runs with TLS.
@@ -80,10 +85,8 @@ fn cluster(name: &Option<String>) -> String {
 
 fn other_security(has_keys: bool) -> &'static str {
     if has_keys {
-        "this server uses keys, but the configuration has none: to switch encryption off, \
-             restart all servers"
+        "this server uses keys, but the configuration has none: to switch encryption off"
     } else {
-        "this server runs without keys and cannot take any now: to switch encryption on, \
-             restart all servers"
+        "this server runs without keys and cannot take any now: to switch encryption on"
     }
 }

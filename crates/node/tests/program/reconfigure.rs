@@ -60,7 +60,7 @@ fn a_wrong_configuration_changes_nothing() {
     let moved = configuration(&[(1, site.url(9)), (2, site.url(2))]);
     for (text, error) in [
         (good.replace("total", "sum"), "unknown field \"sum\""),
-        (moved, "to move a server, start it again"),
+        (moved, "to move a server, stop it first"),
     ] {
         site.configure(&text);
         servers[0].node.signal(Signal::HUP);
