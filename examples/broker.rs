@@ -9,7 +9,8 @@
 //! The broker then passes that task to another worker, so the client notices nothing.
 //!
 //! A worker may also die after it has done a task and before its result arrives. Such a task runs
-//! twice, so tasks must be idempotent.
+//! twice, which is harmless here, because it changes nothing. A task that does change something
+//! needs a unique id in its question, which the workers check and store in one shared database.
 //!
 //! To let the example end, a worker exits as soon as the broker is gone, and the broker when the
 //! client has left. In production, workers and broker would keep running, to survive an outage or a
@@ -107,9 +108,9 @@ fn run_broker(config: &Config) -> Result<()> {
     let mut last_id = 0;
     loop {
         select! {
-            // Track workers by events only. If a worker registered with a message instead, the
-            // broker could handle a restarted worker's registration before the `Down` event of its
-            // old process, and then wrongly remove it.
+            // The book advises `stats_of`, because a list built from events can go stale. This one
+            // cannot: the broker never removes a peer, and no event is dropped, because this loop
+            // is their only reader and never blocks for long.
             recv(server.events()) -> event => match event? {
                 Event::Left { peer: CLIENT, .. } => return Ok(()),
                 Event::Up { peer, incarnation, .. } if WORKERS.contains(&peer) => {

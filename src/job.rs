@@ -93,8 +93,8 @@ const INBOX_CAPACITY: usize = 4_096;
 ///
 /// # Limits
 ///
-/// - Join your threads within the closure, and return their errors. Otherwise a failed thread just
-///   drops its outbox, which looks like the regular end of its messages.
+/// - Join every thread that the closure starts, and return its error. A job sees only the result of
+///   the closure, so it would succeed with a wrong result if another thread failed or panicked.
 /// - A server that crashes or is cut off after its closure has returned can fail, and so never
 ///   publish its result, although the others succeed.
 /// - For each source, an inbox holds up to 4 MiB plus one message. It grows beyond that only to

@@ -249,7 +249,7 @@ fn a_worker_that_drains_at_a_restart_command_handles_it_and_its_backlog_once() {
     assert_eq!(receive(&two).msg_id, 10);
 }
 
-/// `ending.md`, "Stopping a service", step 3.
+/// `ending.md`, "Stopping a service", steps 3 to 5.
 #[test]
 fn a_stop_delivers_the_backlog_of_a_sending_thread_that_reads_its_channel_to_the_end() {
     let cluster = Cluster::simulated(2);
@@ -280,8 +280,8 @@ fn a_stop_delivers_the_backlog_of_a_sending_thread_that_reads_its_channel_to_the
     });
 }
 
-/// Resends the envelopes whose reason is temporary according to `sending.md`, "Sending a returned
-/// message again", until `inbox` has yielded this many messages. Returns their ids.
+/// Resends the envelopes whose reason is temporary according to `Event::Returned`, until `inbox`
+/// has yielded this many messages. Returns their ids.
 fn resend_until_received(
     (mailbox, server): (&Mailbox, &Server),
     inbox: &Receiver<Envelope>,
