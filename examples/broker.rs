@@ -108,9 +108,9 @@ fn run_broker(config: &Config) -> Result<()> {
     let mut last_id = 0;
     loop {
         select! {
-            // The book advises `stats_of`, because a list built from events can go stale. This one
-            // cannot: the broker never removes a peer, and no event is dropped, because this loop
-            // is their only reader and never blocks for long.
+            // The book advises `stats_of`, because a list built from events can go stale. Here
+            // the list stays correct: the broker never removes a peer, and no event is dropped,
+            // because this loop is their only reader and never blocks for long.
             recv(server.events()) -> event => match event? {
                 Event::Left { peer: CLIENT, .. } => return Ok(()),
                 Event::Up { peer, incarnation, .. } if WORKERS.contains(&peer) => {

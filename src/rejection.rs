@@ -30,11 +30,12 @@ pub enum Rejection {
     /// old process that this server never heard from before. This server then cannot tell that the
     /// old process has ended.
     ///
+    /// A message that one of the two processes has not acknowledged can reach both.
+    ///
     /// If the newer process ends, this server returns to the older one, and continues where it had
-    /// stopped. For that it remembers eight replaced processes. So a copy that keeps crashing can
-    /// make it deliver messages and questions of the older process twice, but only if that process is
-    /// not heard during seven or more starts of the copy, each of which delivers a message or stops
-    /// cleanly.
+    /// stopped. It remembers only a few replaced processes, though. So the messages and questions
+    /// of the older process can arrive twice if it stays unheard while seven or more newer ones
+    /// start, each of which delivers a message or stops cleanly.
     Conflict(Pid),
     /// The peer sent a message that is larger than this server accepts.
     TooLarge(Pid),

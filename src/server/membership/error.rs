@@ -26,8 +26,8 @@ pub enum ReconfigureError {
         /// The servers in the configuration.
         listed: Vec<Pid>,
     },
-    /// With this configuration, the server would have to listen on another address. Stop it before
-    /// you start it there, or two processes run with the same pid, and both get messages.
+    /// With this configuration, the server would have to listen on another address. Stop the old
+    /// process first, or two run with the same pid, and both get messages.
     #[error(
         "server {pid} listens on {current}, and the configuration says {listed}: to move a server, \
          stop it first, and only then start it at the new address"
