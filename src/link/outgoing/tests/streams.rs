@@ -69,6 +69,64 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
     assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 30), (StreamId::ANSWERS, 40)]);
 }
 
+/// Returns a link whose smallest frame has 500 bytes. The mailbox's stream fills its congestion
+/// window, and has more to send.
+fn with_full_congestion_window() -> Outgoing {
+    let frames = FrameSizes { min: 500, max: 10_000 };
+    let limits = Limits { frames, window: 10_000, ..outgoing().limits };
+    let mut outgoing = Outgoing::new(ends(), limits, at(0));
+    outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
+    for _ in 0..10 {
+        outgoing.push(single(372), MAILBOX, None, at(0));
+    }
+    assert_eq!(sent_on(&mut outgoing, 2), [(MAILBOX, 372); 4]);
+    outgoing
+}
+
+/// The first payload of the mailbox's stream waits for the peer's inbox. The peer acknowledges
+/// everything before `other` in the other stream.
+fn waiting_for_inbox(millis: u64, other: u64) -> PeerStatus {
+    let mut status = PeerStatus { max_message: 1_000, ..ack_of_streams(millis, 1, other) };
+    status.received_ack.streams[MAILBOX].entered = Some(0);
+    status
+}
+
+#[test]
+fn small_frames_bypass_the_congestion_window_once_a_stream_waits_for_the_inbox() {
+    let mut outgoing = with_full_congestion_window();
+    for _ in 0..10 {
+        outgoing.push(single(10), OTHER, None, at(3));
+    }
+    assert_eq!(sent_on(&mut outgoing, 3), [], "the line itself may be full");
+    // With their overhead, three of these frames fit into 500 bytes.
+    outgoing.handle_status(&waiting_for_inbox(4, 1)).unwrap();
+    assert_eq!(sent_on(&mut outgoing, 4), [(OTHER, 10); 3]);
+    outgoing.handle_status(&waiting_for_inbox(5, 3)).unwrap();
+    assert_eq!(sent_on(&mut outgoing, 5), [(OTHER, 10); 2]);
+}
+
+#[test]
+fn a_large_payload_bypasses_the_congestion_window_one_frame_at_a_time() {
+    let mut outgoing = with_full_congestion_window();
+    outgoing.handle_status(&waiting_for_inbox(3, 1)).unwrap();
+    outgoing.push(single(1_000), OTHER, None, at(3));
+    assert_eq!(sent_on(&mut outgoing, 3), [(OTHER, 500)]);
+}
+
+#[test]
+fn frames_that_bypass_the_congestion_window_do_not_enlarge_it() {
+    let mut outgoing = with_full_congestion_window();
+    outgoing.handle_status(&waiting_for_inbox(3, 1)).unwrap();
+    let before = outgoing.pacer.congestion().bytes();
+    for number in 1..20 {
+        let millis = 30 * number;
+        outgoing.push(single(300), OTHER, None, at(millis));
+        assert_eq!(sent_on(&mut outgoing, millis), [(OTHER, 300)]);
+        outgoing.handle_status(&waiting_for_inbox(millis + 1, number + 1)).unwrap();
+    }
+    assert_eq!(outgoing.pacer.congestion().bytes(), before);
+}
+
 #[test]
 fn a_gap_rewinds_one_stream_once_per_epoch() {
     let mut outgoing = connected();
