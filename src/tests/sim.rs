@@ -36,6 +36,7 @@ mod message;
 mod mistakes;
 mod network;
 mod outages;
+mod overload;
 mod peer_state;
 mod plan;
 mod process;

@@ -70,6 +70,13 @@ impl Output {
         acknowledged
     }
 
+    /// Works like [`take_acknowledged`](Self::take_acknowledged), but unpacks nothing.
+    pub(crate) fn forget_acknowledged(&mut self) {
+        for peer in self.dispatcher.peers_mut().iter_mut() {
+            peer.link.take_acknowledged();
+        }
+    }
+
     /// Returns the sending half of the link to each peer.
     pub(crate) fn links(&self) -> impl Iterator<Item = &Outgoing> {
         self.dispatcher.peers().iter().map(|peer| &peer.link)

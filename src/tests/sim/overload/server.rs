@@ -1,0 +1,215 @@
+//! A server with the default limits, and an application that reads its inbox at a steady pace.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+
+use crate::event::Event;
+use crate::id::Pid;
+use crate::link::frame::Frame;
+use crate::link::{Limits, MIN_WINDOW};
+use crate::message::Envelope;
+use crate::server::assembly::{ServerParts, Transport};
+use crate::server::call::Call;
+use crate::server::outboxes::Outboxes;
+use crate::server::{Asker, Mailbox};
+use crate::stats::PeerStats;
+use crate::tests::fixtures::{self, VirtualClock, process};
+use crate::tests::sim::plan::NEVER;
+use crate::tests::sim::runner::capture_warnings;
+use crate::threads::ending::Ending;
+use crate::threads::input::{self, Input};
+use crate::threads::output::{self, Output};
+use crate::threads::request::Request;
+use crate::threads::shared::{ServerOptions, Shared};
+use crate::time::Time;
+use crate::transport::Outlet;
+use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
+use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet, Owner, Sent};
+
+/// The limits of a real server, except that a message becomes too large at less cost.
+pub(super) const LIMITS: Limits =
+    Limits { window: 8 << 20, min_window: MIN_WINDOW, max_message: 1 << 20, ..Limits::TEST };
+
+pub(super) struct Server {
+    /// How long the application takes for each envelope in its inbox.
+    pub(super) pace: Duration,
+    /// When the application can take the next envelope.
+    pub(super) busy_until: Time,
+    /// How many envelopes the application has taken.
+    pub(super) taken: usize,
+    pub(super) mailbox: Mailbox,
+    pub(super) asker: Asker,
+    pub(super) events: Receiver<Event>,
+    /// Whether the process is dead, or has ended.
+    pub(super) is_gone: bool,
+    outboxes: Arc<Outboxes>,
+    requests: Sender<Request>,
+    shared: Shared,
+    clock: VirtualClock,
+    input: Input,
+    input_wait: input::Wait,
+    input_due: Time,
+    output: Output,
+    output_wait: output::Wait,
+    arrivals: Arrivals,
+    connections: Vec<(ConnectionId, Departures)>,
+}
+
+impl Server {
+    pub(super) fn start(own: Pid, peers: Vec<Pid>, inbox: usize, network: &mut Network) -> Self {
+        let (notify, notified) = bounded(1);
+        let mut outlets: Vec<Box<dyn Outlet>> = Vec::new();
+        let mut connections = Vec::new();
+        for &to in &peers {
+            let (owner, events) = Owner::new(notify.clone());
+            let (outlet, departures) = MemoryOutlet::simulated(events);
+            let route = Route { from: own, to };
+            let connection = network.add(Ends { route, address: to.to_string().into(), owner });
+            outlets.push(Box::new(outlet));
+            connections.push((connection, departures));
+        }
+        let (inlet, waker, arrivals) = MemoryInlet::new();
+        network.listen(own.to_string().into(), arrivals.clone()).unwrap();
+
+        let options = ServerOptions {
+            own,
+            peers,
+            incarnation: process(own.as_u32().into()),
+            limits: LIMITS,
+            outbox_capacity: 1_000,
+            inbox_capacity: inbox,
+            ..fixtures::options()
+        };
+        let inlet = Box::new(inlet);
+        let waker = Box::new(waker);
+        let transport = Transport { outlets, inlet, waker, notified, feedback: unbounded() };
+        let clock = VirtualClock::new(Time::START);
+        let parts = ServerParts::new(options, transport, Box::new(clock.clone()));
+        let outboxes = Arc::new(parts.outboxes);
+        Self {
+            pace: Duration::ZERO,
+            busy_until: Time::START,
+            taken: 0,
+            mailbox: parts.mailbox,
+            asker: fixtures::asker(&parts.shared, &outboxes),
+            events: parts.events,
+            is_gone: false,
+            outboxes,
+            requests: parts.requests,
+            shared: parts.shared,
+            clock,
+            input: parts.input,
+            input_wait: input::Wait { timeout: None, for_inbox: false },
+            input_due: Time::START,
+            output: parts.output,
+            output_wait: output::Wait { until: Time::START, outbox: true },
+            arrivals,
+            connections,
+        }
+    }
+
+    pub(super) fn outbox_to(&self, peer: Pid) -> Sender<Envelope> {
+        self.outboxes.open(peer)
+    }
+
+    /// Begins a call that never times out.
+    pub(super) fn call(&self, peer: Pid, msg: Bytes) -> Call {
+        let questions = Arc::clone(&self.shared.questions);
+        Call::new(questions, Arc::clone(&self.outboxes), peer, msg, Duration::MAX)
+    }
+
+    pub(super) fn end(&self, ending: Ending) {
+        self.requests.send(Request::End(ending)).unwrap();
+    }
+
+    pub(super) fn stats_of(&self, peer: Pid, now: Time) -> PeerStats {
+        *self.shared.counters.snapshot(now).peer(peer).unwrap()
+    }
+
+    /// Returns how many envelopes have ever entered the inbox.
+    pub(super) fn entered(&self) -> usize {
+        self.taken + self.mailbox.inbox.len()
+    }
+
+    /// Takes the next envelope out of the inbox, unless the application is still busy.
+    pub(super) fn read(&mut self, now: Time) -> Option<Envelope> {
+        if now < self.busy_until {
+            return None;
+        }
+        let envelope = self.mailbox.inbox.try_recv().ok()?;
+        self.taken += 1;
+        self.busy_until = now + self.pace;
+        Some(envelope)
+    }
+
+    /// Returns when a thread or the reader has something to do.
+    pub(super) fn due(&self) -> Time {
+        let reader_due = if self.mailbox.inbox.is_empty() { NEVER } else { self.busy_until };
+        reader_due.min(self.input_due()).min(self.output_due())
+    }
+
+    fn input_due(&self) -> Time {
+        let for_inbox = self.input_wait.for_inbox;
+        let is_woken = if for_inbox { self.input.has_capacity() } else { self.arrivals.is_ready() };
+        if is_woken { Time::START } else { self.input_due }
+    }
+
+    fn output_due(&self) -> Time {
+        if self.output.is_ready(self.output_wait) { Time::START } else { self.output_wait.until }
+    }
+
+    /// Runs the input thread until it waits, if it is due.
+    pub(super) fn run_input(&mut self, now: Time) {
+        self.clock.set(now);
+        if now < self.input_due() {
+            return;
+        }
+        self.arrivals.take_wake_up();
+        self.input_wait = loop {
+            match self.input.turn(now).unwrap() {
+                input::Next::Again => {}
+                input::Next::Wait(wait) => break wait,
+                input::Next::End => panic!("the input thread ends before the output thread"),
+            }
+        };
+        self.input_due = self.input_wait.timeout.map_or(NEVER, |timeout| now + timeout);
+        // Only the audit of a `World` needs this record, which would keep all answers alive.
+        self.shared.questions.take_passed();
+    }
+
+    /// Runs the output thread until it waits, if it is due. Passes its frames to the network,
+    /// except for those that `is_lost` selects.
+    pub(super) fn run_output(
+        &mut self,
+        network: &mut Network,
+        mut is_lost: impl FnMut(&Frame) -> bool,
+        now: Time,
+    ) {
+        if now < self.output_due() {
+            return;
+        }
+        while !self.is_gone {
+            match capture_warnings(|| self.output.turn(now)) {
+                output::Next::Again => {}
+                output::Next::Wait(wait) => {
+                    self.output_wait = wait;
+                    break;
+                }
+                output::Next::End => self.is_gone = true,
+            }
+        }
+        self.output.forget_acknowledged();
+        for (connection, departures) in &self.connections {
+            for sent in departures.try_iter() {
+                match sent {
+                    Sent::Connect => network.connect(*connection, now),
+                    Sent::Frame(frame) if is_lost(&frame) => {}
+                    Sent::Frame(frame) => network.send(*connection, &frame, now),
+                }
+            }
+        }
+    }
+}
