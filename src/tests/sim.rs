@@ -18,6 +18,7 @@
 //! The [`audit`] tracks every envelope and every question, and checks each step. After the last
 //! fault, the servers must settle within a bounded time and a bounded number of frames. Where
 //! steady traffic goes on instead, all other messages must get past it within the same time.
+//! [`overload`] bounds such waits more tightly, with slow readers and full lines.
 //!
 //! Each run depends only on its seed. The tests print the seeds that fail. `SIMULATION_SEED=<seed>`
 //! runs a single seed, and `SIMULATION_TRACE=1` prints all its frames.
