@@ -33,9 +33,9 @@ use crate::message::Envelope;
 /// behind it in the same outbox**. This means that a broadcast is only as fast as the slowest
 /// living peer, and a message to a stuck peer delays the messages to all others.
 ///
-/// [`Event::Stalled`](crate::Event::Stalled) reports a peer that blocks an outbox for longer than a
-/// heartbeat interval. [`PeerStats::blocked`](crate::PeerStats::blocked) adds up the time for which
-/// a peer has kept this server waiting.
+/// [`Event::Stalled`](crate::Event::Stalled) reports a peer that blocks an outbox for a whole
+/// heartbeat interval. A steadily slow reader may cause only shorter waits, and so no event.
+/// [`PeerStats::blocked`](crate::PeerStats::blocked) adds up all waits for a peer.
 ///
 /// By default, a peer does not block an outbox if it has shut down, has closed its inbox, is
 /// [down](crate::Event::Down), or [does not hear](crate::Event::OneWay) this server. Messages that
@@ -81,7 +81,7 @@ use crate::message::Envelope;
 #[non_exhaustive]
 pub struct Mailbox {
     /// Sends envelopes to the peers. Sending blocks while the outbox is full, and one slow peer can
-    /// keep it full. See [`Event::Stalled`](crate::Event::Stalled).
+    /// keep it full. See [Backpressure](Mailbox#backpressure).
     pub outbox: Sender<Envelope>,
     /// Receives envelopes from the peers.
     ///
@@ -90,6 +90,9 @@ pub struct Mailbox {
     /// Once every outbox of this server is dropped and empty, the server waits for its peers. The
     /// inbox ends as soon as each peer has finished sending or is lost. A peer counts as lost after
     /// being unavailable for 5 s (by default), which makes [`finish`](crate::Server::finish) fail.
+    /// A peer also counts as finished if it has dropped its outboxes because of a failure, so the
+    /// end of the inbox does not prove that you have all its data. For that, run a
+    /// [`Job`](crate::Job).
     ///
     /// If you drop the inbox, the server notices only at its next attempt to deliver an envelope.
     /// The server then tells its peers. If a window of messages is unread, that attempt can take

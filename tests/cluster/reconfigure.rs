@@ -119,7 +119,7 @@ fn a_question_to_a_removed_server_fails() {
 
 #[test]
 fn an_invalid_change_is_rejected_and_changes_nothing() {
-    const LOSSLESS_RESTART: &str = "stop the traffic, stop all servers, and only then start them";
+    const LOSSLESS_RESTART: &str = "stop the traffic and wait until it has arrived, stop all servers, and only then start them";
     let cluster = Cluster::new(2);
     let (_one, server) = cluster.start(ONE);
     let refused = |config: &Config| server.reconfigure(config).unwrap_err();

@@ -6,8 +6,9 @@ use crate::id::{Pid, list};
 use crate::server::StartError;
 
 /// How to make a change after which the old and the new processes cannot talk. A rolling restart
-/// would lose messages, and so would a stop of all servers under traffic.
-const RESTART_ALL: &str = "stop the traffic, stop all servers, and only then start them";
+/// would lose messages, and so would a stop of all servers while any are still on their way.
+const RESTART_ALL: &str =
+    "stop the traffic and wait until it has arrived, stop all servers, and only then start them";
 
 /// Why a running server rejected a configuration. It keeps its current configuration.
 #[derive(Error)]
@@ -42,7 +43,7 @@ pub enum ReconfigureError {
         listed: String,
     },
     /// The configuration belongs to another cluster. Servers with different names cannot talk, so
-    /// stop the traffic, stop all servers, and only then start them.
+    /// stop the traffic and wait until it has arrived, stop all servers, and only then start them.
     #[error(
         "the configuration belongs to {}, but this server belongs to {}: to change the name of a \
          cluster, {RESTART_ALL}",
@@ -57,7 +58,7 @@ pub enum ReconfigureError {
         listed: Option<String>,
     },
     /// The change would switch encryption on or off. Servers with and without TLS cannot talk, so
-    /// stop the traffic, stop all servers, and only then start them.
+    /// stop the traffic and wait until it has arrived, stop all servers, and only then start them.
     #[error("{}, {RESTART_ALL}", other_security(*.has_keys))]
     #[non_exhaustive]
     OtherSecurity {

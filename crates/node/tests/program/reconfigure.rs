@@ -161,5 +161,5 @@ fn the_refusal_to_turn_tls_on_says_to_stop_all_servers() {
     let server = Terminal::server(&site, 1, &[]);
     site.succeeds("keygen --all");
     server.node.signal(Signal::HUP);
-    await_error(&server, "stop the traffic, stop all servers, and only then start them");
+    await_error(&server, "stop the traffic and wait until it has arrived, stop all servers");
 }

@@ -353,6 +353,9 @@ impl<M: StateMachine> Replica<M> {
     /// least 0.1 ms for each additional waiter, so that many waiters cannot take all the CPU time
     /// from the commands.
     ///
+    /// Keep the closure quick. If those of several threads overlap, the server can
+    /// [fall behind](Self::read_local).
+    ///
     /// ```no_run
     /// # use raft_replica::{ReadError, Replica, StateMachine};
     /// # use std::time::Duration;
@@ -481,6 +484,11 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// The call blocks while the state machine applies commands or loads a snapshot.
     ///
+    /// Keep the closure quick, because no command is applied while any such closure runs. Closures
+    /// of several threads that overlap can make the server fall behind: two to four threads with
+    /// closures of 5 to 20 ms have kept a follower up to 24 s behind, at 500 writes per second. One
+    /// such thread has not.
+    ///
     /// # Errors
     ///
     /// [`Stopped`](ReadError::Stopped) if `apply` or `restore` has failed halfway, because the
@@ -537,6 +545,9 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// Fails if `to` has not become the leader within the [timeout](Builder::timeout). The old
     /// leader then continues.
+    ///
+    /// Expect this error while writes saturate the network between the servers. Reduce the load,
+    /// and try again: on lines of 20 Mbit/s, half the load was low enough.
     pub fn transfer_leadership(&self, to: Pid) -> Result<(), TransferError> {
         self.operator().transfer_leadership(to)
     }
