@@ -75,7 +75,7 @@ use self::packet::{
 use self::proposals::{FlowControl, HeldCommands, ProposalFilter, Proposer};
 pub(crate) use self::refusal::{GateChange, Refusal};
 use self::routing::{Neighbor, Router};
-pub(crate) use self::settings::{Settings, Setup};
+pub(crate) use self::settings::{MAX_COMMAND, Settings, Setup};
 use self::snapshots::SnapshotCoordinator;
 use self::space::{Space, Work};
 use self::timer::Timer;

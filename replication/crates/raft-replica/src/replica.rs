@@ -33,7 +33,7 @@ use self::start::BoxedRunning;
 pub(crate) use self::start::Running;
 use crate::RequestId;
 use crate::backup::{BackupError, BackupInfo};
-use crate::engine::Question;
+use crate::engine::{MAX_COMMAND, Question};
 use crate::entry::OpenBatch;
 use crate::event::Event;
 use crate::id::Index;
@@ -44,9 +44,6 @@ use crate::position::LogPosition;
 use crate::runtime::{Rejection, SnapshotError, large_stack_thread};
 use crate::status::{CheckError, ClusterStatus, Plan, ReconfigureError, Status};
 use crate::timestamp::Timestamp;
-
-/// The size limit of an encoded command, in bytes.
-pub(crate) const MAX_COMMAND: usize = 8 << 20;
 
 /// For how many election timeouts [`Replica::wait_for`] waits for its last read.
 const LAST_READ: u32 = 2;

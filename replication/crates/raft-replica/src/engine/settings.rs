@@ -9,6 +9,17 @@ use crate::machine::RequestLimits;
 use crate::membership::{Key, Membership, Servers};
 use crate::secret::Secret;
 
+/// The size limit of an encoded command, in bytes.
+pub(crate) const MAX_COMMAND: usize = 8 << 20;
+
+/// How many servers can share one lane without filling its send window: a relay, and three servers
+/// behind it. That covers every route in a cluster of five.
+const SERVERS_PER_LANE: usize = 4;
+
+/// The space in the send window for each server's packet headers, and for the empty packets that
+/// check for a loss while a large one is in flight.
+const HEADROOM_BYTES: usize = 256 << 10;
+
 /// The parameters with which a server process is started, apart from its data directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
@@ -101,6 +112,26 @@ impl Settings {
     /// counts as stalled.
     pub(crate) fn peer_timeout(&self) -> Duration {
         self.election_timeouts(2)
+    }
+
+    /// Returns the transport's send window, which limits the unacknowledged bytes in each lane.
+    ///
+    /// The transport drops a packet that does not fit beside the unacknowledged ones. The sender
+    /// retransmits it, but meanwhile smaller packets keep the lane occupied. On a long line, the
+    /// leader's probes alone do that. With too small a window, a large command would therefore be
+    /// dropped again and again, and block all entries after it.
+    ///
+    /// To avoid that, the window holds all the data that can be in flight. The leader allows each
+    /// follower either `max_inflight_bytes` or one larger command, and a proposer allows itself the
+    /// same. A snapshot transfer needs less. The lane to or from a relay carries this amount for
+    /// the relay, and for each server behind it.
+    ///
+    /// A lane can still fill up with retransmissions, with entries from the history, or with the
+    /// packets of further servers. A dropped command then gets through once the others leave space
+    /// for it. By default, it fits beside `max_inflight_bytes` for each of six other servers.
+    pub(crate) fn send_window_bytes(&self) -> usize {
+        let in_flight_bytes = self.raft.max_inflight_bytes.max(MAX_COMMAND);
+        SERVERS_PER_LANE * (in_flight_bytes + HEADROOM_BYTES)
     }
 
     /// Returns how many bytes a server reserves in total: `reserve_bytes_per_member` for each
