@@ -272,7 +272,7 @@ fn random_cluster(
     if random.u8(..4) == 0 {
         cluster.network.rate = Some(10_000 << random.u8(..6));
     }
-    cluster.network.window_bytes = 1 << random.u8(10..=20);
+    cluster.network.max_backlog_bytes = Some(1 << random.u8(10..=20));
     for server in cluster.servers.values_mut() {
         server.turn_delay = Duration::from_micros(10 << random.u8(..10));
     }

@@ -95,7 +95,7 @@ impl<M: StateMachine> Cluster<M> {
     }
 
     /// Sends a packet over the simulated network. Returns `None` if the transport hands the packet
-    /// back as undeliverable, because the link is not up or its buffer is full. A packet that is
+    /// back as undeliverable, because the link is not up or the lane has no space. A packet that is
     /// silently lost counts as sent.
     fn transmit(&mut self, from: Pid, to: Pid, packet: &Packet) -> Option<()> {
         let sender = self.process(from)?;

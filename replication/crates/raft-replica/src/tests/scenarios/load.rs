@@ -54,17 +54,18 @@ fn a_follower_catches_up_as_fast_as_the_link_allows() {
     cluster.kill(THREE);
     cluster.write(ONE, (0..1_000).map(|id| Command::sized(id, 16_000)));
     cluster.network.rate = Some(22_000_000);
+    cluster.network.max_backlog_bytes = Some(1 << 20);
     cluster.start(THREE);
     cluster.run(seconds(1));
     assert_eq!(cluster.count(THREE), 1_000);
 }
 
-/// The burst fills each link for 10 s. With the smaller window, the transport drops packets, and a
+/// The burst fills each link for 10 s. With the smaller backlog, the network drops packets, and a
 /// proposer retransmits the commands after each gap.
 #[test]
 fn a_slow_link_carries_a_burst_once() {
     const BYTES: usize = 3_000_000;
-    for (proposer, links, window_bytes, max_percent) in [
+    for (proposer, links, backlog_bytes, max_percent) in [
         (ONE, 2, 1 << 20, 110),
         (TWO, 3, 1 << 20, 110),
         (ONE, 2, 1 << 19, 110),
@@ -73,12 +74,12 @@ fn a_slow_link_carries_a_burst_once() {
         let mut cluster = Scenario::new(3);
         let network = &mut cluster.network;
         network.rate = Some(BYTES as u64 / 10);
-        network.window_bytes = window_bytes;
+        network.max_backlog_bytes = Some(backlog_bytes);
         let time = cluster.write(proposer, (0..3_000).map(|id| Command::sized(id, 1_000)));
         let percent = 100 * cluster.network.bytes / (links * BYTES);
         assert!(
             time < seconds(15) && percent < max_percent,
-            "{percent} % in {time:?} from server {proposer}, window {window_bytes}"
+            "{percent} % in {time:?} from server {proposer}, backlog {backlog_bytes}"
         );
         assert_eq!(cluster.term(ONE), Term(1));
     }
@@ -98,6 +99,7 @@ fn a_hanging_disk_does_not_fill_the_log_with_copies() {
 fn a_backlog_drains_at_the_speed_of_the_links_and_without_copies() {
     let mut cluster = Scenario::new(3);
     cluster.network.rate = Some(5 << 20);
+    cluster.network.max_backlog_bytes = Some(1 << 20);
     for pid in [ONE, TWO] {
         cluster.disk(pid).exhaust_descriptors();
     }

@@ -104,7 +104,6 @@ fn commands_fill_a_link_with_a_round_trip_of_100_ms() {
     let mut cluster = Scenario::new(3);
     cluster.network.delay = millis(50);
     cluster.network.rate = Some(20_000_000);
-    cluster.network.window_bytes = 8 << 20;
     let time = cluster.write(ONE, (0..400).map(|id| Command::sized(id, 50_000)));
     assert!(time < millis(1_300), "{time:?} for the bytes of one second");
 }
