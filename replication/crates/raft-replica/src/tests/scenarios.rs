@@ -20,6 +20,7 @@ mod health;
 mod identity;
 mod imports;
 mod keys;
+mod large_commands;
 mod leadership;
 mod learners;
 mod load;
