@@ -102,7 +102,7 @@ const INBOX_CAPACITY: usize = 4_096;
 ///   for a second. A boss that pauses for longer looks the same, so limit its outstanding tasks.
 /// - While another thread sends, the thread that reads must not send too, not even receipts. It
 ///   would wait for the full outbox, which looks like a deadlock, so the inboxes would keep
-///   growing. Hand its messages to a third thread, through an unbounded channel.
+///   growing. Let a third thread send for it, through an unbounded channel.
 /// - A backlog enters the inbox in portions, so `inbox.len()` and `try_iter` may see only a part of
 ///   the messages that have arrived.
 /// - An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.

@@ -350,7 +350,7 @@ impl<M: StateMachine> Replica<M> {
     /// least 0.1 ms for each additional waiter, so that many waiters cannot take all the CPU time
     /// from the commands.
     ///
-    /// Keep the closure quick. If those of several threads overlap, the server can
+    /// Keep the closure quick. If the closures of several threads overlap, the server can
     /// [fall behind](Self::read_local).
     ///
     /// ```no_run
@@ -483,8 +483,8 @@ impl<M: StateMachine> Replica<M> {
     ///
     /// Keep the closure quick, because no command is applied while any such closure runs. Closures
     /// of several threads that overlap can make the server fall behind: two to four threads with
-    /// closures of 5 to 20 ms have kept a follower up to 24 s behind, at 500 writes per second. One
-    /// such thread has not.
+    /// closures of 5 to 20 ms have kept a follower up to 24 s behind, at 500 writes per second. A
+    /// single such thread did no harm.
     ///
     /// # Errors
     ///
@@ -544,7 +544,7 @@ impl<M: StateMachine> Replica<M> {
     /// leader then continues.
     ///
     /// Expect this error while writes saturate the network between the servers. Reduce the load,
-    /// and try again: on lines of 20 Mbit/s, half the load was low enough.
+    /// and try again: on lines of 20 Mbit/s, all transfers succeeded at half that rate of writes.
     pub fn transfer_leadership(&self, to: Pid) -> Result<(), TransferError> {
         self.operator().transfer_leadership(to)
     }

@@ -165,7 +165,7 @@ impl Flow {
         self.calls.push_back(call);
     }
 
-    /// Records that the receiver has just read the next message, and answers it if it is a question.
+    /// Records that the receiver has just read the next message. Answers it if it is a question.
     pub(super) fn handle_read(&mut self, envelope: &Envelope, receiver: &Server, now: Time) {
         self.note_overtakers(receiver.taken - 1);
         self.unread.pop_front();

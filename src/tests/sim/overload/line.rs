@@ -44,7 +44,10 @@ fn check_waits(measurement: &Measurement, line: Line) {
     let round_trip = measurement.longest_transit + line.round_trip;
     let payload_time = line.time_for(MAX_BATCH) * parts(measurement);
     for (traffic, outcome) in &measurement.flows {
-        let limit = round_trip * 3 + if traffic.is_flood() { payload_time } else { Duration::ZERO };
+        let mut limit = round_trip * 3;
+        if traffic.is_flood() {
+            limit += payload_time;
+        }
         assert!(outcome.longest_standstill <= limit, "{traffic:?} has {outcome:?}, over {limit:?}");
     }
 }

@@ -116,19 +116,19 @@ impl Settings {
 
     /// Returns the transport's send window, which limits the unacknowledged bytes in each lane.
     ///
-    /// The transport drops a packet that does not fit beside the unacknowledged ones. The sender
-    /// retransmits it, but meanwhile smaller packets keep the lane occupied. On a long line, the
-    /// leader's probes alone do that. With too small a window, a large command would therefore be
-    /// dropped again and again, and block all entries after it.
+    /// Packets are sent with `or_return`, so one that does not fit beside the unacknowledged ones
+    /// is dropped. The sender retransmits it, but meanwhile smaller packets keep the lane occupied.
+    /// On a long line, the leader's probes alone do that. With too small a window, a large command
+    /// would therefore be dropped again and again, and block all entries after it.
     ///
-    /// To avoid that, the window holds all the data that can be in flight. The leader allows each
+    /// To avoid that, the window holds all that is normally in flight. The leader allows each
     /// follower either `max_inflight_bytes` or one larger command, and a proposer allows itself the
     /// same. A snapshot transfer needs less. The lane to or from a relay carries this amount for
     /// the relay, and for each server behind it.
     ///
-    /// A lane can still fill up with retransmissions, with entries from the history, or with the
-    /// packets of further servers. A dropped command then gets through once the others leave space
-    /// for it. By default, it fits beside `max_inflight_bytes` for each of six other servers.
+    /// A lane can still fill up with retransmissions, with entries from the history, or if more
+    /// than [`SERVERS_PER_LANE`] share it. A dropped command then gets through once the others
+    /// leave space for it. By default, it fits beside six times `max_inflight_bytes`.
     pub(crate) fn send_window_bytes(&self) -> usize {
         let in_flight_bytes = self.raft.max_inflight_bytes.max(MAX_COMMAND);
         SERVERS_PER_LANE * (in_flight_bytes + HEADROOM_BYTES)
