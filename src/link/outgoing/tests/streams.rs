@@ -106,6 +106,20 @@ fn small_frames_bypass_the_congestion_window_once_a_stream_waits_for_the_inbox()
 }
 
 #[test]
+fn a_bypassing_frame_requests_an_acknowledgement_only_if_its_own_stream_needs_one() {
+    let mut outgoing = with_full_congestion_window();
+    outgoing.handle_status(&waiting_for_inbox(3, 1)).unwrap();
+    let mut requests_after = |messages: usize| {
+        for _ in 0..messages {
+            outgoing.push(single(10), OTHER, None, at(3));
+        }
+        data_frames(&mut outgoing, 3).last().unwrap().header.wants_ack
+    };
+    assert!(!requests_after(1));
+    assert!(requests_after(3));
+}
+
+#[test]
 fn a_large_payload_bypasses_the_congestion_window_one_frame_at_a_time() {
     let mut outgoing = with_full_congestion_window();
     outgoing.handle_status(&waiting_for_inbox(3, 1)).unwrap();

@@ -142,6 +142,24 @@ fn five_floods_keep_hardly_more_in_flight_than_one() {
     assert!(five <= one + 5 * 2 * MIN_FRAME, "{five} bytes, and {one} for one flood");
 }
 
+/// The peer reports the transit time of the last frame that has requested an acknowledgement. If
+/// that were always a small one, it would hide the queue that the bursts of the flood cause.
+#[test]
+fn small_messages_beside_a_flood_do_not_lengthen_the_queue_on_the_line() {
+    let longest_transit = |has_small_messages: bool| {
+        let mut cluster = Cluster::new(0, Line::new(10, ms(20)), 16);
+        cluster.server(TWO).pace = ms(8);
+        cluster.start(Traffic::flood(ONE, TWO, Channel::Mailbox, 4_000));
+        if has_small_messages {
+            cluster.start(Traffic::paced(ONE, TWO, Channel::Outbox, 16, ms(40)));
+        }
+        cluster.measure(PROBE_INTERVAL * 3).longest_transit
+    };
+    let alone = longest_transit(false);
+    let beside = longest_transit(true);
+    assert!(beside <= alone * 3 / 2, "a frame took {beside:?}, and {alone:?} for the flood alone");
+}
+
 /// The line is empty for as long as the reader is slow. If the congestion window grew meanwhile,
 /// it would flood the line afterwards.
 #[test]
