@@ -35,7 +35,8 @@ pub enum OnOutage {
 /// The sizes and times that apply to one peer, both for sending and for receiving.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Limits {
-    /// The send window: the upper limit for a stream's unacknowledged bytes.
+    /// The upper limit for a stream's unacknowledged bytes at the sender, and for those that wait
+    /// for the inbox at the receiver.
     pub(crate) window: usize,
     /// A long queue delays messages. So while the peer is up, a stream normally queues only as many
     /// bytes as the congestion window allows. This field is a floor for that limit: even a tiny

@@ -79,7 +79,7 @@ fn describe(sender: &str, frame: &Frame) -> String {
         _ => "message",
     };
     let ack = &frame.header.acknowledgement;
-    let acknowledged = ack.streams[StreamId::MAILBOX].next.sequence.to_wire() - 1;
+    let acknowledged = ack.streams[StreamId::MAILBOX].next.to_wire() - 1;
     let mut line = format!("{sender}: {kind}, acknowledges {acknowledged}");
     for (is_set, flag) in [
         (frame.header.phase == Phase::Finished, "finished"),

@@ -150,7 +150,7 @@ pub(super) const METRICS: &[Metric] = &[
     gauge("peer_last_heard_seconds", "Time since the peer was heard.", |stats| {
         each_time(stats, |peer| peer.last_heard)
     }),
-    gauge("peer_rtt_seconds", "The smoothed round trip to the peer's inbox.", |stats| {
+    gauge("peer_rtt_seconds", "The smoothed round trip of the network.", |stats| {
         each_time(stats, |peer| peer.rtt)
     }),
     gauge("peer_oldest_unacknowledged_seconds", "Age of the oldest open message.", |stats| {

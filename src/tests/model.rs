@@ -1,9 +1,10 @@
 //! Checks every state that two servers can reach, within a small scope.
 //!
 //! One server sends, and its peer acknowledges. Each can restart once or be partitioned, and
-//! the sender can end in any way. A partition lasts until the other server counts as down or the connection
-//! is replaced. The network holds the last few frames of each direction. It can lose, delay or
-//! repeat any of them. States contain no times, so each timer can fire at any moment.
+//! the sender can end in any way. A partition lasts until the other server counts as down or the
+//! connection is replaced. The receiver can also discard payloads whose arrival it has reported.
+//! The network holds the last few frames of each direction. It can lose, delay or repeat any of
+//! them. States contain no times, so each timer can fire at any moment.
 //!
 //! Each step is one turn of one thread, run by the production code:
 //! [`Output::turn`](crate::threads::output::Output) or
@@ -71,7 +72,8 @@ impl Search {
             }
             (Faults::LateFrame, Side::Receiver) => deliveries(side, state, PEER_TIMEOUT),
             (Faults::Restarts | Faults::Leaving | Faults::LateFrame, _) => vec![Action::Restart],
-            (Faults::Partitions, _) => {
+            (Faults::Removal, Side::Receiver) => vec![Action::RemoveAndAdd],
+            (Faults::Partitions | Faults::Removal, _) => {
                 vec![
                     Action::Run(Turn::Output, RECONNECT_TIMEOUT),
                     Action::Run(Turn::Input, PEER_TIMEOUT),
@@ -110,7 +112,7 @@ impl Model for Search {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always("safety", |_, state: &State| state.audit.violation.is_none()),
             Property::always("liveness", |search: &Self, state: &State| {
                 search.cache.recovers(&state.servers, &state.audit, &search.scope)
@@ -120,7 +122,12 @@ impl Model for Search {
                 let left = state.servers[Side::Sender].output.is_none();
                 state.audit.acknowledged == search.scope.envelopes && receiver && (sender || left)
             }),
-        ]
+        ];
+        if self.scope.faults == Faults::Removal {
+            let has_revoked = |_: &Self, state: &State| state.has_revoked;
+            properties.push(Property::sometimes("a gap revokes an arrival", has_revoked));
+        }
+        properties
     }
 
     fn within_boundary(&self, state: &State) -> bool {
@@ -159,6 +166,12 @@ fn fragmented(faults: Faults) -> Scope {
     Scope { frames: [2, 1], max_frame: 16, ..scope(faults) }
 }
 
+/// Returns the smallest scope in which an envelope waits for the inbox, because another one fills
+/// it, and in which the receiver can discard that envelope.
+fn revoking() -> Scope {
+    Scope { envelopes: 2, epochs: 3, reads_at_once: false, ..scope(Faults::Removal) }
+}
+
 #[test]
 #[ignore = "slow; `.ci/nightly` runs it"]
 fn link_keeps_its_promises_under_each_fault() {
@@ -169,6 +182,7 @@ fn link_keeps_its_promises_under_each_fault() {
     check(fragmented(Faults::Partitions));
     check(Scope { frames: [2, 1], ..scope(Faults::LateFrame) });
     check(scope(Faults::Leaving));
+    check(revoking());
 }
 
 #[test]
@@ -182,6 +196,10 @@ fn link_keeps_its_promises_in_a_wider_scope() {
     check(Scope { envelopes: 2, frames: [2, 1], ..scope(Faults::LateFrame) });
     check(Scope { frames: [1, 2], reads_at_once: false, ..scope(Faults::Leaving) });
     check(Scope { frames: [1, 2], ..scope(Faults::Restarts) });
+    // A late acknowledgement can report an arrival again after a gap has revoked it.
+    check(Scope { frames: [1, 2], ..revoking() });
+    // It takes two envelopes for one of them to wait for the inbox of the old process.
+    check(Scope { envelopes: 2, reads_at_once: false, ..scope(Faults::Restarts) });
     for faults in [Faults::Restarts, Faults::LateFrame, Faults::Leaving] {
         check(fragmented(faults));
     }

@@ -8,7 +8,7 @@ use harness::{BOUND, poll, within_bound};
 
 use super::fixtures::{OWN, PEER, header, ms};
 use crate::link::Limits;
-use crate::link::frame::{Frame, Payload, StreamId};
+use crate::link::frame::{Frame, Payload, Progress, StreamId};
 use crate::time::Time;
 use crate::transport::{ConnectionEvent, Timeouts, zmq};
 use crate::{Config, Job};
@@ -24,7 +24,7 @@ fn a_false_acknowledgement_fails_the_job() {
     let first = poll("a frame", || peer.inlet.receive().unwrap(), Option::is_some);
     let mut forged = header(1);
     forged.acknowledgement.of = Some(first.unwrap().frame.unwrap().header.incarnation);
-    forged.acknowledgement.streams[StreamId::MAILBOX].next = header(1_000).position;
+    forged.acknowledgement.streams[StreamId::MAILBOX] = Progress::up_to(header(1_000).position);
     let mut outlet = peer.dialer.outlet(OWN, config.url(OWN).unwrap(), None);
     outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
     peer.notified.recv_timeout(BOUND).unwrap();

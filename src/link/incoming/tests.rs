@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::*;
 use crate::id::Pid;
 use crate::link::FRAME_OVERHEAD;
-use crate::link::frame::{Epoch, Position, Sequence};
+use crate::link::frame::{Epoch, Position, Progress, Sequence};
 use crate::tests::fixtures::{at, ends, header, ms, pack, pair, process, single};
 use crate::time::Time;
 
@@ -44,11 +44,12 @@ fn wanting_ack(frame: Frame) -> Frame {
     Frame { header: Header { wants_ack: true, ..frame.header }, ..frame }
 }
 
-/// Returns the next status: how urgent it is, the next sequence, and the offset in that payload.
+/// Returns the next status: how urgent it is, the payload that enters the inbox next, and how many
+/// bytes of an incomplete payload have arrived.
 fn next_ack(incoming: &mut Incoming) -> Option<(AckTiming, u64, u32)> {
     let status = incoming.poll_status()?;
-    let Position { sequence, offset } = status.ack_to_send.streams[StreamId::MAILBOX].next;
-    Some((status.ack_timing, sequence.to_wire(), offset))
+    let Progress { next, arrived, .. } = status.ack_to_send.streams[StreamId::MAILBOX];
+    Some((status.ack_timing, next.to_wire(), arrived.offset))
 }
 
 fn nack(incoming: &Incoming) -> Option<Epoch> {
@@ -90,9 +91,36 @@ fn acknowledgements_are_delayed_unless_requested() {
     assert_eq!(incoming.poll_timeout(), Some(at(10)));
     incoming.handle_timeout(at(10));
     assert_eq!(next_ack(&mut incoming), Some((AckTiming::Soon, 2, 0)));
-    assert_eq!(incoming.receive(wanting_ack(batch(2)), 13), None);
-    incoming.pop_next(at(14));
+    incoming.handle_frame(wanting_ack(batch(2)), at(13)).unwrap();
+    incoming.pop_next(at(13));
     assert_eq!(next_ack(&mut incoming), Some((AckTiming::Immediate, 3, 0)));
+}
+
+#[test]
+fn a_payload_that_waits_for_the_inbox_is_acknowledged_on_arrival_and_on_entry() {
+    // Returns how urgent the next status is, the next payload to enter, and the next to arrive.
+    let report = |incoming: &mut Incoming| {
+        let status = incoming.poll_status().unwrap();
+        let Progress { next, arrived, .. } = status.ack_to_send.streams[StreamId::MAILBOX];
+        (status.ack_timing, next.to_wire(), arrived.sequence.to_wire())
+    };
+    let mut incoming = connected();
+    assert_eq!(incoming.receive(batch(1), 1), None);
+    incoming.handle_timeout(at(10));
+    assert_eq!(report(&mut incoming), (AckTiming::Soon, 1, 2));
+    incoming.handle_frame(wanting_ack(batch(2)), at(11)).unwrap();
+    assert_eq!(report(&mut incoming), (AckTiming::Immediate, 1, 3));
+    incoming.pop_next(at(12));
+    incoming.pop_next(at(12));
+    assert_eq!(report(&mut incoming), (AckTiming::Immediate, 3, 3));
+}
+
+#[test]
+fn the_window_of_the_peer_is_reported() {
+    let mut incoming = incoming(10_000);
+    let header = Header { window: 700, ..header(1) };
+    incoming.handle_frame(Frame { header, payload: Payload::HEARTBEAT }, at(0)).unwrap();
+    assert_eq!(incoming.poll_status().unwrap().window, 700);
 }
 
 #[test]
@@ -136,7 +164,7 @@ fn only_an_urgent_acknowledgement_is_reported_at_once() {
     let acknowledging = |sequence, urgent| {
         let mut frame = batch(sequence);
         let next = Position::start_of(Sequence::from_wire(sequence + 1).unwrap());
-        frame.header.acknowledgement.streams[StreamId::MAILBOX].next = next;
+        frame.header.acknowledgement.streams[StreamId::MAILBOX] = Progress::up_to(next);
         frame.header.urgent = urgent;
         frame
     };

@@ -10,12 +10,12 @@ use crate::time::Time;
 /// Frames can be lost when a connection breaks, and the peer notices the gap only when a later
 /// frame arrives. If an acknowledgement is overdue, the sender therefore sends a *reminder*: a
 /// heartbeat that reveals the gap and requests an acknowledgement. The wait doubles after each
-/// reminder, until the peer acknowledges new data.
+/// reminder, until the peer reports that new data has arrived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct ReminderTimer {
     /// When the current wait for an acknowledgement began. The wait starts anew when the sender
-    /// asks for the acknowledgement again, when new data is acknowledged, or when sending begins
-    /// with nothing in flight.
+    /// asks for the acknowledgement again, when new data has arrived, or when sending begins with
+    /// nothing in flight.
     since: Time,
     /// How many times the sender has asked for the overdue acknowledgement. Each request doubles
     /// the wait before the next one.

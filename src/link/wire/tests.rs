@@ -188,8 +188,20 @@ fn heartbeat_and_goodbye_with_invalid_fields_are_rejected() {
 }
 
 #[test]
+fn arrival_beyond_the_last_sequence_is_rejected() {
+    let last = Sequence::FIRST.plus(usize::MAX);
+    let mut header = header(5);
+    header.acknowledgement.streams[0] = Progress::up_to(Position::start_of(last));
+    let mut bytes = encode_header(&header, &Payload::HEARTBEAT);
+    assert!(decode(&bytes, Bytes::new()).is_ok());
+    // One payload waits for the inbox.
+    bytes[136] = 1;
+    assert_eq!(decode(&bytes, Bytes::new()), Err(DecodeError::Field("arrived")));
+}
+
+#[test]
 fn other_versions_are_reported_whatever_the_length_of_the_header() {
-    for length in [4, 124, HEADER_LEN, 300] {
+    for length in [4, 124, HEADER_LEN, 400] {
         let mut header = vec![0; length];
         header[..4].copy_from_slice(b"rcl\x01");
         assert_eq!(decode(&header, Bytes::new()), Err(DecodeError::Version(1)));
@@ -222,7 +234,7 @@ fn fragment_outside_its_payload_is_rejected() {
 #[test]
 fn numbers_out_of_range_are_rejected() {
     let header = encode_header(&header(5), &Payload::HEARTBEAT);
-    for (at, field) in [(32, "sequence"), (40, "base"), (124, "next"), (264, "next")] {
+    for (at, field) in [(32, "sequence"), (40, "base"), (128, "next"), (296, "next")] {
         for edge in [0, u64::MAX, u64::MAX / 2 + 1] {
             let mut header = header;
             header[at..at + 8].copy_from_slice(&edge.to_le_bytes());

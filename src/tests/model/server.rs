@@ -69,6 +69,18 @@ impl Server {
         self.output.as_ref()?.link.heard_process()
     }
 
+    /// How many envelopes wait for the peer's inbox, as far as the output thread knows.
+    pub(super) fn arrived_envelopes(&self) -> u64 {
+        self.output.as_ref().map_or(0, |output| output.link.arrived_envelopes())
+    }
+
+    /// Does to the receiving half what removing the peer and adding it again does.
+    pub(super) fn remove_and_add_peer(&mut self) {
+        let Some(input) = &mut self.input else { return };
+        input.link.retire();
+        input.link.revive(NOW);
+    }
+
     /// Whether the output thread will never get the input thread's current status.
     pub(super) fn has_lost_status(&self) -> bool {
         let Some(output) = &self.output else { return false };

@@ -20,6 +20,8 @@ pub(super) struct State {
     pub(super) in_flight: [VecDeque<Interned<Frame>>; 2],
     /// For each server, whether its one fault already happened.
     pub(super) faulted: [bool; 2],
+    /// Whether the last step has revoked an arrival at a receiver that has not restarted.
+    pub(super) has_revoked: bool,
     pub(super) audit: Audit,
 }
 
@@ -35,6 +37,8 @@ pub(super) enum Action {
     /// A thread runs one turn, this long after the last one.
     Run(Turn, Duration),
     Restart,
+    /// The server removes its peer from the configuration, and adds it again.
+    RemoveAndAdd,
 }
 
 /// A search through all states of a scope.
@@ -51,12 +55,14 @@ impl State {
             servers,
             in_flight: Default::default(),
             faulted: [false; 2],
+            has_revoked: false,
             audit: Audit::default(),
         }
     }
 
     pub(super) fn apply(&mut self, side: Side, action: Action, search: &Search) {
         let cache = &search.cache;
+        self.has_revoked = false;
         match action {
             Action::Push => {
                 let id = self.audit.push();
@@ -69,6 +75,10 @@ impl State {
                 self.faulted[side] = true;
                 self.servers[side] = search.restarted[side].clone();
                 self.audit.restart(side);
+            }
+            Action::RemoveAndAdd => {
+                self.faulted[side] = true;
+                self.update(side, cache, Server::remove_and_add_peer);
             }
         }
     }
@@ -85,17 +95,22 @@ impl State {
         let before = std::mem::replace(&mut self.servers[side], transition.server.clone());
         let effects = &transition.effects;
         let heard_process = transition.server.heard_process();
-        if heard_process.is_some()
-            && (heard_process != before.heard_process() || effects.reconnected)
-        {
-            self.audit.require(resends_all(effects), "no immediate resend after a possible loss");
+        let is_same_process = heard_process == before.heard_process();
+        let arrived = transition.server.arrived_envelopes();
+        if heard_process.is_some() && (!is_same_process || effects.reconnected) {
+            let resends = resends_all(effects, arrived);
+            self.audit.require(resends, "no immediate resend after a possible loss");
         }
+        let acknowledged = self.audit.acknowledged;
         self.audit.require(!transition.has_lost_status, "the output thread misses a status");
         let receiver = Some(self.servers[Side::Receiver].incarnation);
         if side == Side::Sender && before.feedback.iter().all(|it| it.incarnation == receiver) {
             self.audit.check_acknowledged_by_current_receiver(effects);
         }
         self.audit.observe(side, effects);
+        let has_gone_back =
+            self.audit.acknowledged + arrived < acknowledged + before.arrived_envelopes();
+        self.has_revoked = is_same_process && has_gone_back;
         for frame in &transition.frames {
             self.send(side, frame, search.scope.frames[side]);
         }
@@ -116,8 +131,12 @@ impl State {
     }
 }
 
-/// Whether a turn sends all unacknowledged envelopes, or at least a fragment.
-fn resends_all(effects: &Effects) -> bool {
-    let sent = effects.frames.iter().map(|frame| frame.payload.envelopes()).sum();
-    Some(sent) >= effects.unacknowledged || effects.frames.iter().any(|it| it.payload.is_fragment())
+/// Whether a turn sends all envelopes that have not arrived, or at least a fragment. If some have
+/// `arrived`, it must also ask whether the peer still has them.
+fn resends_all(effects: &Effects, arrived: u64) -> bool {
+    let frames = || effects.frames.iter();
+    let sent: u64 = frames().map(|frame| frame.payload.envelopes()).sum();
+    let has_sent = Some(sent + arrived) >= effects.unacknowledged
+        || frames().any(|frame| frame.payload.is_fragment());
+    has_sent && (arrived == 0 || frames().any(|frame| frame.header.wants_ack))
 }

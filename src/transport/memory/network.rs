@@ -221,6 +221,15 @@ impl Network {
         None
     }
 
+    /// Returns the header of each frame that has not been delivered yet.
+    #[cfg(test)]
+    pub(crate) fn in_flight(&self) -> impl Iterator<Item = &Header> {
+        self.events.values().filter_map(|event| match event {
+            NetworkEvent::Arrival { frame, .. } => Some(&frame.header),
+            NetworkEvent::Deadline(_) => None,
+        })
+    }
+
     /// Reports to the connection's owner that the attempt with the deadline `at` has timed out.
     /// Does nothing if a newer attempt has replaced that one.
     fn expire(&mut self, id: ConnectionId, at: Time) {

@@ -18,7 +18,7 @@ pub(super) fn fragment(sequence: u64, of: &Payload, bytes: std::ops::Range<usize
 }
 
 fn offset(incoming: &Incoming) -> u32 {
-    incoming.ack_to_send().streams[StreamId::MAILBOX].next.offset
+    incoming.ack_to_send().streams[StreamId::MAILBOX].arrived.offset
 }
 
 pub(super) fn arrived(incoming: &mut Incoming) -> Option<&Payload> {

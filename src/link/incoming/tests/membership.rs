@@ -140,6 +140,19 @@ fn removed_peer_continues_where_it_was_when_it_is_added_again() {
     assert_eq!(incoming.entered(StreamId::MAILBOX), 1);
 }
 
+#[test]
+fn arrivals_that_a_removal_has_discarded_are_reported_as_a_gap() {
+    let mut incoming = connected();
+    incoming.receive(batch(1), 1);
+    incoming.receive(batch(2), 1);
+    incoming.pop_next(at(2));
+    incoming.retire();
+    incoming.revive(at(10));
+    incoming.receive(heartbeat(3), 11);
+    let gap = Progress { nack: Some(Epoch::FIRST), ..Progress::up_to(header(2).position) };
+    assert_eq!(incoming.ack_to_send().streams[StreamId::MAILBOX], gap);
+}
+
 /// The peer does not repeat a goodbye that was acknowledged, and may have ended since.
 #[test]
 fn peer_that_is_added_again_has_still_finished() {

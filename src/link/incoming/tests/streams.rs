@@ -19,7 +19,7 @@ fn a_gap_in_one_stream_does_not_stop_another() {
     incoming.pop_next(at(3));
     let streams = incoming.ack_to_send().streams;
     assert_eq!(streams[StreamId::MAILBOX].nack, Some(Epoch::FIRST));
-    assert_eq!(streams[OTHER].next.sequence.to_wire(), 2);
+    assert_eq!(streams[OTHER].next.to_wire(), 2);
     assert_eq!(streams[OTHER].nack, None);
 }
 
@@ -57,8 +57,8 @@ fn a_large_payload_replaces_an_incomplete_one_of_another_stream() {
     incoming.receive(fragment(1, &single(TEXT), 0..40), 0);
     incoming.receive(on(OTHER, fragment(1, &single(TEXT), 0..40)), 1);
     let streams = incoming.ack_to_send().streams;
-    assert_eq!(streams[StreamId::MAILBOX].next.offset, 0);
-    assert_eq!(streams[OTHER].next.offset, 40);
+    assert_eq!(streams[StreamId::MAILBOX].arrived.offset, 0);
+    assert_eq!(streams[OTHER].arrived.offset, 40);
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn no_frames_make_a_stream_go_back() {
             if sequence % 2 == 0 {
                 incoming.pop_next(at(millis));
             }
-            let next = incoming.ack_to_send().streams.map(|stream| stream.next.sequence.to_wire());
+            let next = incoming.ack_to_send().streams.map(|stream| stream.next.to_wire());
             for (entered, next) in entered.iter_mut().zip(next) {
                 assert!(*entered <= next, "a stream went back");
                 *entered = next;

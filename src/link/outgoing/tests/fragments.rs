@@ -17,7 +17,7 @@ pub(super) fn single(bytes: usize) -> Payload {
 /// A status of a peer that accepts large messages and acknowledges everything before this position.
 pub(super) fn partial_ack(millis: u64, next: u64, offset: u32) -> PeerStatus {
     let mut status = ack(millis, next);
-    status.received_ack.streams[MAILBOX].next.offset = offset;
+    status.received_ack.streams[MAILBOX].arrived.offset = offset;
     PeerStatus { max_message: 1_000, ..status }
 }
 
@@ -119,8 +119,9 @@ fn each_byte_is_acknowledged_once() {
     sent_fragments(&mut outgoing, 2);
     let mut acknowledged = Vec::new();
     for (sequence, offset) in [(1, 100), (1, 200), (2, 0), (3, 0)] {
-        let next = partial_ack(3, sequence, offset).received_ack.streams[MAILBOX].next;
-        acknowledged.push(outgoing.streams[MAILBOX].acknowledge(next, at(0)));
+        let progress = partial_ack(3, sequence, offset).received_ack.streams[MAILBOX];
+        let news = outgoing.streams[MAILBOX].acknowledge(&progress, at(0));
+        acknowledged.push(news.arrived_bytes);
     }
     assert_eq!(acknowledged, [100, 100, 50 + FRAME_OVERHEAD, 50 + FRAME_OVERHEAD]);
 }

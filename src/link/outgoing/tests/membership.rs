@@ -75,7 +75,7 @@ fn traffic_in_another_stream_does_not_hide_that_a_peer_was_added_again() {
     let mut announced_at = Vec::new();
     for millis in (100..=2_100).step_by(100) {
         let mut status = ack(millis, 1);
-        status.received_ack.streams[OTHER].next = outgoing.streams[OTHER].next();
+        status.received_ack.streams[OTHER] = Progress::up_to(outgoing.streams[OTHER].next());
         outgoing.handle_status(&status).unwrap();
         outgoing.push(pair(), OTHER, None, at(millis));
         while let Some(Frame { header, .. }) = outgoing.poll_transmit(at(millis)) {

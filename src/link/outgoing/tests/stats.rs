@@ -87,7 +87,8 @@ fn oldest_envelope_is_taken_from_all_streams() {
     sent(&mut outgoing, 31);
     assert_eq!(oldest(&outgoing, 50), Some(ms(30)));
     let mut status = ack(60, 1);
-    status.received_ack.streams[OTHER].next = Position::start_of(Sequence::FIRST.next());
+    status.received_ack.streams[OTHER] =
+        Progress::up_to(Position::start_of(Sequence::FIRST.next()));
     outgoing.handle_status(&status).unwrap();
     assert_eq!(oldest(&outgoing, 70), Some(ms(40)));
     outgoing.handle_status(&ack(80, 2)).unwrap();

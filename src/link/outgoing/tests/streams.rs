@@ -4,7 +4,7 @@ use super::fragments::{partial_ack, sent_fragments, single, with_small_frames};
 use super::*;
 
 /// Sends every frame that is due. Returns the stream and the length of each, without heartbeats.
-fn sent_on(outgoing: &mut Outgoing, millis: u64) -> Vec<(StreamId, usize)> {
+pub(super) fn sent_on(outgoing: &mut Outgoing, millis: u64) -> Vec<(StreamId, usize)> {
     data_frames(outgoing, millis).map(|frame| (frame.header.stream, frame.payload.len())).collect()
 }
 
@@ -12,7 +12,7 @@ fn sent_on(outgoing: &mut Outgoing, millis: u64) -> Vec<(StreamId, usize)> {
 fn ack_of_streams(millis: u64, mailbox: u64, other: u64) -> PeerStatus {
     let mut status = ack(millis, mailbox);
     let next = Position::start_of(Sequence::from_wire(other).unwrap());
-    status.received_ack.streams[OTHER].next = next;
+    status.received_ack.streams[OTHER] = Progress::up_to(next);
     status
 }
 
@@ -43,7 +43,7 @@ fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     assert_eq!(sent, [small, small, small, small, fragment, small, small, small, small]);
 }
 
-/// If the peer reads slowly, each acknowledgement makes space for only one small frame, so a turn
+/// On a slow line, each acknowledgement makes space for only one small frame, so a turn
 /// of many would take very long.
 #[test]
 fn a_small_frame_waits_for_only_one_frame_of_a_busy_stream() {
@@ -57,7 +57,6 @@ fn a_small_frame_waits_for_only_one_frame_of_a_busy_stream() {
     assert!(sent_on(&mut outgoing, 4).contains(&(OTHER, 10)));
 }
 
-/// A peer whose inbox is full acknowledges nothing but answers.
 #[test]
 fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
     let mut outgoing = with_small_frames();
@@ -67,78 +66,6 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
     outgoing.push(single(30), StreamId::ANSWERS, None, at(3));
     outgoing.push(single(40), StreamId::ANSWERS, None, at(3));
     assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 30), (StreamId::ANSWERS, 40)]);
-}
-
-/// Returns a link whose smallest frame has 500 bytes. The mailbox's stream fills its congestion
-/// window, and has more to send.
-fn with_full_congestion_window() -> Outgoing {
-    let frames = FrameSizes { min: 500, max: 10_000 };
-    let limits = Limits { frames, window: 10_000, ..outgoing().limits };
-    let mut outgoing = Outgoing::new(ends(), limits, at(0));
-    outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
-    for _ in 0..10 {
-        outgoing.push(single(372), MAILBOX, None, at(0));
-    }
-    assert_eq!(sent_on(&mut outgoing, 2), [(MAILBOX, 372); 4]);
-    outgoing
-}
-
-/// The first payload of the mailbox's stream waits for the peer's inbox. The peer acknowledges
-/// everything before `other` in the other stream.
-fn waiting_for_inbox(millis: u64, other: u64) -> PeerStatus {
-    let mut status = PeerStatus { max_message: 1_000, ..ack_of_streams(millis, 1, other) };
-    status.received_ack.streams[MAILBOX].entered = Some(0);
-    status
-}
-
-#[test]
-fn small_frames_bypass_the_congestion_window_once_a_stream_waits_for_the_inbox() {
-    let mut outgoing = with_full_congestion_window();
-    for _ in 0..10 {
-        outgoing.push(single(10), OTHER, None, at(3));
-    }
-    assert_eq!(sent_on(&mut outgoing, 3), [], "the line itself may be full");
-    // With their overhead, three of these frames fit into 500 bytes.
-    outgoing.handle_status(&waiting_for_inbox(4, 1)).unwrap();
-    assert_eq!(sent_on(&mut outgoing, 4), [(OTHER, 10); 3]);
-    outgoing.handle_status(&waiting_for_inbox(5, 3)).unwrap();
-    assert_eq!(sent_on(&mut outgoing, 5), [(OTHER, 10); 2]);
-}
-
-#[test]
-fn a_bypassing_frame_requests_an_acknowledgement_only_if_its_own_stream_needs_one() {
-    let mut outgoing = with_full_congestion_window();
-    outgoing.handle_status(&waiting_for_inbox(3, 1)).unwrap();
-    let mut requests_after = |messages: usize| {
-        for _ in 0..messages {
-            outgoing.push(single(10), OTHER, None, at(3));
-        }
-        data_frames(&mut outgoing, 3).last().unwrap().header.wants_ack
-    };
-    assert!(!requests_after(1));
-    assert!(requests_after(3));
-}
-
-#[test]
-fn a_large_payload_bypasses_the_congestion_window_one_frame_at_a_time() {
-    let mut outgoing = with_full_congestion_window();
-    outgoing.handle_status(&waiting_for_inbox(3, 1)).unwrap();
-    outgoing.push(single(1_000), OTHER, None, at(3));
-    assert_eq!(sent_on(&mut outgoing, 3), [(OTHER, 500)]);
-}
-
-#[test]
-fn frames_that_bypass_the_congestion_window_do_not_enlarge_it() {
-    let mut outgoing = with_full_congestion_window();
-    outgoing.handle_status(&waiting_for_inbox(3, 1)).unwrap();
-    let before = outgoing.pacer.congestion().bytes();
-    for number in 1..20 {
-        let millis = 30 * number;
-        outgoing.push(single(300), OTHER, None, at(millis));
-        assert_eq!(sent_on(&mut outgoing, millis), [(OTHER, 300)]);
-        outgoing.handle_status(&waiting_for_inbox(millis + 1, number + 1)).unwrap();
-    }
-    assert_eq!(outgoing.pacer.congestion().bytes(), before);
 }
 
 #[test]
@@ -208,7 +135,7 @@ fn small_frames_and_answers_do_not_pass_on_the_turn_for_a_large_payload() {
     assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 90), (MAILBOX, 10)]);
 
     let mut status = ack(4, 2);
-    status.received_ack.streams[busy].next = outgoing.streams[busy].next();
+    status.received_ack.streams[busy] = Progress::up_to(outgoing.streams[busy].next());
     outgoing.handle_status(&status).unwrap();
     assert_eq!(sent_on(&mut outgoing, 4), [(waiting, 80)]);
 }

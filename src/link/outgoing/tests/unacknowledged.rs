@@ -118,9 +118,9 @@ fn the_answers_stay_exact_while_batches_are_acknowledged_cut_and_split() {
             let progress = &mut status.received_ack.streams[MAILBOX];
             match rng.u8(..10) {
                 0..3 => outgoing.push(any_payload(rng), MAILBOX, status.incarnation, at(1)),
-                3..5 if queue.is_in_flight() => {
+                3..5 if queue.awaits_ack() => {
                     let next = Position::start_of(queue.base().next());
-                    *progress = Progress { next, ..Progress::NONE };
+                    *progress = Progress::up_to(next);
                 }
                 5..8 => progress.entered = Some(rng.u32(..5)),
                 8 => status.received_ack.inbox = InboxState::Closed,

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::flow::{Flow, Outcome, Traffic};
+use super::flow::{Channel, Flow, Outcome, Traffic};
 use super::server::Server;
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::frame::{Frame, Kind, StreamId};
 use crate::tests::sim::plan::NEVER;
+use crate::threads::ending::Ending;
 use crate::time::Time;
 use crate::transport::memory::network::{Faults, Network, Route};
 
@@ -42,7 +43,8 @@ pub(super) struct Cluster {
 pub(super) struct Measurement {
     /// The flows, in the order in which they were started.
     pub(super) flows: Vec<(Traffic, Outcome)>,
-    /// The longest time that a frame has spent on a line, including the line's queue.
+    /// The longest time that a frame has spent on a line, including the line's queue. Frames that
+    /// are still on the line at the end count with their time so far.
     pub(super) longest_transit: Duration,
 }
 
@@ -107,6 +109,22 @@ impl Cluster {
         at
     }
 
+    /// Lets the application of a server end it, and stop sending.
+    pub(super) fn end(&mut self, pid: Pid, ending: Ending) {
+        for flow in self.flows.iter_mut().filter(|flow| flow.traffic.from == pid) {
+            flow.stop();
+        }
+        self.server(pid).end(ending);
+    }
+
+    /// Makes the reader of `from` call `to` for each envelope that it reads, and wait for an answer
+    /// of this length. Returns the index of these calls in a [`Measurement`].
+    pub(super) fn ask_from_handler(&mut self, from: Pid, to: Pid, answer: usize) -> usize {
+        let flow = self.start(Traffic::once(from, to, Channel::Asker { answer }));
+        self.server(from).handler_calls = Some(flow);
+        flow
+    }
+
     /// Ends a process without a word to its peers.
     pub(super) fn kill(&mut self, pid: Pid) {
         self.server(pid).is_gone = true;
@@ -129,6 +147,9 @@ impl Cluster {
             flow.begin_measurement(&self.servers[index(flow.traffic.to)], self.now);
         }
         self.run_for(time);
+        for header in self.network.in_flight() {
+            self.longest_transit = self.longest_transit.max(self.now - header.stamp.time());
+        }
         for event in self.servers.iter().flat_map(|server| server.events.try_iter()) {
             assert!(!matches!(event, Event::Down { .. } | Event::OneWay { .. }), "{event}");
         }
@@ -187,11 +208,19 @@ impl Cluster {
             server.run_input(now);
             while let Some(envelope) = server.read(now) {
                 self.flows[usize::from(envelope.msg[0])].handle_read(&envelope, server, now);
+                if let Some(calls) = server.handler_calls {
+                    self.flows[calls].send_at(now);
+                    server.is_asking = true;
+                }
             }
         }
         for flow in &mut self.flows {
             let Traffic { from, to, .. } = flow.traffic;
             flow.run(&self.servers[index(from)], &self.servers[index(to)], now);
+        }
+        for server in &mut self.servers {
+            server.is_asking =
+                server.handler_calls.is_some_and(|calls| self.flows[calls].is_open());
         }
         let mut is_lost = |frame: &Frame| {
             let stream = (Route::of(&frame.header), frame.header.stream);

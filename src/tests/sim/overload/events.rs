@@ -109,14 +109,14 @@ fn a_peer_that_hears_nothing_is_reported_as_one_way() {
 
 #[test]
 fn a_peer_that_ends_is_reported_as_left() {
-    for ending in [Ending::Finish, Ending::Shutdown] {
+    for ending in [Ending::Leave, Ending::Finish, Ending::Shutdown] {
         under_each_load(|cluster, load| {
             // The event follows the peer's last message into the inbox.
             if load != Load::StoppedReader {
                 cluster.start(Traffic::once(THREE, TWO, Channel::Mailbox));
                 cluster.run_for(ms(1));
             }
-            cluster.server(THREE).end(ending);
+            cluster.end(THREE, ending);
             let has_left = |event: &Event| matches!(event, Event::Left { peer: THREE, .. });
             cluster.expect_event(&[ONE, TWO], PROMPTLY, has_left);
         });

@@ -139,6 +139,21 @@ impl Flow {
         self.progressed_at.is_some()
     }
 
+    /// Returns whether a message is unread, or a call unanswered.
+    pub(super) fn is_open(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    pub(super) fn send_at(&mut self, time: Time) {
+        self.next_at = time;
+    }
+
+    /// Sends nothing more, and drops the outbox.
+    pub(super) fn stop(&mut self) {
+        self.next_at = NEVER;
+        self.outbox = None;
+    }
+
     /// Collects the answers that have arrived, and sends the messages that are due.
     pub(super) fn run(&mut self, sender: &Server, receiver: &Server, now: Time) {
         while let Some(call) = self.calls.front_mut() {
@@ -172,7 +187,8 @@ impl Flow {
         self.last_position = self.last_position.max(receiver.taken);
         if let Channel::Asker { answer } = self.traffic.channel {
             self.outcome.bytes += envelope.msg.len();
-            receiver.asker.answer(envelope, vec![0; answer]).unwrap();
+            let asker = receiver.asker.as_ref().unwrap();
+            asker.answer(envelope, vec![0; answer]).unwrap();
         } else {
             self.complete(envelope.msg.len(), now);
         }

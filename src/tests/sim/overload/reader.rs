@@ -10,9 +10,13 @@ use super::{
     CALLS, MAX_BATCH, MIN_FRAME, PROBE_INTERVAL, draw_line, draw_traffic, flood_all_streams,
     lengthen, run_with_fault,
 };
+use crate::id::Pid;
 use crate::tests::fixtures::ms;
-use crate::tests::sim::plan::pick;
+use crate::tests::sim::plan::{NEVER, pick};
 use crate::tests::sim::runner::{run_seeds, seeds};
+
+/// The length of the messages in the floods of [`flooded`].
+const FLOOD_BYTES: usize = 4_000;
 
 /// Checks that no message waits for more than its way over the line, and its turn at the inbox.
 #[track_caller]
@@ -21,18 +25,41 @@ fn check_turns(measurement: &Measurement, line: Line, pace: Duration) {
     // A stream takes turns with the others of its server, and that server with the other one.
     let turns = 2 * measurement.flows.len();
     for (traffic, outcome) in &measurement.flows {
-        let payload = if traffic.is_flood() { MAX_BATCH } else { traffic.bytes };
-        // At worst, a stream gets one of the smallest frames for each round trip.
-        let round_trips = 1 + payload.div_ceil(MIN_FRAME) as u32;
-        let travel = round_trip * round_trips;
-        let limit = turns + travel.div_duration_f64(pace) as usize;
+        let payload = match traffic.channel {
+            Channel::Asker { answer } if traffic.to != TWO => answer,
+            _ if traffic.is_flood() => MAX_BATCH,
+            _ => traffic.bytes,
+        };
+        let from = if traffic.to == TWO { traffic.from } else { traffic.to };
+        let own_time = line.time_for(payload) * parts(measurement, from);
+        let travel = round_trip * round_trips_for(payload) + own_time;
         if traffic.to == TWO {
+            let limit = turns + travel.div_duration_f64(pace) as usize;
             assert!(outcome.most_overtakers <= limit, "{traffic:?} has {outcome:?}, over {limit}");
         } else {
             // These are calls of the slow reader, whose answers bypass its inbox.
-            assert!(outcome.longest_standstill <= travel * 2, "{traffic:?} has {outcome:?}");
+            assert!(
+                outcome.longest_standstill <= travel,
+                "{traffic:?} has {outcome:?}, over {travel:?}"
+            );
         }
     }
+}
+
+/// Returns into how many parts the flows can divide the line from this server to server 2. A slow
+/// line can be full although the reader is slow too. Large answers can take half of it.
+fn parts(measurement: &Measurement, from: Pid) -> u32 {
+    let traffic = measurement.flows.iter().map(|(traffic, _)| traffic);
+    let mut bulk = traffic.filter(|traffic| traffic.is_flood() || traffic.bytes > MIN_FRAME);
+    let streams = bulk.clone().filter(|traffic| traffic.from == from).count().max(1) as u32;
+    let has_answers = bulk.any(|traffic| traffic.to == from);
+    if has_answers { 2 * streams } else { streams }
+}
+
+/// Returns how many round trips a payload may take beside its time on the line. It may first have to
+/// wait for space in the congestion window, and a large one may have to grow that window.
+fn round_trips_for(bytes: usize) -> u32 {
+    2 + bytes.div_ceil(MIN_FRAME).ilog2()
 }
 
 #[test]
@@ -42,7 +69,10 @@ fn a_message_waits_only_for_what_the_inbox_holds_and_for_its_turn() {
         let line = draw_line(&mut rng);
         let pace = ms(pick(&mut rng, &[20, 100]));
         let mut cluster = Cluster::new(seed, line, pick(&mut rng, &[1, 4, 16]));
-        for traffic in draw_traffic(line, &mut rng) {
+        for mut traffic in draw_traffic(line, &mut rng) {
+            if !traffic.is_flood() && traffic.to == TWO {
+                traffic.bytes = pick(&mut rng, &[16, 16, 30_000, 500_000]);
+            }
             cluster.start(traffic);
         }
         // A reader that is quick at first lets the congestion window grow.
@@ -80,8 +110,7 @@ fn all_streams_and_both_servers_take_turns_at_a_full_inbox() {
     }
 }
 
-/// Each large message enters the inbox at once, and then it is the other server's turn. The sender
-/// must still learn that its next message waits.
+/// Each large message enters the inbox at once, and then it is the other server's turn.
 #[test]
 fn calls_pass_large_messages_that_take_turns_with_those_of_another_server() {
     let line = Line::new(200, ms(40));
@@ -102,14 +131,14 @@ fn calls_pass_large_messages_that_take_turns_with_those_of_another_server() {
     }
 }
 
-/// One frame for each round trip would be 25 messages per second.
 #[test]
 fn many_small_messages_and_calls_pass_a_flood_in_each_round_trip() {
     let line = Line::new(50, ms(40));
     let every_10_ms = Traffic::paced(ONE, TWO, Channel::Outbox, 16, ms(10));
     let callers = Traffic { max_open: 32, ..Traffic::paced(ONE, TWO, CALLS, 16, ms(10)) };
     let large_calls = Traffic { bytes: 30_000, ..Traffic::light(ONE, TWO, CALLS) };
-    for traffic in [every_10_ms, callers, large_calls] {
+    let megabyte_per_second = Traffic { bytes: 10_000, ..every_10_ms };
+    for traffic in [every_10_ms, callers, large_calls, megabyte_per_second] {
         let mut cluster = Cluster::new(0, line, 4);
         cluster.server(TWO).pace = ms(3);
         cluster.start(Traffic::flood(ONE, TWO, Channel::Mailbox, 16));
@@ -122,24 +151,76 @@ fn many_small_messages_and_calls_pass_a_flood_in_each_round_trip() {
     }
 }
 
-/// The peer has to store these messages, and a broken connection resends them all.
+/// Returns a cluster in which server 1 floods server 2 over this line, in as many outboxes as
+/// `floods` says. The reader has just become slow, after the congestion window has grown.
+fn flooded(line: Line, floods: usize, pace: Duration) -> Cluster {
+    let mut cluster = Cluster::new(0, line, 4);
+    for _ in 0..floods {
+        cluster.start(Traffic::flood(ONE, TWO, Channel::Outbox, FLOOD_BYTES));
+    }
+    cluster.run_for(ms(1_500));
+    lengthen(&mut cluster, line);
+    cluster.server(TWO).pace = pace;
+    cluster
+}
+
+/// If the flood's backlog held up a probe, the reader would wait for answers that the probe limits,
+/// and the probe for the reader.
 #[test]
-fn five_floods_keep_hardly_more_in_flight_than_one() {
-    const BYTES: usize = 1_000;
-    let bytes_in_flight = |floods| {
-        let mut cluster = Cluster::new(0, Line::new(50, ms(10)), 4);
-        cluster.server(TWO).pace = ms(100);
-        for _ in 0..floods {
-            cluster.start(Traffic::flood(ONE, TWO, Channel::Outbox, BYTES));
-        }
-        cluster.run_for(ms(2_000));
+fn a_handler_that_asks_its_flooder_gets_its_answers_at_the_rate_of_the_line() {
+    const ANSWER: usize = 1_000_000;
+    let line = Line::new(50, ms(40));
+    let mut cluster = flooded(line, 1, Duration::ZERO);
+    let calls = cluster.ask_from_handler(TWO, ONE, ANSWER);
+    cluster.run_for(ms(1_000));
+
+    let (_, outcome) = cluster.measure(PROBE_INTERVAL * 2).flows[calls];
+    let usual = line.round_trip * 2 + line.time_for(ANSWER);
+    assert!(outcome.longest_wait <= usual * 2, "{outcome:?}");
+    assert!(usual * (outcome.bytes / ANSWER) as u32 >= PROBE_INTERVAL * 2, "{outcome:?}");
+}
+
+#[test]
+fn answers_keep_the_rate_of_the_line_beside_a_reader_that_has_stopped() {
+    let line = Line::new(20, ms(40));
+    let mut cluster = flooded(line, 1, NEVER.since_start());
+    let answers = cluster.start(Traffic::flood(TWO, ONE, Channel::Asker { answer: 200_000 }, 16));
+    cluster.run_for(PROBE_INTERVAL);
+
+    let (_, outcome) = cluster.measure(ms(4_000)).flows[answers];
+    let busy = line.time_for(outcome.bytes);
+    assert!(busy >= ms(3_600), "the line was busy for {busy:?} of 4 s");
+}
+
+#[test]
+fn a_large_question_passes_a_flood_at_the_rate_of_the_line() {
+    const QUESTION: usize = 1_000_000;
+    let line = Line::new(50, ms(40));
+    let pace = ms(20);
+    let mut cluster = flooded(line, 1, pace);
+    let calls = cluster.start(Traffic { bytes: QUESTION, ..Traffic::light(ONE, TWO, CALLS) });
+    cluster.run_for(ms(1_000));
+
+    let (_, outcome) = cluster.measure(PROBE_INTERVAL).flows[calls];
+    // The inbox holds four messages, and the flood gets one more turn. A probe adds round trips.
+    let limit = pace * 6 + line.round_trip * 4 + line.time_for(QUESTION);
+    assert!(outcome.longest_wait <= limit, "{outcome:?}, over {limit:?}");
+}
+
+/// The peer has to store these messages.
+#[test]
+fn five_floods_share_their_lead_over_the_inbox() {
+    let lead = |floods| {
+        let mut cluster = flooded(Line::new(100, ms(40)), floods, ms(5));
+        cluster.run_for(ms(4_000));
         let now = cluster.now;
-        cluster.server(ONE).stats_of(TWO, now).in_flight as usize * BYTES
+        cluster.server(ONE).stats_of(TWO, now).in_flight as usize * FLOOD_BYTES
     };
-    let one = bytes_in_flight(1);
-    let five = bytes_in_flight(5);
+    let one = lead(1);
+    let five = lead(5);
     assert!(one > 0);
-    assert!(five <= one + 5 * 2 * MIN_FRAME, "{five} bytes, and {one} for one flood");
+    // A stream can exceed its share, because the limit applies only while one of its payloads waits.
+    assert!(five <= one + 5 * 2 * MAX_BATCH, "{five} bytes, and {one} for one flood");
 }
 
 /// The peer reports the transit time of the last frame that has requested an acknowledgement. If

@@ -38,10 +38,15 @@ pub(super) struct Server {
     pub(super) pace: Duration,
     /// When the application can take the next envelope.
     pub(super) busy_until: Time,
+    /// The flow in which the reader makes a call for each envelope, if it does that.
+    pub(super) handler_calls: Option<usize>,
+    /// Whether the reader waits for the answer to such a call.
+    pub(super) is_asking: bool,
     /// How many envelopes the application has taken.
     pub(super) taken: usize,
     pub(super) mailbox: Mailbox,
-    pub(super) asker: Asker,
+    /// `None` once the application has dropped its outboxes, of which this counts as one.
+    pub(super) asker: Option<Asker>,
     pub(super) events: Receiver<Event>,
     /// Whether the process is dead, or has ended.
     pub(super) is_gone: bool,
@@ -92,9 +97,11 @@ impl Server {
         Self {
             pace: Duration::ZERO,
             busy_until: Time::START,
+            handler_calls: None,
+            is_asking: false,
             taken: 0,
             mailbox: parts.mailbox,
-            asker: fixtures::asker(&parts.shared, &outboxes),
+            asker: Some(fixtures::asker(&parts.shared, &outboxes)),
             events: parts.events,
             is_gone: false,
             outboxes,
@@ -121,8 +128,15 @@ impl Server {
         Call::new(questions, Arc::clone(&self.outboxes), peer, msg, Duration::MAX)
     }
 
-    pub(super) fn end(&self, ending: Ending) {
-        self.requests.send(Request::End(ending)).unwrap();
+    pub(super) fn end(&mut self, ending: Ending) {
+        if ending == Ending::Leave {
+            // Replacing the outbox drops it, which wakes the output thread.
+            self.mailbox.outbox = bounded(0).0;
+            self.asker = None;
+            self.output_wait.until = Time::START;
+        } else {
+            self.requests.send(Request::End(ending)).unwrap();
+        }
     }
 
     pub(super) fn stats_of(&self, peer: Pid, now: Time) -> PeerStats {
@@ -136,7 +150,7 @@ impl Server {
 
     /// Takes the next envelope out of the inbox, unless the application is still busy.
     pub(super) fn read(&mut self, now: Time) -> Option<Envelope> {
-        if now < self.busy_until {
+        if now < self.busy_until || self.is_asking {
             return None;
         }
         let envelope = self.mailbox.inbox.try_recv().ok()?;
@@ -147,7 +161,8 @@ impl Server {
 
     /// Returns when a thread or the reader has something to do.
     pub(super) fn due(&self) -> Time {
-        let reader_due = if self.mailbox.inbox.is_empty() { NEVER } else { self.busy_until };
+        let is_reader_blocked = self.mailbox.inbox.is_empty() || self.is_asking;
+        let reader_due = if is_reader_blocked { NEVER } else { self.busy_until };
         reader_due.min(self.input_due()).min(self.output_due())
     }
 

@@ -73,8 +73,8 @@ impl Bench {
     }
 
     fn acknowledge_one_batch(&mut self) {
-        let next = &mut self.status.received_ack.streams[StreamId::MAILBOX].next;
-        next.sequence = next.sequence.next();
+        let progress = &mut self.status.received_ack.streams[StreamId::MAILBOX];
+        *progress = Progress::up_to(Position::start_of(progress.next.next()));
     }
 }
 

@@ -36,7 +36,8 @@ fn tell(server: &mut ServerParts, feedback: Feedback) {
 fn acknowledgement(peer: Pid, stream: StreamId, payloads: usize) -> Feedback {
     let mut status = news(8, Presence::Up).status;
     status.received_ack.of = Some(process(7));
-    status.received_ack.streams[stream].next = Position::start_of(Sequence::FIRST.plus(payloads));
+    let next = Position::start_of(Sequence::FIRST.plus(payloads));
+    status.received_ack.streams[stream] = Progress::up_to(next);
     Feedback { peer, status }
 }
 
