@@ -100,9 +100,10 @@ const INBOX_CAPACITY: usize = 4_096;
 /// - For each source, an inbox holds up to 4 MiB plus one message. It grows beyond that only to
 ///   resolve a deadlock, in which servers wait for each other in `send`, and none of them has read
 ///   for a second. A boss that pauses for longer looks the same, so limit its outstanding tasks.
-/// - While another thread sends, the thread that reads must not send too, not even receipts. It
-///   would wait for the full outbox, which looks like a deadlock, so the inboxes would keep
-///   growing. Let a third thread send for it, through an unbounded channel.
+/// - While another thread sends, the thread that reads must not send too. It would wait for the
+///   full outbox, which looks like a deadlock, so the inboxes would keep growing. A job needs no
+///   receipts, because a successful [`run`](Self::run) proves that every message was read, unless
+///   you [allow unread ones](Self::allow_unread).
 /// - A backlog enters the inbox in portions, so `inbox.len()` and `try_iter` may see only a part of
 ///   the messages that have arrived.
 /// - An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.
