@@ -3,16 +3,18 @@
 
 use super::Incoming;
 use crate::link::frame::{Header, Stamp, StreamId};
-use crate::link::{AckTiming, PeerStatus};
+use crate::link::{AckTiming, PeerStatus, Presence};
 use crate::time::Time;
 
 impl Incoming {
     /// Returns the peer's status as the input thread sees it, so that a test can compare it with
     /// the output thread's copy. Returns `None` while the two may differ: an update has yet to be
-    /// sent to the output thread, or payloads are waiting for the inbox.
+    /// sent to the output thread, payloads are waiting for the inbox, or the peer was added again
+    /// and has not been heard since.
     pub(crate) fn reported(&self) -> Option<PeerStatus> {
         let pending = self.schedule.is_pending() || self.schedule.poll_timeout().is_some();
-        if pending || self.has_arrivals() {
+        let is_added_again = self.process.is_some() && self.presence() == Presence::Awaited;
+        if pending || self.has_arrivals() || is_added_again {
             return None;
         }
         let mut copy = self.clone();

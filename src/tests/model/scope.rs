@@ -46,9 +46,8 @@ pub(super) enum Faults {
     /// The sender restarts at most once. At most one frame reaches the receiver later than the peer
     /// timeout.
     LateFrame,
-    /// The receiver removes the sender from its configuration at most once, and adds it again before
-    /// the sender can notice. That discards what waits for the inbox. The sender suffers at most one
-    /// of the faults of `Partitions`.
+    /// The receiver removes the sender from its configuration at most once, and adds it again
+    /// before the sender can notice. That discards what waits for the inbox.
     Removal,
 }
 

@@ -74,11 +74,17 @@ impl Server {
         self.output.as_ref().map_or(0, |output| output.link.arrived_envelopes())
     }
 
-    /// Does to the receiving half what removing the peer and adding it again does.
+    /// Removes the peer from the configuration, and adds it again. The frames that would tell the
+    /// peer of its removal are lost.
     pub(super) fn remove_and_add_peer(&mut self) {
+        let Some(output) = &mut self.output else { return };
         let Some(input) = &mut self.input else { return };
+        output.link.retire(NOW);
         input.link.retire();
+        self.feedback.clear();
+        output.link.revive(NOW);
         input.link.revive(NOW);
+        output.link.reset_times(NOW);
     }
 
     /// Whether the output thread will never get the input thread's current status.

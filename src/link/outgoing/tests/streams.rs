@@ -68,6 +68,42 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
     assert_eq!(sent_on(&mut outgoing, 3), [(StreamId::ANSWERS, 30), (StreamId::ANSWERS, 40)]);
 }
 
+/// Otherwise the queue of the answers would pass for the delay of the empty path.
+#[test]
+fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
+    let answers = StreamId::ANSWERS;
+    let frames = FrameSizes { min: 100, max: 100_000 };
+    let limits = Limits { frames, window: 100_000, ..outgoing().limits };
+    let mut outgoing = Outgoing::new(ends(), limits, at(0));
+    let mut status = ack(0, 1);
+    outgoing.handle_status(&status).unwrap();
+    for _ in 0..200 {
+        outgoing.push(single(100), answers, None, at(0));
+    }
+    // The window grows for four round trips.
+    for millis in 1..=4 {
+        sent_on(&mut outgoing, millis);
+        status.heard_at = at(millis);
+        status.received_ack.streams[answers] = Progress::up_to(outgoing.streams[answers].next());
+        outgoing.handle_status(&status).unwrap();
+    }
+
+    // Ten seconds later, the acknowledgement of a part of the next window starts a probe.
+    let sent = data_frames(&mut outgoing, 11_000).map(|frame| frame.header.position);
+    let sent: Vec<_> = sent.collect();
+    status.heard_at = at(11_001);
+    status.received_ack.streams[answers] = Progress::up_to(sent[sent.len() / 2]);
+    outgoing.handle_status(&status).unwrap();
+    let during_probe = outgoing.pacer.congestion().bytes();
+    assert!(outgoing.streams[answers].flight() > during_probe);
+
+    outgoing.push(single(10), MAILBOX, None, at(11_001));
+    assert_eq!(sent_on(&mut outgoing, 11_001), [(MAILBOX, 10)]);
+    status.received_ack.streams[MAILBOX] = Progress::up_to(outgoing.streams[MAILBOX].next());
+    outgoing.handle_status(&status).unwrap();
+    assert_eq!(outgoing.pacer.congestion().bytes(), during_probe);
+}
+
 #[test]
 fn a_gap_rewinds_one_stream_once_per_epoch() {
     let mut outgoing = connected();

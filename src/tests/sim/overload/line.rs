@@ -106,21 +106,18 @@ fn a_probe_ends_although_both_messages_and_answers_fill_the_line() {
     }
 }
 
-/// A probe must wait for the answers to drain too. Otherwise it would take their queue for a longer
-/// line, and each probe would add to that queue.
 #[test]
-fn large_answers_alone_fill_a_long_line_and_keep_its_queue_short() {
+fn large_answers_alone_fill_a_long_line() {
     let line = Line::new(50, ms(40));
     let mut cluster = Cluster::new(0, line, 4_096);
     cluster.start(Traffic::flood(TWO, ONE, Channel::Asker { answer: 1_000_000 }, 16));
     cluster.run_for(ms(2_000));
     lengthen(&mut cluster, line);
 
-    let before = cluster.measure(ms(4_000));
-    cluster.run_for(PROBE_INTERVAL * 2);
-    let after = cluster.measure(ms(4_000));
-    let (_, outcome) = after.flows[0];
+    let time = PROBE_INTERVAL * 2;
+    let measurement = cluster.measure(time);
+    let (_, outcome) = measurement.flows[0];
     let busy = line.time_for(outcome.bytes);
-    assert!(busy >= ms(3_600), "the line was busy for {busy:?} of 4 s");
-    assert!(after.longest_transit <= before.longest_transit + ms(10), "{before:?}, then {after:?}");
+    assert!(busy >= time * 9 / 10, "the line was busy for {busy:?} of {time:?}");
+    check_queue(&measurement, line);
 }

@@ -185,6 +185,9 @@ fn answers_keep_the_rate_of_the_line_beside_a_reader_that_has_stopped() {
     let line = Line::new(20, ms(40));
     let mut cluster = flooded(line, 1, NEVER.since_start());
     let answers = cluster.start(Traffic::flood(TWO, ONE, Channel::Asker { answer: 200_000 }, 16));
+    cluster.run_for(ms(1_000));
+    // The small frames of the answers must not find a shorter delay than the flood did.
+    lengthen(&mut cluster, Line { round_trip: ms(50), ..line });
     cluster.run_for(PROBE_INTERVAL);
 
     let (_, outcome) = cluster.measure(ms(4_000)).flows[answers];
