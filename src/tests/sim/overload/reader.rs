@@ -56,8 +56,8 @@ fn parts(measurement: &Measurement, from: Pid) -> u32 {
     if has_answers { 2 * streams } else { streams }
 }
 
-/// Returns how many round trips a payload may take beside its time on the line. It may first have to
-/// wait for space in the congestion window, and a large one may have to grow that window.
+/// Returns how many round trips a payload may take beside its time on the line. It may first have
+/// to wait for space in the congestion window, and a large one may have to grow that window.
 fn round_trips_for(bytes: usize) -> u32 {
     2 + bytes.div_ceil(MIN_FRAME).ilog2()
 }
@@ -222,7 +222,7 @@ fn five_floods_share_their_lead_over_the_inbox() {
     let one = lead(1);
     let five = lead(5);
     assert!(one > 0);
-    // A stream can exceed its share, because the limit applies only while one of its payloads waits.
+    // A stream can exceed its share, which applies only while one of its payloads waits.
     assert!(five <= one + 5 * 2 * MAX_BATCH, "{five} bytes, and {one} for one flood");
 }
 
