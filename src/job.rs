@@ -103,7 +103,7 @@ const INBOX_CAPACITY: usize = 4_096;
 /// - While another thread sends, the thread that reads must not send too. It would wait for the
 ///   full outbox, which looks like a deadlock, so the inboxes would keep growing. A job needs no
 ///   receipts, because a successful [`run`](Self::run) proves that every message was read, unless
-///   you [allow unread ones](Self::allow_unread).
+///   its receiver [allows unread ones](Self::allow_unread).
 /// - A backlog enters the inbox in portions, so `inbox.len()` and `try_iter` may see only a part of
 ///   the messages that have arrived.
 /// - An outbox holds [4,096 messages](Builder::outbox_capacity) of any size.
