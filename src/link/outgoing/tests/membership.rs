@@ -58,7 +58,8 @@ fn peer_that_is_added_again_continues_after_the_goodbye() {
     assert!(frame.header.resumed && frame.payload == Payload::HEARTBEAT);
     outgoing.push(pair(), MAILBOX, None, at(0));
     assert_eq!(sent(&mut outgoing, 10_002), [0; 0], "the peer is not heard yet");
-    outgoing.handle_status(&ack(10_003, 1)).unwrap();
+    // The heartbeat has made the peer skip the dropped payloads.
+    outgoing.handle_status(&ack(10_003, 3)).unwrap();
     assert_eq!(sent(&mut outgoing, 10_004), [3]);
     outgoing.say_goodbye(Phase::Finished);
     outgoing.handle_status(&ack(10_005, 4)).unwrap();
