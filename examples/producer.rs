@@ -46,7 +46,7 @@ fn main() -> Result<(), BoxError> {
     let is_stopping = flag_signals()?;
     let signals = Signals::new([SIGINT, SIGTERM])?;
     let (mailbox, server) = Server::builder(&config, pid)
-        .on_outage(OnOutage::Wait) // by default, only 8 MiB wait for a peer that is away
+        .on_outage(OnOutage::Wait) // however long the receiver is away
         .linger(LINGER)
         .start()?;
     drain_on_signal(signals, &server);

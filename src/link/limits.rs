@@ -22,10 +22,26 @@ pub(crate) const MIN_WINDOW: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum OnOutage {
+    /// The outbox blocks until the peer has been out of reach for the [linger
+    /// time](crate::Builder::linger), and then acts as with `Return`. A restart thus loses nothing,
+    /// and a dead peer holds up the others only once.
+    ///
+    /// So that servers cannot block each other for long, the wait ends sooner in these cases:
+    ///
+    /// - Absences add up until the peer has stayed for the linger time, as in a crash loop.
+    /// - A peer that is still shutting down gets at most the linger time to exit. If it has messages
+    ///   for this server, which takes none of them, it gets one
+    ///   [heartbeat](crate::Builder::heartbeat) interval.
+    /// - A [drain](crate::Server::drain) of this server waits only in the first quarter of its
+    ///   timeout, and leaves the rest for the inbox.
+    /// - Nothing waits for a peer that has finished and closed its inbox.
+    /// - Messages [for one process](crate::Envelope::for_incarnation), such as replies, do not wait,
+    ///   because no restart could deliver them.
+    #[default]
+    Linger,
     /// Further messages for the peer are returned to the sender as
     /// [`Returned`](crate::Event::Returned) events, so a dead peer does not block the messages to
     /// the other peers.
-    #[default]
     Return,
     /// The outbox blocks until the peer is back, so the peer misses no message, however long the
     /// outage lasts.

@@ -37,12 +37,9 @@ use crate::message::Envelope;
 /// heartbeat interval. A steadily slow reader may cause only shorter waits, and so no event.
 /// [`PeerStats::blocked`](crate::PeerStats::blocked) adds up all waits for a peer.
 ///
-/// By default, a peer does not block an outbox if it has shut down, has closed its inbox, is
-/// [down](crate::Event::Down), or [does not hear](crate::Event::OneWay) this server. Messages that
-/// exceed its window are returned to the sender instead. A peer that has not started yet can block
-/// an outbox until it counts as [absent](crate::Event::Absent). With
-/// [`OnOutage::Wait`](crate::OnOutage::Wait), all of these peers block an outbox until they are
-/// back.
+/// By default, a peer that is away blocks an outbox for at most the
+/// [linger time](crate::OnOutage::Linger). Messages that exceed its window are then returned to the
+/// sender. [`Builder::on_outage`](crate::Builder::on_outage) can change that.
 ///
 /// An outbox is bounded in messages, not in bytes, so a slow peer can fill the memory with large
 /// messages: see [`Builder::outbox_capacity`](crate::Builder::outbox_capacity).

@@ -37,6 +37,9 @@ const LAST_FRAMES_TIME: Duration = Duration::from_millis(500);
 pub(super) struct Drain {
     pub(super) stage: DrainStage,
     pub(super) times_out_at: Time,
+    /// Until when an outbox may linger for a peer that is away. The application needs the rest of
+    /// the timeout to handle its inbox.
+    pub(super) lingers_until: Time,
     /// An unused outbox. A worker may drop the mailbox when its inbox ends, and that must not tell
     /// the peers that this server has finished.
     _placeholder: Sender<Envelope>,
@@ -61,12 +64,19 @@ impl Drain {
         placeholder: Sender<Envelope>,
         now: Time,
     ) -> Self {
-        Self { stage, times_out_at: now + timeout.min(FOREVER), _placeholder: placeholder }
+        let timeout = timeout.min(FOREVER);
+        Self {
+            stage,
+            times_out_at: now + timeout,
+            lingers_until: now + timeout / 4,
+            _placeholder: placeholder,
+        }
     }
 
     /// Extends the timeout by `pause`, in which the application was suspended too.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.times_out_at += pause;
+        self.lingers_until += pause;
     }
 }
 

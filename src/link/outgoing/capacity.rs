@@ -9,7 +9,7 @@
 //! |---|---|---|---|---|---|
 //! | `Receiving` | queued | waits | no difference | returned if the whole window is full | `WindowFull` |
 //! | `Awaited` | queued | waits | no difference | returned | `PeerDown` |
-//! | `Away` | queued | [`OnOutage`] | no difference | returned | `PeerDown` |
+//! | `Away` | queued | [`OnOutage`] | does not linger | returned | `PeerDown` |
 //! | `Closed`, `Stopped` | queued | [`OnOutage`] | returned | returned | `InboxClosed` |
 //! | `Removed` | returned | returned | returned | returned | `InboxClosed` |
 //!
@@ -110,7 +110,8 @@ impl Capacity {
             Receiving | Awaited => Verdict::Wait,
             Away | Closed | Stopped => match self.on_outage {
                 OnOutage::Return => returned,
-                OnOutage::Wait => Verdict::Wait,
+                OnOutage::Linger if delivery.is_for_one_process() => returned,
+                OnOutage::Linger | OnOutage::Wait => Verdict::Wait,
             },
         }
     }
@@ -129,7 +130,7 @@ mod tests {
     fn the_option_decides_only_about_peers_that_are_away_or_stopped() {
         let down = Verdict::Return(ReturnReason::PeerDown);
         let closed = Verdict::Return(ReturnReason::InboxClosed);
-        for (availability, by_default, when_waiting) in [
+        for (availability, when_returning, when_waiting) in [
             (Receiving, Verdict::Wait, Verdict::Wait),
             (Awaited, Verdict::Wait, Verdict::Wait),
             (Away, down, Verdict::Wait),
@@ -138,7 +139,8 @@ mod tests {
             (Removed, closed, closed),
         ] {
             let verdict = |option| without_space(availability, option).verdict(Delivery::NONE);
-            assert_eq!(verdict(OnOutage::Return), by_default, "{availability:?}");
+            assert_eq!(verdict(OnOutage::Return), when_returning, "{availability:?}");
+            assert_eq!(verdict(OnOutage::Linger), when_waiting, "{availability:?}");
             assert_eq!(verdict(OnOutage::Wait), when_waiting, "{availability:?}");
         }
     }
@@ -156,6 +158,12 @@ mod tests {
         let capacity = Capacity { fits: true, ..without_space(Receiving, OnOutage::Return) };
         assert_eq!(capacity.verdict(Delivery::OR_RETURN), Verdict::Queue);
         assert_eq!(capacity.verdict(Delivery::NONE), Verdict::Wait);
+    }
+
+    #[test]
+    fn an_envelope_for_one_process_does_not_linger() {
+        let verdict = without_space(Away, OnOutage::Linger).verdict(Delivery::FOR_INCARNATION);
+        assert_eq!(verdict, Verdict::Return(ReturnReason::PeerDown));
     }
 
     #[test]

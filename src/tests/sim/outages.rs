@@ -76,7 +76,7 @@ fn a_long_outage_blocks_the_outbox_or_returns_messages_as_the_option_says() {
             OnOutage::Wait => {
                 assert!(is_stalled, "the application does not learn why it waits: {stats:?}");
             }
-            OnOutage::Return => {
+            OnOutage::Linger | OnOutage::Return => {
                 assert!(!is_stalled, "the outbox still waits");
                 assert!(returned.peer_down + returned.inbox_closed > 0, "the window is not full");
             }

@@ -10,7 +10,6 @@ mod events;
 mod flow;
 mod line;
 mod reader;
-mod server;
 
 use std::time::Duration;
 

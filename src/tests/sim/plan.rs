@@ -34,6 +34,8 @@ pub(super) const LARGE: usize = 1_000;
 const FRAMES: [FrameSizes; 3] =
     [FrameSizes { min: 100, max: 400 }, FrameSizes { min: 400, max: 4_000 }, FrameSizes::DEFAULT];
 
+const ON_OUTAGE: [OnOutage; 3] = [OnOutage::Linger, OnOutage::Return, OnOutage::Wait];
+
 /// The parameters of one seed.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
@@ -114,7 +116,7 @@ impl Plan {
             delay: millis(rng, &[1, 10, 200]),
             think_time: millis(rng, &[50, 200, 1_000]),
             window: if rng.u32(..4) != 0 { Some(draw_window(rng)) } else { None },
-            on_outage: pick(rng, &[Some(OnOutage::Return), Some(OnOutage::Wait), None]),
+            on_outage: if rng.u32(..4) != 0 { Some(pick(rng, &ON_OUTAGE)) } else { None },
             outbox: pick(rng, &[1, 8, 1_000]),
             inbox: pick(rng, &[1, 4, 1_000]),
             idle_timeout: if rng.u32(..6) == 0 {
@@ -282,8 +284,8 @@ impl Plan {
             if has_large_messages { self.largest } else { pick(rng, &[120, 400, LARGEST]) };
         let min_window = window / pick(rng, &[1, 2, 4]);
         let frames = self.frames;
-        let either = pick(rng, &[OnOutage::Return, OnOutage::Wait]);
-        let on_outage = self.on_outage.unwrap_or(either);
+        let any = pick(rng, &ON_OUTAGE);
+        let on_outage = self.on_outage.unwrap_or(any);
         Limits {
             window,
             min_window,

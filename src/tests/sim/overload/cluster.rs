@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use super::flow::{Channel, Flow, Outcome, Traffic};
-use super::server::Server;
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::frame::{Frame, Kind, StreamId};
 use crate::tests::sim::plan::NEVER;
+use crate::tests::sim::server::{Server, options};
 use crate::threads::ending::Ending;
+use crate::threads::shared::ServerOptions;
 use crate::time::Time;
 use crate::transport::memory::network::{Faults, Network, Route};
 
@@ -70,8 +71,8 @@ impl Cluster {
         let mut network = Network::new(seed);
         let mut servers = Vec::new();
         for pid in PIDS {
-            let peers = PIDS.into_iter().filter(|peer| *peer != pid).collect();
-            servers.push(Server::start(pid, peers, inbox, &mut network));
+            let options = ServerOptions { inbox_capacity: inbox, ..options(pid, &PIDS) };
+            servers.push(Server::start(options, &mut network, Time::START));
         }
         let mut cluster = Self {
             now: Time::START,

@@ -5,12 +5,12 @@ use std::time::Duration;
 use super::CALLS;
 use super::cluster::{Cluster, Line, ONE, THREE, TWO};
 use super::flow::{Channel, Traffic};
-use super::server::LIMITS;
 use crate::event::Event;
 use crate::link::frame::StreamId;
 use crate::message::Envelope;
 use crate::tests::fixtures::ms;
 use crate::tests::sim::plan::{HEARTBEAT, NEVER, PEER_TIMEOUT, RECONNECT_GRACE};
+use crate::tests::sim::server::LIMITS;
 use crate::threads::ending::Ending;
 use crate::transport::memory::network::Route;
 

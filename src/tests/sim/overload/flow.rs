@@ -6,11 +6,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use crossbeam_channel::Sender;
 
-use super::server::Server;
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::server::call::{Call, Step};
 use crate::tests::sim::plan::NEVER;
+use crate::tests::sim::server::Server;
 use crate::time::Time;
 
 /// Describes a sequence of equal messages from one server to another.

@@ -9,7 +9,7 @@ use crate::tests::sim::audit::Audit;
 use crate::tests::sim::context::Context;
 use crate::tests::sim::message::{self, Mode, QuestionId, Record};
 use crate::tests::sim::mistakes::Url;
-use crate::tests::sim::plan::{HEARTBEAT, PEER_TIMEOUT};
+use crate::tests::sim::plan::{HEARTBEAT, LINGER, PEER_TIMEOUT};
 use crate::threads::output::{Acknowledged, Blocked, Output};
 use crate::time::Time;
 use crate::transport::memory::Sent;
@@ -91,17 +91,33 @@ impl Process {
             let awake = self.paused_until.max(self.link(peer).added_at);
             let silent = world.now > heard.max(awake) + MAX_WAIT;
             assert!(!silent, "bounded memory: {peer} is silent and blocks {}", self.id);
-            assert!(
-                !link.is_peer_inbox_closed(),
-                "bounded memory: {peer} has stopped and blocks {}",
-                self.id
-            );
+            if self.limits.on_outage == OnOutage::Linger {
+                self.check_lingering(mode, link, awake, world.now);
+            } else {
+                let has_stopped = link.is_peer_inbox_closed();
+                assert!(!has_stopped, "bounded memory: {peer} has stopped and blocks {}", self.id);
+            }
         }
+    }
+
+    /// Checks that an envelope may still linger, if its peer cannot receive.
+    fn check_lingering(&self, mode: Mode, link: &Outgoing, awake: Time, now: Time) {
+        // A peer gets the linger time once to exit, and once to come back.
+        const MAX_WAIT: Duration = LINGER.saturating_mul(2).saturating_add(HEARTBEAT);
+        let peer = link.ends().peer;
+        let availability = link.availability(self.own_time(now));
+        if matches!(availability, Availability::Receiving | Availability::Awaited) {
+            return;
+        }
+        assert_eq!(mode, Mode::Plain, "{} lingers for one process of {peer}", self.id);
+        assert!(!link.has_peer_finished(), "{peer} has finished, and blocks {}", self.id);
+        let since = self.unavailable_since[&peer].max(awake);
+        assert!(now <= since + MAX_WAIT, "bounded memory: {} lingers on for {peer}", self.id);
     }
 
     /// Returns the peers that block an outbox although they are away or have stopped.
     pub(crate) fn waits_for(&self, now: Time) -> Vec<Pid> {
-        if self.limits.on_outage == OnOutage::Return {
+        if self.limits.on_outage != OnOutage::Wait {
             return Vec::new();
         }
         let own_time = self.own_time(now);

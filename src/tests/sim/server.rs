@@ -1,4 +1,5 @@
-//! A server with the default limits, and an application that reads its inbox at a steady pace.
+//! A server with the real limits and without an audit, and an application that reads its inbox at a
+//! steady pace.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,15 +10,16 @@ use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
 use crate::event::Event;
 use crate::id::Pid;
 use crate::link::frame::Frame;
-use crate::link::{Limits, MIN_WINDOW};
+use crate::link::{Limits, MIN_WINDOW, OnOutage};
 use crate::message::Envelope;
 use crate::server::assembly::{ServerParts, Transport};
 use crate::server::call::Call;
+use crate::server::conclusion::{Conclusion, Findings};
 use crate::server::outboxes::Outboxes;
 use crate::server::{Asker, Mailbox};
 use crate::stats::PeerStats;
 use crate::tests::fixtures::{self, VirtualClock, process};
-use crate::tests::sim::plan::NEVER;
+use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::tests::sim::runner::capture_warnings;
 use crate::threads::ending::Ending;
 use crate::threads::input::{self, Input};
@@ -30,8 +32,27 @@ use crate::transport::memory::network::{ConnectionId, Ends, Network, Route};
 use crate::transport::memory::{Arrivals, Departures, MemoryInlet, MemoryOutlet, Owner, Sent};
 
 /// The limits of a real server, except that a message becomes too large at less cost.
-pub(super) const LIMITS: Limits =
-    Limits { window: 8 << 20, min_window: MIN_WINDOW, max_message: 1 << 20, ..Limits::TEST };
+pub(super) const LIMITS: Limits = Limits {
+    window: 8 << 20,
+    min_window: MIN_WINDOW,
+    max_message: 1 << 20,
+    on_outage: OnOutage::Linger,
+    ..Limits::TEST
+};
+
+/// Returns the options of a server's first process.
+pub(super) fn options(own: Pid, pids: &[Pid]) -> ServerOptions {
+    ServerOptions {
+        own,
+        peers: pids.iter().copied().filter(|pid| *pid != own).collect(),
+        incarnation: process(own.as_u32().into()),
+        limits: LIMITS,
+        outbox_capacity: 1_000,
+        inbox_capacity: 1_000,
+        linger: LINGER,
+        ..fixtures::options()
+    }
+}
 
 pub(super) struct Server {
     /// How long the application takes for each envelope in its inbox.
@@ -64,11 +85,12 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn start(own: Pid, peers: Vec<Pid>, inbox: usize, network: &mut Network) -> Self {
+    pub(super) fn start(options: ServerOptions, network: &mut Network, now: Time) -> Self {
+        let own = options.own;
         let (notify, notified) = bounded(1);
         let mut outlets: Vec<Box<dyn Outlet>> = Vec::new();
         let mut connections = Vec::new();
-        for &to in &peers {
+        for &to in &options.peers {
             let (owner, events) = Owner::new(notify.clone());
             let (outlet, departures) = MemoryOutlet::simulated(events);
             let route = Route { from: own, to };
@@ -79,19 +101,10 @@ impl Server {
         let (inlet, waker, arrivals) = MemoryInlet::new();
         network.listen(own.to_string().into(), arrivals.clone()).unwrap();
 
-        let options = ServerOptions {
-            own,
-            peers,
-            incarnation: process(own.as_u32().into()),
-            limits: LIMITS,
-            outbox_capacity: 1_000,
-            inbox_capacity: inbox,
-            ..fixtures::options()
-        };
         let inlet = Box::new(inlet);
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: unbounded() };
-        let clock = VirtualClock::new(Time::START);
+        let clock = VirtualClock::new(now);
         let parts = ServerParts::new(options, transport, Box::new(clock.clone()));
         let outboxes = Arc::new(parts.outboxes);
         Self {
@@ -137,6 +150,40 @@ impl Server {
         } else {
             self.requests.send(Request::End(ending)).unwrap();
         }
+    }
+
+    pub(super) fn drain(&mut self, timeout: Duration) {
+        let placeholder = self.outboxes.open_placeholder();
+        let (done, _) = bounded(0);
+        self.requests.send(Request::Drain { timeout, placeholder, done }).unwrap();
+    }
+
+    /// Closes the sockets of a process that is dead or has ended.
+    pub(super) fn close(&self, network: &mut Network) {
+        network.stop_listening(&self.shared.options.own.to_string());
+    }
+
+    /// Sends the last frames of a server whose ending is over. Returns what its application learns.
+    pub(super) fn conclude(
+        mut self,
+        ending: Ending,
+        has_drained: bool,
+        network: &mut Network,
+        now: Time,
+    ) -> Conclusion {
+        self.close(network);
+        let output = self.output.exit(now);
+        transmit(&self.connections, network, |_| false, now);
+        assert_eq!(self.input.turn(now).unwrap(), input::Next::End);
+        let findings = Findings {
+            pid: self.shared.options.own,
+            ending,
+            has_drained,
+            output,
+            input: Ok(self.input.outcome().clone()),
+            stats: self.shared.counters.snapshot(now),
+        };
+        findings.conclude()
     }
 
     pub(super) fn stats_of(&self, peer: Pid, now: Time) -> PeerStats {
@@ -200,7 +247,7 @@ impl Server {
     pub(super) fn run_output(
         &mut self,
         network: &mut Network,
-        mut is_lost: impl FnMut(&Frame) -> bool,
+        is_lost: impl FnMut(&Frame) -> bool,
         now: Time,
     ) {
         if now < self.output_due() {
@@ -217,13 +264,22 @@ impl Server {
             }
         }
         self.output.forget_acknowledged();
-        for (connection, departures) in &self.connections {
-            for sent in departures.try_iter() {
-                match sent {
-                    Sent::Connect => network.connect(*connection, now),
-                    Sent::Frame(frame) if is_lost(&frame) => {}
-                    Sent::Frame(frame) => network.send(*connection, &frame, now),
-                }
+        transmit(&self.connections, network, is_lost, now);
+    }
+}
+
+fn transmit(
+    connections: &[(ConnectionId, Departures)],
+    network: &mut Network,
+    mut is_lost: impl FnMut(&Frame) -> bool,
+    now: Time,
+) {
+    for (connection, departures) in connections {
+        for sent in departures.try_iter() {
+            match sent {
+                Sent::Connect => network.connect(*connection, now),
+                Sent::Frame(frame) if is_lost(&frame) => {}
+                Sent::Frame(frame) => network.send(*connection, &frame, now),
             }
         }
     }

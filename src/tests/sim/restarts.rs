@@ -1,0 +1,268 @@
+//! Tests `OnOutage::Linger`: a restart loses nothing, and the wait for it harms no other server.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::plan::{HEARTBEAT, LINGER};
+use super::site::{ONE, STEP, Site, THREE, TWO, kib};
+use crate::id::Pid;
+use crate::link::OnOutage;
+use crate::message::Envelope;
+use crate::tests::fixtures::ms;
+use crate::threads::ending::Ending;
+
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Server 1 sends numbered messages to server 2 as fast as it can, and server 2 paces it.
+struct Pipeline {
+    message: Bytes,
+    sent: i64,
+    read: Vec<i64>,
+}
+
+impl Pipeline {
+    const TOTAL: i64 = 1_500;
+
+    fn step(&mut self, site: &mut Site) {
+        let next = |id| Envelope::to(TWO, self.message.clone()).with_id(id);
+        while self.sent < Self::TOTAL && site.send(ONE, next(self.sent)) {
+            self.sent += 1;
+        }
+        self.read.extend(site.read(TWO, 2).iter().map(|envelope| envelope.msg_id));
+    }
+
+    /// Runs the pipeline through an interruption of server 2, and returns the numbers that it read.
+    fn run(site: &mut Site, interrupt: impl FnOnce(&mut Self, &mut Site)) -> Vec<i64> {
+        let mut pipeline = Self { message: kib(128), sent: 0, read: Vec::new() };
+        site.run_for(HEARTBEAT, |site| pipeline.step(site));
+        interrupt(&mut pipeline, site);
+        site.run_for(LINGER * 2, |site| pipeline.step(site));
+        pipeline.read
+    }
+
+    fn restart_gracefully(&mut self, site: &mut Site, downtime: Duration) {
+        site.drain(TWO, DRAIN_TIMEOUT);
+        site.run_for(HEARTBEAT, |site| self.step(site));
+        site.end(TWO, Ending::Shutdown);
+        assert_eq!(site.await_end(TWO, |site| self.step(site)).error, None);
+        site.run_for(downtime, |site| self.step(site));
+        site.start(TWO);
+    }
+}
+
+#[test]
+fn a_graceful_restart_within_the_linger_time_loses_nothing() {
+    for downtime in [ms(10), ms(1_000), LINGER - ms(500)] {
+        let site = &mut Site::new(2);
+        let read = Pipeline::run(site, |it, site| it.restart_gracefully(site, downtime));
+        assert!(read.into_iter().eq(0..Pipeline::TOTAL), "{downtime:?}");
+    }
+}
+
+#[test]
+fn a_restart_after_a_crash_returns_nothing() {
+    let site = &mut Site::new(2);
+    let read = Pipeline::run(site, |pipeline, site| {
+        site.kill(TWO);
+        site.run_for(ms(3_000), |site| pipeline.step(site));
+        site.start(TWO);
+    });
+    assert_eq!(site.returned(ONE, TWO), 0);
+    assert_eq!(read.last(), Some(&(Pipeline::TOTAL - 1)));
+}
+
+#[test]
+fn each_restart_gets_the_whole_linger_time_if_the_peer_has_stayed_that_long() {
+    let site = &mut Site::new(2);
+    let read = Pipeline::run(site, |pipeline, site| {
+        pipeline.restart_gracefully(site, ms(4_000));
+        site.run_for(LINGER, |site| pipeline.step(site));
+        pipeline.restart_gracefully(site, ms(4_000));
+    });
+    assert!(read.into_iter().eq(0..Pipeline::TOTAL));
+}
+
+#[test]
+fn the_option_decides_what_a_short_and_a_long_restart_return() {
+    let returns = |mut site: Site, downtime| {
+        Pipeline::run(&mut site, |pipeline, site| pipeline.restart_gracefully(site, downtime));
+        site.returned(ONE, TWO) > 0
+    };
+    let returning = Site::with_options(2, |options| options.limits.on_outage = OnOutage::Return);
+    assert!(returns(returning, ms(1_000)));
+    assert!(returns(Site::new(2), LINGER + ms(500)));
+    let waiting = Site::with_options(2, |options| options.limits.on_outage = OnOutage::Wait);
+    assert!(!returns(waiting, LINGER * 2));
+}
+
+/// Lets server 1 broadcast 25 MB/s for 30 s, beside the program of server 2, which gets the time
+/// since the beginning. Returns the sum of the pauses in which server 3 has received nothing.
+fn pause_of_bystander(site: &mut Site, mut two: impl FnMut(&mut Site, Duration)) -> Duration {
+    let began = site.now;
+    let message = kib(256);
+    let mut arrivals = vec![began];
+    site.run_for(ms(30_000), |site| {
+        site.send(ONE, Envelope::broadcast(message.clone()));
+        two(site, site.now - began - STEP);
+        if !site.read(THREE, usize::MAX).is_empty() {
+            arrivals.push(site.now);
+        }
+        while site.server(ONE).events.try_recv().is_ok() {}
+    });
+    arrivals.push(site.now);
+    let gaps = arrivals.windows(2).map(|pair| pair[1] - pair[0]);
+    gaps.filter(|gap| *gap > STEP * 10).sum()
+}
+
+#[test]
+fn a_dead_peer_holds_up_the_others_once_for_the_linger_time() {
+    let mut site = Site::new(3);
+    site.kill(TWO);
+    let pause = pause_of_bystander(&mut site, |_, _| {});
+    assert!((LINGER - HEARTBEAT * 2..=LINGER).contains(&pause), "{pause:?}");
+}
+
+#[test]
+fn a_peer_that_has_finished_holds_up_nobody() {
+    let mut site = Site::new(3);
+    site.end(TWO, Ending::Finish);
+    let pause = pause_of_bystander(&mut site, |_, _| {});
+    assert_eq!(pause, Duration::ZERO);
+}
+
+/// Each process of server 2 lives for half a second, and the next one starts two seconds later.
+#[test]
+fn a_crash_loop_gets_the_linger_time_only_once() {
+    let pause = pause_of_bystander(&mut Site::new(3), |site, time| {
+        site.read(TWO, usize::MAX);
+        match time.as_millis() % 2_500 {
+            0 => site.kill(TWO),
+            2_000 => site.start(TWO),
+            _ => {}
+        }
+    });
+    // Each crash also takes half a second to notice.
+    assert!(pause < LINGER + 12 * ms(600), "{pause:?}");
+}
+
+/// Server 2 has more messages for server 4 than that reads, so its stop takes the whole timeout.
+#[test]
+fn a_peer_that_takes_long_to_stop_gets_at_most_the_linger_time() {
+    let mut site = Site::new(4);
+    let four = Pid::new(4);
+    let message = kib(256);
+    while site.send(TWO, Envelope::to(four, message.clone())) {}
+    site.drain(TWO, ms(60_000));
+    site.run_for(STEP, |_| {});
+    site.end(TWO, Ending::Shutdown);
+    let began = site.now;
+    while site.returned(ONE, TWO) == 0 {
+        assert!(site.now - began < LINGER + ms(200), "the outbox still waits");
+        site.run_for(STEP, |site| {
+            site.send(ONE, Envelope::to(TWO, message.clone()));
+        });
+    }
+    assert!(site.runs(TWO));
+    assert!(site.now - began >= LINGER);
+}
+
+/// Server 1 sends a result for each request, in the loop that reads. It thus waits for server 2 to
+/// restart, while server 2 waits for it to read.
+#[test]
+fn a_stopping_peer_delivers_its_backlog_to_a_server_that_responds_in_its_loop() {
+    const REQUESTS: usize = 1_000;
+    for ending in [Ending::Shutdown, Ending::Drop] {
+        let mut site = Site::with_options(2, |options| {
+            options.outbox_capacity = if options.own == ONE { 10 } else { REQUESTS };
+            options.inbox_capacity = 10;
+        });
+        for _ in 0..REQUESTS {
+            assert!(site.send(TWO, Envelope::to(ONE, "request")));
+        }
+        site.end(TWO, ending);
+        let result = kib(256);
+        let conclusion = site.await_end(TWO, |site| {
+            while !site.server(ONE).mailbox.outbox.is_full() && !site.read(ONE, 1).is_empty() {
+                site.send(ONE, Envelope::to(TWO, result.clone()));
+            }
+        });
+        assert_eq!(conclusion.report.losses, [], "{ending:?}");
+    }
+}
+
+/// Server 1 takes 3 s to read the last messages of server 2, while it floods that server.
+#[test]
+fn a_stopping_peer_whose_messages_are_being_read_gets_more_than_a_heartbeat_interval() {
+    let mut site = Site::with_options(2, |options| options.inbox_capacity = 1);
+    for _ in 0..300 {
+        assert!(site.send(TWO, Envelope::to(ONE, "result")));
+    }
+    site.end(TWO, Ending::Shutdown);
+    let began = site.now;
+    let message = kib(256);
+    site.await_end(TWO, |site| {
+        site.read(ONE, 1);
+        site.send(ONE, Envelope::to(TWO, message.clone()));
+    });
+    assert!(site.now - began > HEARTBEAT * 2);
+    assert_eq!(site.returned(ONE, TWO), 0);
+}
+
+/// Server 1 needs 5 s for its inbox, and broadcasts a result for each message.
+#[test]
+fn a_drain_beside_a_dead_peer_has_time_for_its_inbox() {
+    const TASKS: usize = 500;
+    let mut site = Site::with_options(3, |options| options.outbox_capacity = 10);
+    let mut tasks = 0;
+    site.run_for(HEARTBEAT, |site| {
+        while tasks < TASKS && site.send(THREE, Envelope::to(ONE, "task")) {
+            tasks += 1;
+        }
+    });
+    site.kill(TWO);
+    site.drain(ONE, DRAIN_TIMEOUT);
+    let result = kib(256);
+    let mut results = 0;
+    site.run_for(DRAIN_TIMEOUT - STEP, |site| {
+        if !site.server(ONE).mailbox.outbox.is_full() && !site.read(ONE, 1).is_empty() {
+            site.send(ONE, Envelope::broadcast(result.clone()));
+        }
+        results += site.read(THREE, usize::MAX).len();
+    });
+    assert_eq!(results, TASKS);
+}
+
+#[test]
+fn replies_to_a_client_that_has_crashed_do_not_hold_up_the_others() {
+    let mut site = Site::new(3);
+    site.send(TWO, Envelope::to(ONE, "get"));
+    site.run_for(HEARTBEAT, |_| {});
+    let request = site.read(ONE, 1).remove(0);
+    site.kill(TWO);
+    let response = kib(256);
+    for _ in 0..100 {
+        site.send(ONE, request.reply(response.clone()));
+    }
+    site.send(ONE, Envelope::to(THREE, "still there"));
+    site.run_for(HEARTBEAT, |_| {});
+    assert_eq!(site.read(THREE, 1).len(), 1);
+}
+
+/// Heartbeats are a minute apart, so only the timer of the wait can wake the output thread.
+#[test]
+fn the_wait_ends_on_time_although_nothing_else_happens() {
+    let mut site = Site::with_options(2, |options| {
+        options.limits.heartbeat = ms(60_000);
+        options.limits.peer_timeout = ms(180_000);
+    });
+    site.end(TWO, Ending::Shutdown);
+    site.await_end(TWO, |_| {});
+    for _ in 0..20 {
+        site.send(ONE, Envelope::to(TWO, kib(1_024)));
+    }
+    site.run_for(LINGER - ms(100), |_| {});
+    assert_eq!(site.returned(ONE, TWO), 0);
+    site.run_for(ms(200), |_| {});
+    assert!(site.returned(ONE, TWO) > 0);
+}

@@ -1,0 +1,165 @@
+//! Servers with the real limits, whose programs a test writes as a loop over virtual time.
+//!
+//! A [`World`](super::world::World) checks rules that hold for any application. Some defects need
+//! a certain program and large backlogs, such as a loop that sends from the thread that reads.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::server::{Server, options};
+use crate::id::Pid;
+use crate::message::Envelope;
+use crate::server::conclusion::Conclusion;
+use crate::tests::fixtures::{ms, process};
+use crate::threads::ending::Ending;
+use crate::threads::shared::ServerOptions;
+use crate::time::Time;
+use crate::transport::memory::network::Network;
+
+pub(super) const ONE: Pid = Pid::new(1);
+pub(super) const TWO: Pid = Pid::new(2);
+pub(super) const THREE: Pid = Pid::new(3);
+
+/// The time from one step of the programs to the next.
+pub(super) const STEP: Duration = ms(10);
+
+pub(super) struct Site {
+    pub(super) now: Time,
+    pids: Vec<Pid>,
+    adjust: fn(&mut ServerOptions),
+    network: Network,
+    running: BTreeMap<Pid, Running>,
+    /// What the last process of each server has learned as it ended.
+    conclusions: BTreeMap<Pid, Conclusion>,
+    processes: u64,
+}
+
+struct Running {
+    server: Server,
+    has_drained: bool,
+    ending: Option<Ending>,
+}
+
+impl Site {
+    /// Starts the servers with the default options, and lets them connect.
+    pub(super) fn new(servers: u32) -> Self {
+        Self::with_options(servers, |_| {})
+    }
+
+    pub(super) fn with_options(servers: u32, adjust: fn(&mut ServerOptions)) -> Self {
+        let mut site = Self {
+            now: Time::START,
+            pids: (1..=servers).map(Pid::new).collect(),
+            adjust,
+            network: Network::new(0),
+            running: BTreeMap::new(),
+            conclusions: BTreeMap::new(),
+            processes: 0,
+        };
+        for pid in site.pids.clone() {
+            site.start(pid);
+        }
+        site.run_for(ms(500), |_| {});
+        site
+    }
+
+    pub(super) fn start(&mut self, pid: Pid) {
+        self.processes += 1;
+        let incarnation = process(self.processes);
+        let mut options = ServerOptions { incarnation, ..options(pid, &self.pids) };
+        (self.adjust)(&mut options);
+        let server = Server::start(options, &mut self.network, self.now);
+        self.running.insert(pid, Running { server, has_drained: false, ending: None });
+    }
+
+    pub(super) fn runs(&self, pid: Pid) -> bool {
+        self.running.contains_key(&pid)
+    }
+
+    fn running(&mut self, pid: Pid) -> &mut Running {
+        self.running.get_mut(&pid).expect("the server runs")
+    }
+
+    pub(super) fn server(&mut self, pid: Pid) -> &mut Server {
+        &mut self.running(pid).server
+    }
+
+    pub(super) fn kill(&mut self, pid: Pid) {
+        self.running.remove(&pid).expect("the server runs").server.close(&mut self.network);
+    }
+
+    pub(super) fn drain(&mut self, pid: Pid, timeout: Duration) {
+        self.running(pid).has_drained = true;
+        self.server(pid).drain(timeout);
+    }
+
+    pub(super) fn end(&mut self, pid: Pid, ending: Ending) {
+        self.running(pid).ending = Some(ending);
+        self.server(pid).end(ending);
+    }
+
+    /// Runs the programs until the server has ended, and returns what its application learns.
+    pub(super) fn await_end(
+        &mut self,
+        pid: Pid,
+        mut programs: impl FnMut(&mut Self),
+    ) -> Conclusion {
+        let deadline = self.now + Duration::from_secs(120);
+        while self.runs(pid) {
+            assert!(self.now < deadline, "server {pid} does not end");
+            self.run_for(STEP, &mut programs);
+        }
+        self.conclusions.remove(&pid).expect("the server was not killed")
+    }
+
+    /// Puts an envelope into the outbox. Returns `false` if `send` would block or fail.
+    pub(super) fn send(&mut self, from: Pid, envelope: Envelope) -> bool {
+        self.runs(from) && self.server(from).mailbox.outbox.try_send(envelope).is_ok()
+    }
+
+    /// Takes up to `most` envelopes out of the inbox, if the server runs.
+    pub(super) fn read(&mut self, pid: Pid, most: usize) -> Vec<Envelope> {
+        let inbox = self.running.get(&pid).map(|running| &running.server.mailbox.inbox);
+        inbox.into_iter().flat_map(|inbox| inbox.try_iter().take(most)).collect()
+    }
+
+    /// Returns how many messages from one server to another were returned to their sender.
+    pub(super) fn returned(&mut self, from: Pid, to: Pid) -> u64 {
+        let now = self.now;
+        self.server(from).stats_of(to, now).returned.total()
+    }
+
+    /// Runs the servers, and the programs after each [`STEP`].
+    pub(super) fn run_for(&mut self, time: Duration, mut programs: impl FnMut(&mut Self)) {
+        let end = self.now + time;
+        while self.now < end {
+            self.now += STEP;
+            self.run_servers();
+            programs(self);
+        }
+    }
+
+    fn run_servers(&mut self) {
+        let now = self.now;
+        while self.network.deliver(now).is_some() {}
+        for (pid, mut running) in std::mem::take(&mut self.running) {
+            running.server.run_input(now);
+            running.server.run_output(&mut self.network, |_| false, now);
+            if running.server.is_gone {
+                let Running { server, has_drained, ending } = running;
+                let ending = ending.unwrap_or(Ending::Shutdown);
+                let conclusion = server.conclude(ending, has_drained, &mut self.network, now);
+                self.conclusions.insert(pid, conclusion);
+            } else {
+                self.running.insert(pid, running);
+            }
+        }
+    }
+}
+
+/// Returns a message of this many KiB, whose clones share their memory.
+pub(super) fn kib(count: usize) -> Bytes {
+    Bytes::from(vec![0; count << 10])
+}

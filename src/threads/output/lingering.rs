@@ -1,0 +1,122 @@
+//! Decides how long the outboxes wait for a peer that is away, under `OnOutage::Linger`.
+
+use std::time::Duration;
+
+use crate::link::frame::{Progress, STREAMS};
+use crate::link::{Availability, Outgoing};
+use crate::time::Time;
+
+/// The timer of the wait for one peer.
+///
+/// A plain timer would let two servers deadlock, and a crash loop hold up healthy peers for ever.
+/// The documentation of [`OnOutage::Linger`](crate::OnOutage::Linger) has the rules that prevent
+/// this.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lingering {
+    linger: Duration,
+    heartbeat: Duration,
+    /// The part of the linger time that earlier absences have not used up.
+    unused: Duration,
+    stage: Stage,
+    /// When the stage began.
+    since: Time,
+    /// How far this server has received the streams of a stopping peer, and when that last changed.
+    taken: [Progress; STREAMS],
+    taken_at: Time,
+    /// When the wait ends, or `None` while the peer is present.
+    ends_at: Option<Time>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Present,
+    /// The peer has closed its inbox, and its process is still shutting down.
+    Stopping,
+    Away,
+}
+
+impl Lingering {
+    pub(super) fn new(linger: Duration, heartbeat: Duration, now: Time) -> Self {
+        Self {
+            linger,
+            heartbeat,
+            unused: linger,
+            stage: Stage::Present,
+            since: now,
+            taken: [Progress::NONE; STREAMS],
+            taken_at: now,
+            ends_at: None,
+        }
+    }
+
+    /// Returns whether the wait is over, which it is by `deadline` at the latest. It then stays
+    /// over until the peer is back.
+    pub(super) fn poll_over(&mut self, link: &Outgoing, deadline: Time, now: Time) -> bool {
+        let was_over = self.is_over(now);
+        self.follow_stage(link, now);
+        self.ends_at = match self.stage {
+            Stage::Present => None,
+            _ if was_over || link.has_peer_finished() => Some(now),
+            Stage::Stopping => Some(self.end_of_stop(link, now).min(deadline)),
+            Stage::Away => Some((self.since + self.unused).min(deadline)),
+        };
+        self.is_over(now)
+    }
+
+    fn is_over(&self, now: Time) -> bool {
+        self.ends_at.is_some_and(|end| now >= end)
+    }
+
+    fn follow_stage(&mut self, link: &Outgoing, now: Time) {
+        let stage = match link.availability(now) {
+            _ if link.is_receiver_away(now) => Stage::Away,
+            Availability::Closed => Stage::Stopping,
+            _ => Stage::Present,
+        };
+        if stage == self.stage {
+            return;
+        }
+        let began_at = match stage {
+            // The silence before the absence was noticed counts as part of it.
+            Stage::Away => link.confirmed_at().max(self.since).min(now),
+            Stage::Present | Stage::Stopping => now,
+        };
+        let lasted = began_at - self.since;
+        match self.stage {
+            Stage::Present if lasted >= self.linger => self.unused = self.linger,
+            Stage::Away => self.unused = self.unused.saturating_sub(lasted),
+            Stage::Present | Stage::Stopping => {}
+        }
+        self.stage = stage;
+        self.since = began_at;
+    }
+
+    /// Returns when to give up on a peer that is still stopping.
+    ///
+    /// That peer may be waiting for a third server, which waits for this one. Or it waits for this
+    /// server to take its last messages, while this server's reader waits for the outbox.
+    fn end_of_stop(&mut self, link: &Outgoing, now: Time) -> Time {
+        let lingered_at = self.since + self.linger;
+        if link.has_peer_left() {
+            return lingered_at;
+        }
+        if link.taken_from_peer() != self.taken {
+            self.taken = link.taken_from_peer();
+            self.taken_at = now;
+        }
+        let stuck_at = self.taken_at.max(self.since) + self.heartbeat;
+        stuck_at.min(lingered_at)
+    }
+
+    /// Returns when to call [`poll_over`](Self::poll_over) again.
+    pub(super) fn poll_timeout(&self, now: Time) -> Option<Time> {
+        self.ends_at.filter(|end| *end > now)
+    }
+
+    /// Extends the wait by `pause`, the time for which this server was suspended.
+    pub(super) fn handle_pause(&mut self, pause: Duration) {
+        self.since += pause;
+        self.taken_at += pause;
+        self.ends_at = self.ends_at.map(|end| end + pause);
+    }
+}
