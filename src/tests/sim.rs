@@ -28,6 +28,7 @@ mod causes;
 mod context;
 mod crashes;
 mod endings;
+mod failover;
 mod faults;
 mod flushes;
 mod host;

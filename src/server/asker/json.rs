@@ -52,8 +52,22 @@ impl Asker {
         question: &(impl Serialize + ?Sized),
         timeout: Duration,
     ) -> Result<A, AskError> {
+        self.ask_any_json(&[peer], question, timeout)
+    }
+
+    /// Works like [`ask_any`](Self::ask_any), but sends the question as JSON, and parses the answer.
+    ///
+    /// # Errors
+    ///
+    /// As for [`ask_json`](Self::ask_json).
+    pub fn ask_any_json<A: DeserializeOwned>(
+        &self,
+        peers: &[Pid],
+        question: &(impl Serialize + ?Sized),
+        timeout: Duration,
+    ) -> Result<A, AskError> {
         let question = serde_json::to_vec(question).map_err(AskError::Encode)?;
-        let answer = self.ask(peer, question, timeout)?;
+        let answer = self.ask_any(peers, question, timeout)?;
         answer.parse_json().map_err(AskError::Decode)
     }
 
@@ -72,7 +86,7 @@ impl Asker {
     }
 }
 
-/// Why [`Asker::ask_json`] returned no answer.
+/// Why [`Asker::ask_json`] or [`Asker::ask_any_json`] returned no answer.
 #[derive(Error)]
 #[non_exhaustive]
 pub enum AskError {

@@ -136,9 +136,9 @@ impl Server {
     }
 
     /// Begins a call that never times out.
-    pub(super) fn call(&self, peer: Pid, msg: Bytes) -> Call {
+    pub(super) fn call(&self, peers: &[Pid], msg: Bytes) -> Call<'static> {
         let questions = Arc::clone(&self.shared.questions);
-        Call::new(questions, Arc::clone(&self.outboxes), peer, msg, Duration::MAX)
+        Call::new(questions, Arc::clone(&self.outboxes), peers.to_vec().into(), msg, Duration::MAX)
     }
 
     pub(super) fn end(&mut self, ending: Ending) {

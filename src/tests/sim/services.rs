@@ -143,7 +143,7 @@ fn questions_that_expire_in_a_partition_do_not_run_afterwards() {
         let before = world.process(TWO).stats().expired_questions;
         world.isolate(TWO, now + HEARTBEAT * 3);
         let asker = world.newest(ONE).unwrap();
-        world.processes[asker].ask(TWO, QuestionId::LEN, now + HEARTBEAT, &mut world.audit);
+        world.processes[asker].ask(vec![TWO], QuestionId::LEN, now + HEARTBEAT, &mut world.audit);
         world.run_for(HEARTBEAT * 10);
         assert_eq!(world.process(TWO).stats().expired_questions, before + 1);
     });

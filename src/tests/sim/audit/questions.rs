@@ -53,8 +53,10 @@ impl QuestionAudit {
     }
 
     /// Records to which process a question goes.
-    pub(crate) fn address(&mut self, id: QuestionId, receiver: ProcessId) {
-        self.question(id).receiver = Some(receiver);
+    pub(crate) fn address(&mut self, id: QuestionId, peer: Pid, receiver: ProcessId) {
+        let question = self.question(id);
+        question.peer = peer;
+        question.receiver = Some(receiver);
     }
 
     pub(crate) fn repeat(&mut self, id: QuestionId) {

@@ -59,7 +59,7 @@ pub(super) struct Flow {
     msg: Bytes,
     /// `None` for calls.
     outbox: Option<Sender<Envelope>>,
-    calls: VecDeque<Call>,
+    calls: VecDeque<Call<'static>>,
     /// When the next message may be sent.
     next_at: Time,
     /// When each message was sent that is unread, or whose call is open.
@@ -175,7 +175,7 @@ impl Flow {
             outbox.try_send(Envelope::to(self.traffic.to, msg)).unwrap();
             return;
         }
-        let mut call = sender.call(self.traffic.to, msg);
+        let mut call = sender.call(&[self.traffic.to], msg);
         advance(&mut call);
         self.calls.push_back(call);
     }
@@ -232,7 +232,7 @@ impl Flow {
 }
 
 /// Lets a call proceed until it has to wait. Returns its answer if that has arrived.
-fn advance(call: &mut Call) -> Option<Envelope> {
+fn advance(call: &mut Call<'_>) -> Option<Envelope> {
     loop {
         match call.step(Duration::ZERO).unwrap() {
             Step::Advanced => {}

@@ -36,10 +36,11 @@ pub(crate) struct Asking {
     pub(crate) unanswered: BTreeMap<Pid, NoAnswer>,
 }
 
-/// A call of `ask` that has not returned yet.
+/// A call of `ask_any` that has not returned yet.
 pub(super) struct Question {
-    pub(super) call: Call,
+    pub(super) call: Call<'static>,
     pub(super) id: QuestionId,
+    /// The peer that got the latest question, or else the preferred one.
     pub(super) peer: Pid,
     pub(super) bytes: usize,
     /// When the call must time out.

@@ -21,6 +21,7 @@ use crate::tests::sim::context::Context;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::{Mode, QuestionId, Record};
 use crate::tests::sim::plan::{NEVER, up_to};
+use crate::threads::input::Input;
 use crate::threads::output::Output;
 use crate::threads::questions::{NoAnswer, Passed, deadline};
 use crate::time::Time;
@@ -70,28 +71,30 @@ impl Process {
         if world.healed {
             for (peer, count) in std::mem::take(&mut self.app.asking.final_questions) {
                 for _ in 0..count {
-                    self.ask(peer, QuestionId::LEN, NEVER, world.audit);
+                    self.ask(vec![peer], QuestionId::LEN, NEVER, world.audit);
                 }
             }
         } else if self.app.asking.open.len() < MAX_OPEN && world.rng.bool() {
-            let peer = self.draw_peer(world);
+            let peers = (0..world.rng.usize(1..=3)).map(|_| self.draw_peer(world)).collect();
             let longest = if world.rng.u32(..4) == 0 { MAX_WAIT / 50 } else { MAX_WAIT };
             let until = world.now + up_to(world.rng, longest);
-            self.ask(peer, self.draw_length(world), until, world.audit);
+            self.ask(peers, self.draw_length(world), until, world.audit);
         }
     }
 
     /// Begins a call, which `send_questions` carries on.
     pub(crate) fn ask(
         &mut self,
-        peer: Pid,
+        peers: Vec<Pid>,
         bytes: usize,
         until: Time,
         audit: &mut Audit,
     ) -> QuestionId {
         let questions = Arc::clone(&self.shared.questions);
         let timeout = self.own_time(until) - questions.now();
-        let call = Call::new(questions, Arc::clone(&self.outboxes), peer, Bytes::new(), timeout);
+        let peer = peers[0];
+        let outboxes = Arc::clone(&self.outboxes);
+        let call = Call::new(questions, outboxes, peers.into(), Bytes::new(), timeout);
         let asking = &mut self.app.asking;
         let id = QuestionId { asker: self.id, number: asking.asked };
         asking.asked += 1;
@@ -115,7 +118,7 @@ impl Process {
 
     /// Lets a call take one step, and checks it. Returns the call if it can take another at once.
     fn step(&mut self, mut question: Question, world: &mut Context<'_>) -> Option<Question> {
-        let Question { id, peer, until, .. } = question;
+        let Question { id, until, .. } = question;
         if let Some(envelope) = question.call.unsent_question() {
             envelope.msg = id.write(self.next_record(), question.bytes);
         }
@@ -126,8 +129,9 @@ impl Process {
             }
             Ok(Step::Waiting) => {
                 assert!(world.now < until, "{id:?} outlasts its timeout");
-                let waits_in_vain = question.attempt.is_none() && self.can_ask(peer, world.audit);
-                assert!(!waits_in_vain, "{id:?} waits for {peer}, which is up");
+                if question.attempt.is_none() {
+                    self.check_none_is_up(id, question.call.candidates(), world.audit);
+                }
                 self.keep(question, world.audit);
             }
             Ok(Step::Answered(answer)) => world.audit.questions.complete(id, &answer),
@@ -143,7 +147,10 @@ impl Process {
     fn note_stage(&mut self, question: &mut Question, world: &mut Context<'_>) {
         let Question { id, peer, .. } = *question;
         match question.call.stage() {
-            Stage::Space { question: envelope, .. } => {
+            Stage::Space { question: envelope, asked, .. } => {
+                question.peer = asked.peer();
+                let mut preferred = question.call.candidates().split(|pid| *pid == asked.peer());
+                self.check_none_is_up(id, preferred.next().unwrap(), world.audit);
                 question.attempt = Some(self.begin_attempt(question, envelope, world.audit));
             }
             Stage::Answer(_) => {
@@ -172,7 +179,7 @@ impl Process {
         assert!(expires || until == NEVER, "{id:?} has a later deadline than its call");
         let receiver = envelope.bound_to;
         self.peer_states.check_writer(peer, process_id(receiver));
-        audit.questions.address(id, process_id(receiver));
+        audit.questions.address(id, peer, process_id(receiver));
         Attempt {
             receiver,
             msg_id: envelope.msg_id,
@@ -180,6 +187,12 @@ impl Process {
             is_sent: false,
             returned: false,
         }
+    }
+
+    /// Checks that a call has a reason to pass over each of these peers.
+    fn check_none_is_up(&self, id: QuestionId, peers: &[Pid], audit: &Audit) {
+        let up = peers.iter().find(|peer| self.can_ask(**peer, audit));
+        assert_eq!(up, None, "{id:?} does not ask a peer that is up");
     }
 
     /// Whether a call has no reason to wait for this peer.
@@ -197,9 +210,16 @@ impl Process {
     /// Checks that a call has a reason to fail. The audit checks a claim that it has not run.
     fn check_failure(&self, question: &Question, no_answer: &NoAnswer, now: Time) {
         let Question { id, peer, until, .. } = *question;
+        let candidates = question.call.candidates();
+        let was_removed = |pid: &Pid| self.link(*pid).was_removed;
         let has_cause = match (no_answer, &question.attempt) {
-            (NoAnswer::TimedOut { pid, .. }, _) => *pid == peer && now >= until,
-            (NoAnswer::NoSuchPeer { .. }, None) => self.link(peer).was_removed,
+            (NoAnswer::TimedOut { pid, .. }, None) => {
+                (*pid == peer || candidates.contains(pid)) && now >= until
+            }
+            (NoAnswer::TimedOut { pid, .. }, Some(_)) => *pid == peer && now >= until,
+            (NoAnswer::NoSuchPeer { .. } | NoAnswer::NobodyToAsk, None) => {
+                candidates.iter().all(was_removed)
+            }
             (NoAnswer::PeerGone { pid, .. }, Some(attempt)) => {
                 *pid == peer && (attempt.returned || self.is_gone(peer, attempt))
             }
@@ -214,6 +234,11 @@ impl Process {
         assert!(has_cause, "{id:?} fails without a reason: {no_answer}");
         let is_sent = question.attempt.as_ref().is_some_and(|attempt| attempt.is_sent);
         assert!(is_sent || !no_answer.may_have_run(), "{id:?} cannot have run: {no_answer}");
+        let could_move_on =
+            matches!(no_answer, NoAnswer::PeerGone { .. } | NoAnswer::Returned { .. })
+                && !no_answer.may_have_run()
+                && !candidates.iter().all(was_removed);
+        assert!(!could_move_on, "{id:?} does not move on to {candidates:?}: {no_answer}");
     }
 
     fn fail(&mut self, question: &Question, no_answer: NoAnswer, audit: &mut Audit) {
@@ -272,14 +297,19 @@ impl Process {
         self.app.asking.open.push(question);
     }
 
-    /// Whether a stopping process has said goodbye, but the output thread may still learn from it
-    /// that a question is unread.
+    /// Whether a process that closes its inbox has said goodbye, but the output thread may still
+    /// learn from it that a question is unread.
     fn awaits_last_ack(&self, peer: Pid, process: ProcessId, audit: &Audit) -> bool {
         let mut links = self.output.logic.iter().flat_map(Output::links);
         let link = links.find(|link| link.peer_process().is_some_and(|it| it.to_wire() == process));
-        audit.endings.stopping.contains(&process)
+        let is_known = |link: &Outgoing| {
+            link.has_peer_stopped() || link.has_peer_finished() && link.has_peer_left()
+        };
+        let mut links = self.input.logic.iter().flat_map(Input::links);
+        let has_closed = links.any(|link| link.ends().peer == peer && link.has_peer_closed_inbox());
+        (audit.endings.stopping.contains(&process) || has_closed)
             && self.peer_states.has_left(peer)
-            && !link.is_some_and(Outgoing::has_peer_stopped)
+            && !link.is_some_and(is_known)
     }
 
     /// Checks that nobody waits for an envelope that was dropped as it left its outbox.

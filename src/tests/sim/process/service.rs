@@ -77,7 +77,7 @@ impl Process {
     }
 
     fn call(&mut self, peer: Pid, world: &mut Context<'_>) -> QuestionId {
-        self.ask(peer, QuestionId::LEN, world.now + CALL_TIMEOUT, world.audit)
+        self.ask(vec![peer], QuestionId::LEN, world.now + CALL_TIMEOUT, world.audit)
     }
 
     fn work(&mut self, world: &mut Context<'_>) {

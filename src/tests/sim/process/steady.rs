@@ -155,7 +155,7 @@ impl Process {
         }
         let Channel::Outbox { id, mode } = channel else {
             if self.app.asking.holds_outbox() {
-                self.ask(peer, bytes, world.now + CALL_TIMEOUT, world.audit);
+                self.ask(vec![peer], bytes, world.now + CALL_TIMEOUT, world.audit);
                 self.send_questions(world);
             }
             return;

@@ -1,0 +1,137 @@
+//! Tests that `ask_any` moves on to another replica whenever its question has provably not run.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crossbeam_channel::never;
+
+use super::plan::HEARTBEAT;
+use super::site::{ONE, STEP, Site, THREE, TWO, kib};
+use crate::event::ReturnReason;
+use crate::id::Pid;
+use crate::server::call::{Call, Step};
+use crate::tests::fixtures::ms;
+use crate::threads::ending::Ending;
+use crate::threads::questions::NoAnswer;
+
+const REPLICAS: [Pid; 2] = [TWO, THREE];
+
+/// Server 1 begins a call in each step, and the replicas answer in the step in which they read.
+#[derive(Default)]
+struct Client {
+    calls: Vec<Call<'static>>,
+    begun: u64,
+    /// The questions that have run.
+    ran: BTreeSet<u64>,
+    results: Vec<Result<Pid, NoAnswer>>,
+}
+
+impl Client {
+    fn step(&mut self, site: &mut Site) {
+        self.begun += 1;
+        let msg = self.begun.to_le_bytes().to_vec();
+        self.calls.push(site.server(ONE).call(&REPLICAS, msg.into()));
+        self.proceed(site);
+    }
+
+    fn proceed(&mut self, site: &mut Site) {
+        for replica in REPLICAS {
+            for question in site.read(replica, usize::MAX) {
+                let number = u64::from_le_bytes(question.msg[..8].try_into().unwrap());
+                assert!(self.ran.insert(number), "question {number} runs twice");
+                site.server(replica).asker.as_ref().unwrap().answer(&question, "done").unwrap();
+            }
+        }
+        self.calls.retain_mut(|call| {
+            let Some(result) = poll(call) else { return true };
+            self.results.push(result);
+            false
+        });
+    }
+
+    /// Lets the open calls end, and returns the results of all calls.
+    fn conclude(mut self, site: &mut Site) -> Vec<Result<Pid, NoAnswer>> {
+        site.run_for(HEARTBEAT, |site| self.proceed(site));
+        assert_eq!(self.calls.len(), 0, "some calls still wait");
+        self.results
+    }
+}
+
+/// Returns who has answered a call, or `None` if it has to wait.
+fn poll(call: &mut Call<'_>) -> Option<Result<Pid, NoAnswer>> {
+    loop {
+        match call.step(Duration::ZERO) {
+            Ok(Step::Advanced) => {}
+            Ok(Step::Waiting) => return None,
+            Ok(Step::Answered(answer)) => return Some(Ok(answer.from)),
+            Err(no_answer) => return Some(Err(no_answer)),
+        }
+    }
+}
+
+/// Returns the results of steady calls, in the middle of which the preferred replica goes.
+fn calls_beside(go: impl FnOnce(&mut Site, &mut Client)) -> Vec<Result<Pid, NoAnswer>> {
+    let site = &mut Site::new(3);
+    let mut client = Client::default();
+    site.run_for(HEARTBEAT, |site| client.step(site));
+    go(site, &mut client);
+    site.run_for(HEARTBEAT, |site| client.step(site));
+    let mut results = client.conclude(site);
+    results.dedup();
+    results
+}
+
+#[test]
+fn no_call_fails_if_the_preferred_replica_drains_and_ends() {
+    for ending in [Ending::Shutdown, Ending::Finish] {
+        let results = calls_beside(|site, client| {
+            site.drain(TWO, ms(8_000));
+            site.run_for(HEARTBEAT, |site| client.step(site));
+            site.end(TWO, ending);
+        });
+        assert_eq!(results, [Ok(TWO), Ok(THREE)], "{ending:?}");
+    }
+}
+
+#[test]
+fn no_call_fails_if_the_preferred_replica_drops_its_inbox() {
+    let results = calls_beside(|site, _| site.server(TWO).mailbox.inbox = never());
+    assert_eq!(results, [Ok(TWO), Ok(THREE)]);
+}
+
+#[test]
+fn a_crash_fails_only_the_calls_that_may_have_run() {
+    let results = calls_beside(|site, _| site.kill(TWO));
+    let gone = NoAnswer::PeerGone { pid: TWO, diagnosis: None, may_have_run: true };
+    assert_eq!(results, [Ok(TWO), Err(gone), Ok(THREE)]);
+}
+
+#[test]
+fn a_call_waits_for_whichever_replica_comes_back() {
+    let results = calls_beside(|site, client| {
+        site.run_for(STEP * 10, |site| client.proceed(site));
+        for replica in REPLICAS {
+            site.kill(replica);
+        }
+        site.run_for(HEARTBEAT, |_| {});
+        site.run_for(HEARTBEAT, |site| client.step(site));
+        site.start(THREE);
+    });
+    assert_eq!(results, [Ok(TWO), Ok(THREE)]);
+}
+
+#[test]
+fn a_question_passes_over_a_replica_for_which_it_is_too_large() {
+    let ask = |size| {
+        let site = &mut Site::with_options(3, |options| {
+            if options.own == TWO {
+                options.limits.max_message = 1_000;
+            }
+        });
+        let calls = vec![site.server(ONE).call(&REPLICAS, kib(size))];
+        Client { calls, ..Client::default() }.conclude(site)
+    };
+    assert_eq!(ask(2), [Ok(THREE)]);
+    let reason = ReturnReason::TooLarge { limit: 1 << 20 };
+    assert_eq!(ask(2_000), [Err(NoAnswer::Returned { pid: TWO, reason, may_have_run: false })]);
+}
