@@ -107,6 +107,11 @@ impl Delivery {
         self.has_any_of(Self::OR_RETURN)
     }
 
+    /// Returns whether any process of the peer may receive the envelope, and its loss is an error.
+    pub(crate) const fn is_ordinary(self) -> bool {
+        !self.is_for_one_process()
+    }
+
     /// Returns whether the envelope was sent with `for_incarnation` or `or_return`. Such an
     /// envelope is meant for only one process of the peer, so it is not resent after a restart.
     pub(crate) const fn is_for_one_process(self) -> bool {
