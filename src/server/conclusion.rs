@@ -3,6 +3,9 @@
 
 use std::io;
 
+use crossbeam_channel::Receiver;
+
+use crate::event::Event;
 use crate::id::Pid;
 use crate::report::{EndCause, FinalReport, Loss, LossError, describe};
 use crate::stats::Stats;
@@ -20,6 +23,7 @@ pub(crate) struct Findings {
     pub(crate) output: OutputReport,
     pub(crate) input: io::Result<InputReport>,
     pub(crate) stats: Stats,
+    pub(crate) events: Receiver<Event>,
 }
 
 /// What the application learns.
@@ -33,7 +37,7 @@ pub(crate) struct Conclusion {
 impl Findings {
     pub(crate) fn conclude(self) -> Conclusion {
         let losses = self.losses_other_than_returns();
-        let Self { pid, ending, output, input, stats, .. } = self;
+        let Self { pid, ending, output, input, stats, events, .. } = self;
         let OutputReport { mut peers, returned, mut diagnoses, .. } = output;
         peers.sort_by_key(|peer| stats.peers.iter().position(|listed| listed.pid == peer.pid));
         for diagnosis in input.iter().flat_map(|input| &input.diagnoses) {
@@ -53,12 +57,12 @@ impl Findings {
             _ if all.is_empty() => {}
             Ending::Finish => error = Some(describe(&all, &diagnoses)),
             Ending::Shutdown => {
-                // A service may have run for months, and has had events for its earlier losses.
+                // A service may have run for months, and has taken events for its earlier losses.
                 let is_missed = |loss: &Loss| matches!(loss, Loss::Missed { .. });
                 let (mut earlier, mut of_stop): (Vec<_>, _) =
                     losses.into_iter().partition(is_missed);
-                earlier.extend(returned.before_stop());
-                of_stop.extend(returned.during_stop());
+                earlier.extend(returned.taken());
+                of_stop.extend(returned.lost());
                 if !earlier.is_empty() {
                     warning = Some(history_warning(pid, &earlier));
                 }
@@ -70,7 +74,7 @@ impl Findings {
                 warning = Some(drop_warning(pid, ending, &describe(&all, &diagnoses)));
             }
         }
-        let report = FinalReport { peers, losses: all, stats, ended, failure: input.err() };
+        let report = FinalReport { peers, losses: all, stats, ended, failure: input.err(), events };
         Conclusion { report, error, warning }
     }
 
@@ -128,6 +132,8 @@ impl Conclusion {
 mod tests {
     use std::time::Duration;
 
+    use crossbeam_channel::never;
+
     use super::*;
     use crate::diagnosis::{Clues, Condition, Diagnosis};
     use crate::stats::ConnectionFailure;
@@ -145,6 +151,7 @@ mod tests {
             output: OutputReport::default(),
             input: Ok(input),
             stats,
+            events: never(),
         };
         findings.conclude()
     }
@@ -221,6 +228,7 @@ mod tests {
             output,
             input: Ok(input),
             stats: Stats::default(),
+            events: never(),
         };
         findings.conclude().error.unwrap()
     }

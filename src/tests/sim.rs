@@ -34,6 +34,7 @@ mod flushes;
 mod host;
 mod id;
 mod lasting_faults;
+mod losses;
 mod message;
 mod mistakes;
 mod network;

@@ -322,6 +322,7 @@ impl Countdown {
                 Patience::UntilLost
             }
             _ if !may_acknowledge => Patience::None,
+            _ if is_graceful && link.has_unacknowledged_worth_any_wait() => Patience::UntilLost,
             _ if is_graceful || self.ending == Ending::Drop => Patience::UntilStuck,
             _ => Patience::Linger,
         }

@@ -51,15 +51,19 @@ impl Shared {
         self.counters.of(peer).unwrap_or_else(|| PeerCounters::new(peer))
     }
 
+    /// Returns the channel of events. If the input and output threads have both exited, that channel
+    /// no longer exists, and the result discards all events.
+    pub(super) fn event_channel(&self) -> Arc<EventChannel> {
+        self.events.upgrade().unwrap_or_else(|| {
+            let (closed, _) = EventChannel::new(Arc::clone(&self.counters));
+            closed
+        })
+    }
+
     /// Creates a handle that sends events to the application, and lets at most `quota` of them be
-    /// unread. If the input and output threads have both exited, the event channel no longer
-    /// exists, and the handle discards all events.
+    /// unread.
     pub(super) fn sink(&self, quota: Quota) -> EventSink {
-        if let Some(channel) = self.events.upgrade() {
-            return channel.sink(quota);
-        }
-        let (closed, _) = EventChannel::new(Arc::clone(&self.counters));
-        closed.sink(quota)
+        self.event_channel().sink(quota)
     }
 
     pub(super) fn rejection_reporter(&self) -> RejectionReporter {

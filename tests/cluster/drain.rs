@@ -10,8 +10,8 @@ use raft_cluster::{AnswerError, Envelope, Event, Loss, Mailbox, NoAnswer, Pid, S
 
 use crate::log::{await_warning, loss_warnings, subscribe};
 use crate::support::{
-    Call, Cluster, DAY, ONE, TWO, await_event, await_stats, fail_to_finish, finish, receive,
-    shut_down, try_shut_down, until_end,
+    Call, Cluster, DAY, ONE, TWO, await_event, await_returned, await_stats, fail_to_finish, finish,
+    receive, shut_down, try_shut_down, until_end,
 };
 
 #[test]
@@ -151,13 +151,13 @@ fn shutdown_fails_for_unacknowledged_messages_but_not_for_heartbeats() {
 }
 
 #[test]
-fn shutdown_warns_of_earlier_returns_and_fails_for_those_since_the_drain() {
+fn shutdown_warns_of_returns_that_were_taken_and_fails_for_those_since_the_drain() {
     for later in [0, 2] {
         let (_guard, log) = subscribe();
         let (mailbox, server) = Cluster::simulated(1).start(ONE);
         let send = || mailbox.outbox.send(Envelope::to(Pid::new(9), "to nobody")).unwrap();
         send();
-        wait_until(|| !server.events().is_empty());
+        await_returned(&server);
         server.drain(DAY);
         for _ in 0..later {
             send();

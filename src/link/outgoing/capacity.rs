@@ -94,6 +94,11 @@ impl Capacity {
         on_outage: OnOutage::Return,
     };
 
+    /// Returns the capacity that the stream would have with a full window.
+    pub(super) fn without_space(self) -> Self {
+        Self { has_space: false, fits: false, ..self }
+    }
+
     /// Decides whether an envelope with the options `delivery` is queued, waits, or is returned to
     /// the sender. The table at the top of this file lists all cases.
     #[inline]

@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use crossbeam_channel::unbounded;
 use fastrand::Rng;
 
@@ -63,27 +62,28 @@ fn returned_messages_stay_bounded_at_every_pace_of_their_reader() {
         let mut rng = Rng::with_seed(seed);
         for pace in [20, 100, 500, 3_000, 11_000, 100_000].map(ms) {
             let pause = pace + up_to(&mut rng, pace);
-            check_returned_messages(rng.usize(10_000..50_000), pause);
+            let ordinary = Envelope::to(PEER, vec![0; rng.usize(10_000..50_000)]);
+            check_returned_messages(&ordinary, pause);
+            check_returned_messages(&ordinary.or_return(), pause);
         }
     });
 }
 
-/// Sends messages of this size to a peer that never starts, and reads one event after each `pause`.
+/// Keeps sending this envelope to a peer that never starts, and reads one event after each `pause`.
 ///
 /// The server runs without a [`World`], whose audit has to see each event at once.
-fn check_returned_messages(bytes: usize, pause: Duration) {
+fn check_returned_messages(envelope: &Envelope, pause: Duration) {
     const WINDOW: usize = 1 << 20;
     let limits = Limits { window: WINDOW, max_message: 1 << 20, ..Limits::TEST };
     let options = ServerOptions { limits, outbox_capacity: 20, ..options() };
     let (mut server, _departures, _) = assemble(options, unbounded(), Time::START);
-    let msg = Bytes::from(vec![0; bytes]);
 
     let absent_at = Time::START + PEER_TIMEOUT;
     let mut next_read = absent_at + pause;
     for step in 0..150 {
         let now = Time::START + ms(200) * step;
         if now > absent_at {
-            while server.mailbox.outbox.try_send(Envelope::to(PEER, msg.clone())).is_ok() {}
+            while server.mailbox.outbox.try_send(envelope.clone()).is_ok() {}
         }
         while next_read <= now && server.events.try_recv().is_ok() {
             next_read += pause;
@@ -91,7 +91,11 @@ fn check_returned_messages(bytes: usize, pause: Duration) {
         capture_warnings(|| while server.output.turn(now) == Next::Again {});
     }
     let stats = server.shared.counters.snapshot(Time::START);
-    assert!(stats.events_missed > 0, "the events never reached their limit");
+    if envelope.delivery.is_ordinary() && pause <= ms(1_000) {
+        assert_eq!(stats.events_missed, 0, "no silent loss with a pause of {pause:?}");
+    }
+    let has_reached_limit = stats.events_missed > 0 || !server.mailbox.outbox.is_empty();
+    assert!(has_reached_limit, "the events never reached their limit");
 
     let mut freed = 0;
     for event in server.events.try_iter() {
@@ -99,8 +103,7 @@ fn check_returned_messages(bytes: usize, pause: Duration) {
             freed += message::free(envelope.msg);
         }
     }
-    // Two batches can be alive for a part of their messages: the one that is being read, and the
-    // one at which the quota has overflowed.
+    // Two batches can exceed the limit: the one that is being read, and the one that crosses it.
     let batch = WINDOW / 4;
     let lengths = 8 * WINDOW + 2 * batch;
     // The buffer of a batch is at least half full.

@@ -75,6 +75,7 @@ impl Pair {
             output: server.output.exit(self.now),
             input: Ok(server.input.outcome().clone()),
             stats: server.shared.counters.snapshot(self.now),
+            events: server.events,
         };
         findings.conclude()
     }

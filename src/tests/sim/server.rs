@@ -17,7 +17,7 @@ use crate::server::call::Call;
 use crate::server::conclusion::{Conclusion, Findings};
 use crate::server::outboxes::Outboxes;
 use crate::server::{Asker, Mailbox};
-use crate::stats::PeerStats;
+use crate::stats::{PeerStats, Stats};
 use crate::tests::fixtures::{self, VirtualClock, process};
 use crate::tests::sim::plan::{LINGER, NEVER};
 use crate::tests::sim::runner::capture_warnings;
@@ -182,12 +182,17 @@ impl Server {
             output,
             input: Ok(self.input.outcome().clone()),
             stats: self.shared.counters.snapshot(now),
+            events: self.events,
         };
         findings.conclude()
     }
 
+    pub(super) fn stats(&self, now: Time) -> Stats {
+        self.shared.counters.snapshot(now)
+    }
+
     pub(super) fn stats_of(&self, peer: Pid, now: Time) -> PeerStats {
-        *self.shared.counters.snapshot(now).peer(peer).unwrap()
+        *self.stats(now).peer(peer).unwrap()
     }
 
     /// Returns how many envelopes have ever entered the inbox.

@@ -104,15 +104,14 @@ fn no_ending_waits_for_a_stuck_peer_to_take_questions_or_heartbeats() {
 }
 
 #[test]
-fn only_finish_waits_without_a_limit_for_a_reply_or_a_goodbye() {
-    for lacks in [Lacks::Reply, Lacks::Goodbye] {
-        check(
-            Peer::Up,
-            lacks,
-            [UntilLost, UntilStuck, Linger],
-            [UntilLost, UntilStuck, UntilStuck],
-        );
-    }
+fn only_finish_waits_without_a_limit_for_a_goodbye() {
+    let undrained = [UntilLost, UntilStuck, Linger];
+    check(Peer::Up, Lacks::Goodbye, undrained, [UntilLost, UntilStuck, UntilStuck]);
+}
+
+#[test]
+fn a_drained_server_waits_for_a_reply_for_as_long_as_its_peer_is_up() {
+    check(Peer::Up, Lacks::Reply, [UntilLost, UntilStuck, Linger], [UntilLost; 3]);
 }
 
 #[test]

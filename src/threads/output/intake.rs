@@ -237,12 +237,14 @@ impl OutboxIntake {
         dispatcher.end_backpressure();
         for outbox in &mut self.outboxes {
             while outbox.has_deferred() {
-                // Suspend the limit on unread events, so that the application gets a `Returned`
-                // event for every undeliverable envelope.
-                dispatcher.events().lift_quota();
                 outbox.dispatch(dispatcher, now);
             }
         }
+    }
+
+    /// Returns whether an outbox waits until the application has read more events.
+    pub(super) fn waits_for_reader(&self) -> bool {
+        self.outboxes.iter().any(OutboxReceiver::waits_for_reader)
     }
 
     /// Returns whether the peer with this index blocks an outbox.

@@ -31,7 +31,7 @@ pub(crate) struct OutboxReceiver {
     /// Envelopes that were taken from the channel but still wait, for example because a peer's send
     /// window is full.
     deferred: VecDeque<Envelope>,
-    /// If a full link blocks the outbox's next envelope, how much space that envelope needs.
+    /// What the outbox's next envelope waits for, if it is blocked.
     waits_for: Option<Needed>,
     /// When a peer goes down, for example, every envelope in the outbox may come back as a
     /// `Returned` event. Those events may exceed the limit on unread events, so that they are not
@@ -74,22 +74,24 @@ impl OutboxReceiver {
         let Some(first) = self.next() else { return Amount::default() };
         self.deferred.push_front(first);
         if self.protected > 0 && !self.is_still_blocked(dispatcher, now) {
-            dispatcher.events().lift_quota();
+            dispatcher.returns().events.lift_limits();
         }
         self.waits_for = None;
         let to = self.peer.map_or(Recipient::Broadcast, Recipient::Peer);
         dispatcher.measure_capacities(to, self.stream, now);
         let limit = mem::replace(&mut self.next_limit, MAX_PER_TURN);
+        let is_reader_behind = dispatcher.is_reader_behind();
         let mut envelopes = 0;
         let mut bytes = 0;
         while envelopes < limit {
             let Some(envelope) = self.next() else { break };
-            if self.peer.is_some() && envelope.to != to {
-                dispatcher.return_misaddressed(envelope);
-                envelopes += 1;
-                continue;
-            }
-            let dispatched = dispatcher.dispatch(&envelope, self.stream, now);
+            let dispatched = if is_reader_behind && self.may_return(&envelope, dispatcher, now) {
+                Dispatched::Blocked(Needed::Reader)
+            } else if self.is_misaddressed(&envelope) {
+                Dispatched::Misaddressed
+            } else {
+                dispatcher.dispatch(&envelope, self.stream, now)
+            };
             if let Dispatched::BatchFull | Dispatched::Blocked(_) = dispatched {
                 self.deferred.push_front(envelope);
                 if let Dispatched::Blocked(needed) = dispatched {
@@ -99,14 +101,34 @@ impl OutboxReceiver {
             }
             envelopes += 1;
             bytes += envelope.msg.len();
-            if dispatched == Dispatched::Single {
-                break;
+            match dispatched {
+                Dispatched::Single => break,
+                Dispatched::Misaddressed => {
+                    dispatcher.return_misaddressed(envelope);
+                    if bytes >= MAX_BATCH {
+                        break;
+                    }
+                }
+                _ => {}
             }
         }
         dispatcher.queue_batches(self.stream, now);
         self.protected = self.protected.saturating_sub(envelopes);
         self.dispatched += envelopes as u64;
         Amount { envelopes, bytes }
+    }
+
+    /// Returns whether this outbox sends to one peer only, and the envelope is for another.
+    #[inline]
+    fn is_misaddressed(&self, envelope: &Envelope) -> bool {
+        self.peer.is_some_and(|peer| envelope.to != Recipient::Peer(peer))
+    }
+
+    /// Returns whether the envelope is an ordinary message that could be returned if it left now.
+    #[cold]
+    fn may_return(&self, envelope: &Envelope, dispatcher: &Dispatcher, now: Time) -> bool {
+        envelope.delivery.is_ordinary()
+            && (self.is_misaddressed(envelope) || dispatcher.may_return(envelope, now))
     }
 
     /// Returns the stream of this outbox, if the outbox can send ordinary messages or responses to
@@ -218,9 +240,16 @@ impl OutboxReceiver {
         self.waits_for.is_some()
     }
 
-    /// Returns whether the outbox's next envelope was blocked by a full link, and still does not
-    /// fit.
+    pub(super) fn waits_for_reader(&self) -> bool {
+        self.waits_for == Some(Needed::Reader)
+    }
+
+    /// Returns whether the outbox's next envelope was blocked, and still cannot leave.
     pub(super) fn is_still_blocked(&self, dispatcher: &Dispatcher, now: Time) -> bool {
+        if self.waits_for_reader() {
+            let may_return = |first| self.may_return(first, dispatcher, now);
+            return dispatcher.is_reader_behind() && self.first_deferred().is_some_and(may_return);
+        }
         let mut peers = 0..dispatcher.peers().len();
         peers.any(|peer| self.is_blocked_by(peer, dispatcher, now))
     }

@@ -7,15 +7,11 @@ use crate::event::{Event, ReturnReason};
 use crate::id::Pid;
 use crate::message::Envelope;
 use crate::report::{Loss, describe};
-use crate::threads::events::{EventSink, Quota};
+use crate::threads::output::returned_events::ReturnedEvents;
 use crate::threads::questions::Questions;
 use crate::threads::shared::Shared;
 use crate::time::Time;
 use crate::trace::warn_loudly;
-
-/// The byte limit on unread `Returned` events grows with the send window. A window below this size
-/// counts as this size, so that a tiny window still leaves room for events.
-const MIN_RETURNED: usize = 1024 * 1024;
 
 /// How many unknown pids a [`Tally`] remembers. Beyond that, it assumes that any pid is among them.
 const MAX_UNKNOWN_PIDS: usize = 1024;
@@ -23,7 +19,8 @@ const MAX_UNKNOWN_PIDS: usize = 1024;
 /// Hands undeliverable envelopes back to the application, and counts them.
 pub(crate) struct Returns {
     own: Pid,
-    pub(super) events: EventSink,
+    /// The event of an ordinary message from before the stop is tagged with its entry in `tally`.
+    pub(super) events: ReturnedEvents<Option<Entry>>,
     questions: Arc<Questions>,
     tally: Tally,
     warning: Warning,
@@ -56,15 +53,20 @@ struct Count {
     peer: Pid,
     reason: ReturnReason,
     total: u64,
-    during_stop: u64,
+    /// How many of them the application cannot have sent again, because they were returned during
+    /// the stop, or it has never taken their events.
+    lost: u64,
 }
+
+/// An index into [`Tally::counts`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry(usize);
 
 impl Returns {
     pub(super) fn new(shared: &Shared) -> Self {
-        let window = shared.options.limits.window;
         Self {
             own: shared.options.own,
-            events: shared.sink(Quota::Windows(window.max(MIN_RETURNED))),
+            events: ReturnedEvents::new(shared),
             questions: Arc::clone(&shared.questions),
             tally: Tally::default(),
             warning: Warning::Unneeded,
@@ -73,7 +75,7 @@ impl Returns {
 
     /// Begins a turn of the output thread, and warns if the application ignores returned messages.
     pub(super) fn handle_time(&mut self, now: Time) {
-        self.events.handle_time(now);
+        self.events.begin_turn(now);
         if self.warning != Warning::Pending {
             return;
         }
@@ -107,17 +109,31 @@ impl Returns {
 
     /// Emits a `Returned` event. For a question, the asker gets an error instead.
     pub(super) fn hand_back(&mut self, peer: Pid, envelope: Envelope, reason: ReturnReason) {
-        if !envelope.delivery.is_for_one_process() {
-            self.tally.count(peer, reason);
+        if envelope.is_question() {
+            self.questions.return_to_asker(peer, &envelope, reason);
+            return;
+        }
+        let mut entry = None;
+        if envelope.delivery.is_ordinary() {
+            entry = self.tally.count(peer, reason);
             if self.warning == Warning::Unneeded {
                 self.warning = Warning::Pending;
             }
         }
-        if envelope.is_question() {
-            self.questions.return_to_asker(peer, &envelope, reason);
-        } else {
-            self.events.emit(Event::Returned { peer, envelope, reason });
+        let length = envelope.msg.len();
+        let is_sent = self.events.emit(Event::Returned { peer, envelope, reason }, length, entry);
+        if let (false, Some(entry)) = (is_sent, entry) {
+            self.tally.count_untaken(entry);
         }
+    }
+
+    /// Returns the tally of a server that is exiting, in which unread events count as lost.
+    pub(super) fn final_tally(&mut self) -> Tally {
+        let mut tally = self.tally.clone();
+        for entry in self.events.unread_tags().flatten() {
+            tally.count_untaken(entry);
+        }
+        tally
     }
 
     pub(super) fn tally(&self) -> &Tally {
@@ -126,21 +142,28 @@ impl Returns {
 }
 
 impl Tally {
-    fn count(&mut self, peer: Pid, reason: ReturnReason) {
-        let is_same = |count: &&mut Count| {
-            count.reason == reason && (count.peer == peer || reason == ReturnReason::NoSuchPeer)
-        };
+    /// Counts a returned message. Returns its entry, unless the message counts as lost already.
+    fn count(&mut self, peer: Pid, reason: ReturnReason) -> Option<Entry> {
         if reason == ReturnReason::NoSuchPeer && self.unknown_pids.len() < MAX_UNKNOWN_PIDS {
             self.unknown_pids.insert(peer);
         }
-        let during_stop = u64::from(self.is_stopping);
-        match self.counts.iter_mut().find(is_same) {
-            Some(count) => {
-                count.total += 1;
-                count.during_stop += during_stop;
-            }
-            None => self.counts.push(Count { peer, reason, total: 1, during_stop }),
+        let is_same = |count: &Count| {
+            count.reason == reason && (count.peer == peer || reason == ReturnReason::NoSuchPeer)
+        };
+        let index = self.counts.iter().position(is_same).unwrap_or(self.counts.len());
+        if index == self.counts.len() {
+            self.counts.push(Count { peer, reason, total: 0, lost: 0 });
         }
+        self.counts[index].total += 1;
+        if self.is_stopping {
+            self.counts[index].lost += 1;
+            return None;
+        }
+        Some(Entry(index))
+    }
+
+    fn count_untaken(&mut self, entry: Entry) {
+        self.counts[entry.0].lost += 1;
     }
 
     pub(crate) fn total(&self) -> Vec<Loss> {
@@ -158,12 +181,14 @@ impl Tally {
         self.losses(|count| if concerns_peer(count) { count.total } else { 0 })
     }
 
-    pub(crate) fn before_stop(&self) -> Vec<Loss> {
-        self.losses(|count| count.total - count.during_stop)
+    /// Returns the messages that the application has taken before the stop, and may have sent again.
+    pub(crate) fn taken(&self) -> Vec<Loss> {
+        self.losses(|count| count.total - count.lost)
     }
 
-    pub(crate) fn during_stop(&self) -> Vec<Loss> {
-        self.losses(|count| count.during_stop)
+    /// Returns all other messages.
+    pub(crate) fn lost(&self) -> Vec<Loss> {
+        self.losses(|count| count.lost)
     }
 
     fn losses(&self, messages: impl Fn(&Count) -> u64) -> Vec<Loss> {

@@ -28,10 +28,10 @@ fn receive_request(one: &Mailbox, two: &Mailbox) -> Envelope {
     receive(one)
 }
 
-/// Sends two expendable envelopes to server 2.
+/// Sends two expendable envelopes to server 2. Without `or_return`, a live peer expects a reply.
 fn send_expendable(outbox: &Sender<Envelope>, request: &Envelope) {
     outbox.send(Envelope::to(TWO, "heartbeat").or_return()).unwrap();
-    outbox.send(request.reply("reply")).unwrap();
+    outbox.send(request.reply("reply").or_return()).unwrap();
 }
 
 /// Sends an ordinary message, with two expendable envelopes before it and two behind it.
@@ -72,13 +72,28 @@ fn expendable_traffic_to_a_stuck_peer_neither_prolongs_nor_fails_a_stop() {
     await_stats(&server_one, TWO, |peer| peer.accepted == 1);
     for outbox in both_outboxes(&one, &server_one) {
         send_expendable(&outbox, &request);
-        outbox.send(question.reply("answer")).unwrap();
+        outbox.send(question.reply("answer").or_return()).unwrap();
     }
 
     let report = try_shut_down(server_one).unwrap();
     let peer = report.stats.peer(TWO).unwrap();
     assert_eq!(peer.accepted, 7);
     assert_eq!(peer.acknowledged, 0);
+}
+
+#[test]
+fn a_reply_that_a_live_peer_lacks_fails_a_stop_but_an_answer_does_not() {
+    let [(one, server_one), (two, server_two)] =
+        Cluster::simulated(2).start_all_with(without_inbox_or_linger);
+    let request = receive_request(&one, &two);
+    let _call = Call::start(&server_two, ONE, "question");
+    let question = receive(&one);
+    one.outbox.send(request.reply("reply")).unwrap();
+    one.outbox.send(question.reply("answer")).unwrap();
+
+    let error = try_shut_down(server_one).unwrap_err();
+    assert_eq!(error.to_string(), "peer 2 has not acknowledged 1 message");
+    assert_eq!(error.report.peers[0].undelivered().count(), 2);
 }
 
 #[test]

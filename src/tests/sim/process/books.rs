@@ -16,6 +16,8 @@ use crate::threads::ending::Ending;
 #[derive(Default)]
 pub(super) struct Books {
     pub(super) has_timed_out: bool,
+    /// How many replies were undelivered at the end, although their receivers were up.
+    pub(super) awaited_replies: u64,
     /// How many ordinary messages had returned when the application drained or ended the server.
     returned_before_stop: Option<u64>,
     /// How many ordinary messages were taken out of the inbox only after it was closed.
@@ -64,8 +66,8 @@ impl Process {
         let said = format!("no silent loss: {} in {call:?}: {error:?}, {warning:?}", self.id);
         let books = &self.app.books;
 
-        let pending: u64 =
-            self.peers().map(|peer| audit.link(self.id, peer).ordinary_pending()).sum();
+        let ordinary = self.peers().map(|peer| audit.link(self.id, peer).ordinary_pending());
+        let pending = ordinary.sum::<u64>() + books.awaited_replies;
         assert_eq!(count(of_stop, "has not acknowledged"), pending, "{said}");
         assert_eq!(of_stop.contains("drain has timed out"), books.has_timed_out, "{said}");
 
