@@ -61,7 +61,10 @@ fn check(header: &[u8], body: &[u8]) {
     assert_eq!(ALLOCATIONS.load(Ordering::Relaxed), before, "decoding allocates");
     let Some(frame) = decoded else { return };
     let (encoded_header, encoded_body) = frame.clone().encode();
-    assert_eq!(&encoded_header[..], header, "the round trip differs");
+    // The decoder ignores the unused flags of byte 7.
+    let mut known = header.to_vec();
+    known[7] &= 0x0f;
+    assert_eq!(&encoded_header[..], known, "the round trip differs");
     assert_eq!(encoded_body, body, "the round trip differs");
 
     let announced = frame.promised() as usize;

@@ -135,6 +135,8 @@ fn corrupt_frame_does_no_harm() {
             bytes[at] ^= rng.u8(1..);
             let body = bytes.split_off(HEADER_LEN).into();
             let Ok(Frame { header, payload }) = decode(&bytes, body) else { continue };
+            // The decoder ignores the unused flags.
+            bytes[7] &= 0x0f;
             assert_eq!(bytes, encode_header(&header, &payload));
             let claimed = payload.envelopes();
             assert_eq!(Envelopes::received(payload, OWN, process(1), PEER).count() as u64, claimed);
@@ -287,4 +289,16 @@ fn envelope_is_never_both_question_and_answer() {
     let single_flags = FLAG_QUESTION | FLAG_ANSWER;
     let single = KindFields { kind: KIND_SINGLE, envelopes: 0, msg_id: 0, single_flags };
     assert_eq!(single.decode(Pid::new(1)), Err(DecodeError::Field("flags")));
+}
+
+#[test]
+fn the_unused_flags_are_sent_as_zero_and_ignored_on_receipt() {
+    for_each_seed(|rng| {
+        let frame = any_frame(rng);
+        let mut header = encode_header(&frame.header, &frame.payload);
+        let expected = decode(&header, frame.payload.body.clone()).unwrap();
+        assert_eq!(header[7] >> 4, 0);
+        header[7] |= rng.u8(1..16) << 4;
+        assert_eq!(decode(&header, frame.payload.body), Ok(expected));
+    });
 }
