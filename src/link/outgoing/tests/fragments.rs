@@ -60,6 +60,18 @@ fn large_payload_is_sent_as_the_window_has_capacity() {
     assert_eq!(stats.resent, 0);
 }
 
+/// The offset up to which the old payload had arrived means nothing for what is left of it.
+#[test]
+fn a_payload_that_loses_an_envelope_after_a_part_has_arrived_is_resent_from_its_start() {
+    let mut outgoing = with_small_frames();
+    let envelopes = [400, 100].map(|bytes| Envelope::broadcast(vec![0; bytes]));
+    outgoing.push(fixtures::pack(&envelopes), MAILBOX, None, at(0));
+    sent_fragments(&mut outgoing, 2);
+    outgoing.handle_status(&PeerStatus { max_message: 100, ..partial_ack(3, 1, 300) }).unwrap();
+    assert_eq!(dropped(&mut outgoing), [ReturnReason::TooLarge { limit: 100 }]);
+    assert_eq!(sent_fragments(&mut outgoing, 4)[0], (1, 0, 100));
+}
+
 #[test]
 fn resending_starts_from_what_the_peer_has() {
     let mut outgoing = partly_sent();
