@@ -1,10 +1,12 @@
 //! The ids of servers and of their processes.
 
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::num::{NonZeroU64, ParseIntError};
+use std::process;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::SystemTime;
+use std::time::{Instant, SystemTime};
 
 use serde::{Deserialize, Serialize};
 
@@ -123,6 +125,10 @@ impl IncarnationNumber {
     /// Returns the number that identifies a new run of a server: the Unix time in nanoseconds. If
     /// the clock has not advanced past the previous result, returns that result plus one, so that a
     /// later call always gets a greater number.
+    ///
+    /// Two processes can read the same time from a frozen clock, and a fork copies the previous
+    /// result. So the number also gets a random offset of up to a millisecond, which is too small
+    /// to change the order of two processes that follow each other.
     #[expect(
         clippy::disallowed_methods,
         reason = "read once per server, and the order is only a hint"
@@ -131,7 +137,9 @@ impl IncarnationNumber {
         static LAST: AtomicU64 = AtomicU64::new(0);
         let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let clock = since_epoch.map_or(0, |time| u64::try_from(time.as_nanos()).unwrap_or(0));
-        let after = |last: u64| clock.max(last.saturating_add(1));
+        // A fork also copies the keys of `RandomState`, so the hashed values must differ.
+        let offset = RandomState::new().hash_one((process::id(), Instant::now())) % 1_000_000;
+        let after = |last: u64| clock.max(last.saturating_add(1)).saturating_add(offset);
         let last =
             LAST.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| Some(after(last)));
         Self(NonZeroU64::new(after(last.unwrap_or(0))).unwrap_or(NonZeroU64::MIN))

@@ -1,13 +1,14 @@
 //! Tests both halves of two servers together. The tests of endings show each frame.
 
 use super::frame::{Frame, InboxState, Kind, Phase, StreamId};
-use super::{Ends, Incoming, Limits, Outgoing};
+use super::{Ends, Incoming, LEAP, Limits, Outgoing};
 use crate::diagnosis::Clues;
 use crate::stats::PeerState;
 use crate::tests::fixtures::{OWN, PEER, at, ends, ms, process, single};
 use crate::time::Time;
 
 /// The two halves of one server, without threads.
+#[derive(Clone)]
 struct Server {
     name: &'static str,
     outgoing: Outgoing,
@@ -23,6 +24,15 @@ impl Server {
         let outgoing = Outgoing::new(ends, limits, now);
         let incoming = Incoming::new(ends, limits, now);
         Self { name, outgoing, incoming }
+    }
+
+    /// Returns whether this server would take the peer's next frame as evidence of a restore.
+    fn is_exposed_by(&mut self, peer: &mut Self, now: Time) -> bool {
+        while let Some(frame) = peer.turn(now) {
+            self.incoming.handle_frame(frame, now).unwrap();
+        }
+        let status = self.incoming.poll_status().unwrap();
+        self.outgoing.handle_status(&status).is_err()
     }
 
     /// Does what the two threads do in a turn, and returns the next frame to send.
@@ -79,7 +89,7 @@ fn describe(sender: &str, frame: &Frame) -> String {
         _ => "message",
     };
     let ack = &frame.header.acknowledgement;
-    let acknowledged = ack.streams[StreamId::MAILBOX].next.to_wire() - 1;
+    let acknowledged = (ack.streams[StreamId::MAILBOX].next.to_wire() - 1) % LEAP as u64;
     let mut line = format!("{sender}: {kind}, acknowledges {acknowledged}");
     for (is_set, flag) in [
         (frame.header.phase == Phase::Finished, "finished"),
@@ -209,4 +219,65 @@ fn a_link_survives_a_crash_with_the_shortest_peer_timeout() {
     let stats = pair.a.outgoing.stats(pair.now);
     assert_eq!(stats.state, PeerState::Up);
     assert_eq!(stats.acknowledged, 1);
+}
+
+#[test]
+fn a_restored_process_notices_although_it_sends_at_once() {
+    let mut pair = Pair::connected();
+    let mut restored = pair.a.clone();
+    pair.a.outgoing.push(single(b"forgotten"), StreamId::MAILBOX, None, pair.now);
+    pair.exchange();
+    pair.now += Limits::TEST.heartbeat;
+    pair.exchange();
+
+    for _ in 0..10 {
+        restored.outgoing.push(single(b"new"), StreamId::MAILBOX, None, pair.now);
+    }
+    while let Some(frame) = restored.turn(pair.now) {
+        pair.b.incoming.handle_frame(frame, pair.now).unwrap();
+    }
+    assert!(restored.is_exposed_by(&mut pair.b, pair.now + ms(1_000)));
+}
+
+#[test]
+fn a_restored_process_notices_although_it_has_only_received() {
+    for is_peer_inbox_closed in [false, true] {
+        let mut pair = Pair::connected();
+        if is_peer_inbox_closed {
+            pair.b.incoming.close();
+            pair.exchange();
+        }
+        let mut restored = pair.a.clone();
+        pair.b.outgoing.push(single(b"forgotten"), StreamId::of_outbox(0), None, pair.now);
+        pair.exchange();
+        assert!(restored.is_exposed_by(&mut pair.b, pair.now + ms(1_000)));
+    }
+}
+
+#[test]
+fn a_process_that_has_not_run_since_its_snapshot_is_not_taken_for_restored() {
+    let mut pair = Pair::connected();
+    pair.a.outgoing.push(single(b"hello"), StreamId::MAILBOX, None, pair.now);
+    pair.exchange();
+    assert!(!pair.a.is_exposed_by(&mut pair.b, pair.now + ms(60_000)));
+}
+
+/// The mailbox's stream never empties here, so another one has to leap, and to tell the peer.
+#[test]
+fn a_restored_process_notices_although_its_mailbox_was_busy() {
+    let mut pair = Pair::connected();
+    pair.a.outgoing.push(single(b"never sent"), StreamId::MAILBOX, None, pair.now);
+    let mut restored = pair.a.clone();
+    for _ in 0..3 {
+        pair.now += Limits::TEST.heartbeat;
+        while let Some(frame) = pair.b.turn(pair.now) {
+            pair.a.incoming.handle_frame(frame, pair.now).unwrap();
+        }
+        while let Some(frame) = pair.a.turn(pair.now) {
+            if frame.header.stream != StreamId::MAILBOX {
+                pair.b.incoming.handle_frame(frame, pair.now).unwrap();
+            }
+        }
+    }
+    assert!(restored.is_exposed_by(&mut pair.b, pair.now + ms(1_000)));
 }

@@ -4,7 +4,8 @@
 //! the sender can end in any way. A partition lasts until the other server counts as down or the
 //! connection is replaced. The receiver can also discard payloads whose arrival it has reported.
 //! The network holds the last few frames of each direction. It can lose, delay or repeat any of
-//! them. States contain no times, so each timer can fire at any moment.
+//! them. States contain no times, so each timer can fire at any moment. In some scopes a
+//! link can also leap at any moment, but only once for each process, which keeps the states finite.
 //!
 //! Each step is one turn of one thread, run by the production code:
 //! [`Output::turn`](crate::threads::output::Output) or
@@ -32,6 +33,7 @@ use crate::tests::model::scope::{Faults, HEARTBEAT, PEER_TIMEOUT, RECONNECT_TIME
 use crate::tests::model::server::{Server, Turn};
 use crate::tests::model::state::{Action, Search, State};
 use crate::threads::ending::Ending;
+use crate::time::Time;
 
 /// When a delayed acknowledgement is due.
 const ACK_DELAY: Duration = Duration::from_millis(10);
@@ -46,6 +48,9 @@ impl Search {
         }
         if !server.inbox.is_empty() {
             actions.push(Action::Read);
+        }
+        if self.scope.leaps == Some(side.other()) && server.clock == Time::START {
+            actions.push(Action::Tick);
         }
         if let Some(output) = &server.output {
             actions.push(Action::Run(Turn::Output, Duration::ZERO));
@@ -129,6 +134,12 @@ impl Model for Search {
             let has_revoked = |_: &Self, state: &State| state.has_revoked;
             properties.push(Property::sometimes("a gap revokes an arrival", has_revoked));
         }
+        if self.scope.leaps.is_some() {
+            properties.push(Property::sometimes("a link leaps", |_, state: &State| {
+                let mut outputs = state.servers.iter().flat_map(|server| &server.output);
+                outputs.any(|output| output.link.has_leaped())
+            }));
+        }
         properties
     }
 
@@ -159,6 +170,7 @@ fn scope(faults: Faults) -> Scope {
         feedback: 1,
         linger: Duration::from_secs(2),
         reads_at_once: true,
+        leaps: None,
         faults,
     }
 }
@@ -188,7 +200,17 @@ fn link_keeps_its_promises_under_each_fault() {
 }
 
 #[test]
-#[ignore = "takes more than a minute"]
+#[ignore = "slow; `.ci/nightly` runs it"]
+fn link_keeps_its_promises_while_it_leaps() {
+    for faults in [Faults::Restarts, Faults::Partitions, Faults::LateFrame, Faults::Leaving] {
+        check(Scope { leaps: Some(Side::Sender), ..scope(faults) });
+    }
+    check(Scope { leaps: Some(Side::Sender), ..revoking() });
+    check(Scope { leaps: Some(Side::Receiver), ..scope(Faults::Leaving) });
+}
+
+#[test]
+#[ignore = "slow; `.ci/nightly` runs it"]
 fn link_keeps_its_promises_in_a_wider_scope() {
     check(Scope { frames: [2, 1], reads_at_once: false, ..scope(Faults::LateFrame) });
     check(Scope { frames: [2, 1], ..scope(Faults::Restarts) });

@@ -37,7 +37,6 @@ impl Incoming {
         self.schedule.reset_times(now);
         if let Some(process) = &mut self.process {
             process.delay = Stamp::ZERO;
-            process.time = now;
             // The model in `src/tests/model` sends on only one stream, so it does not matter which
             // stream is next.
             process.cursor = StreamId::MAILBOX;

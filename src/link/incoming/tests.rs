@@ -189,6 +189,21 @@ fn closed_inbox_of_the_peer_is_confirmed_immediately() {
 }
 
 #[test]
+fn late_frame_is_heard_but_does_not_reopen_the_inbox_of_the_peer() {
+    for inbox in [InboxState::Closed, InboxState::Ended] {
+        let mut incoming = connected();
+        let mut newer = heartbeat(1);
+        newer.header.acknowledgement.inbox = inbox;
+        incoming.receive(newer, 1);
+
+        incoming.handle_frame(heartbeat(1), at(2)).unwrap();
+        let status = incoming.poll_status().unwrap();
+        assert_eq!(status.received_ack.inbox, inbox);
+        assert_eq!(status.heard_at, at(2));
+    }
+}
+
+#[test]
 fn heartbeats_are_acknowledged_immediately_only_on_request() {
     let mut incoming = incoming(10_000);
     assert_eq!(incoming.receive(heartbeat(1), 0), Some(AckTiming::Immediate));

@@ -30,6 +30,8 @@ pub(super) struct Scope {
     pub(super) linger: Duration,
     /// Whether the receiver's application reads at once. Otherwise it reads at any time.
     pub(super) reads_at_once: bool,
+    /// The server whose link may leap once, because the clock of its peer advances.
+    pub(super) leaps: Option<Side>,
     pub(super) faults: Faults,
 }
 

@@ -32,6 +32,8 @@ pub(super) struct Server {
     control: Vec<Ending>,
     /// How the application has ended the server.
     pub(super) ending: Option<Ending>,
+    /// The time of sending in its frames, on which only the peer's leaps depend.
+    pub(super) clock: Time,
 }
 
 /// A turn of one of the threads.
@@ -56,6 +58,7 @@ impl Server {
             feedback: Vec::new(),
             control: Vec::new(),
             ending: None,
+            clock: Time::START,
         }
     }
 
@@ -140,7 +143,7 @@ impl Server {
     fn turn_output(&mut self, mut threads: Threads, now: Time) -> Effects {
         let mut effects = threads.turn_output(now);
         for frame in &mut effects.frames {
-            reset_times(frame);
+            reset_times(frame, self.clock);
         }
         self.output = threads.output.map(|output| output.snapshot(NOW));
         self.outbox.clear();
@@ -164,8 +167,8 @@ impl Server {
 }
 
 /// Removes the times from a frame, so that states can be compared.
-fn reset_times(frame: &mut Frame) {
-    frame.header.stamp = Stamp::ZERO;
+fn reset_times(frame: &mut Frame, sent_at: Time) {
+    frame.header.stamp = Stamp::new(sent_at);
     let ack = &mut frame.header.acknowledgement;
     ack.delay = Stamp::ZERO;
     if ack.silence != Silence::NEVER_HEARD {

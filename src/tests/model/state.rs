@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::link::LEAP_INTERVAL;
 use crate::link::frame::Frame;
 use crate::tests::model::audit::Audit;
 use crate::tests::model::cache::Cache;
@@ -36,6 +37,8 @@ pub(super) enum Action {
     End(Ending),
     /// A thread runs one turn, this long after the last one.
     Run(Turn, Duration),
+    /// The clock that stamps the server's frames advances so far that its peer may leap.
+    Tick,
     Restart,
     /// The server removes its peer from the configuration, and adds it again.
     RemoveAndAdd,
@@ -71,6 +74,7 @@ impl State {
             Action::Read => self.update(side, cache, |server| server.inbox.clear()),
             Action::End(ending) => self.update(side, cache, |server| server.ending = Some(ending)),
             Action::Run(turn, after) => self.run(side, turn, after, search),
+            Action::Tick => self.update(side, cache, |server| server.clock += LEAP_INTERVAL),
             Action::Restart => {
                 self.faulted[side] = true;
                 self.servers[side] = search.restarted[side].clone();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::host::Host;
+use crate::link::{Limits, OnOutage};
 use crate::message::Envelope;
 use crate::report::Loss;
 use crate::server::conclusion::{Conclusion, Findings};
@@ -27,8 +28,10 @@ struct Pair {
 
 impl Pair {
     /// Lets the sender deliver some messages, and then restores it to its state at the start.
-    fn restored() -> Self {
+    fn restored(on_outage: OnOutage) -> Self {
         let now = Time::START;
+        let options =
+            || ServerOptions { limits: Limits { on_outage, ..Limits::TEST }, ..options() };
         let peer = ServerOptions {
             own: PEER,
             peers: vec![OWN],
@@ -81,18 +84,16 @@ impl Pair {
     }
 }
 
-/// With few messages, the acknowledgements stay false for ever. With many, they become valid again,
-/// and cover the messages that the peer has dropped.
+/// The acknowledgements stay false for ever, however many messages the process sends.
 #[test]
 fn a_restored_process_warns_once_keeps_running_and_fails_its_flushes_and_its_ending() {
     for ending in [Ending::Finish, Ending::Shutdown] {
         for messages in [1, FORGOTTEN + 2] {
-            let mut pair = Pair::restored();
+            let mut pair = Pair::restored(OnOutage::Linger);
             let warnings = loud_warnings(|| pair.send(messages));
             assert_eq!(warnings.len(), 1, "{warnings:?}");
             assert!(warnings[0].contains("restart server 1"), "{warnings:?}");
-            let arrived = pair.receiver.server.mailbox.inbox.len();
-            assert_eq!(arrived, messages.saturating_sub(FORGOTTEN));
+            assert!(pair.receiver.server.mailbox.inbox.is_empty());
 
             let flush = pair.sender.server.flusher.begin(PEER, Duration::MAX);
             pair.step();
@@ -103,5 +104,20 @@ fn a_restored_process_warns_once_keeps_running_and_fails_its_flushes_and_its_end
             assert!(error.unwrap().contains("restored from a snapshot"));
             assert_eq!(report.losses[0], Loss::FalseAcknowledgement { peer: PEER });
         }
+    }
+}
+
+#[test]
+fn the_outbox_of_a_restored_process_does_not_block() {
+    for on_outage in [OnOutage::Linger, OnOutage::Return, OnOutage::Wait] {
+        let mut pair = Pair::restored(on_outage);
+        loud_warnings(|| {
+            for _ in 0..100 {
+                let sent =
+                    pair.sender.server.mailbox.outbox.try_send(Envelope::to(PEER, vec![0; 1_000]));
+                assert!(sent.is_ok(), "the outbox blocks with {on_outage:?}");
+                pair.step();
+            }
+        });
     }
 }
