@@ -1,41 +1,52 @@
 //! The book's recipe for serving metrics.
 
-use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io, thread};
 
-use oxhttp::model::{Body, HeaderValue, Response, StatusCode, Version};
+use hyper::{Response, header::HeaderValue, server::conn::http1, service::service_fn};
+use hyper_util::rt::TokioIo;
 use raft_cluster::Monitor;
 use raft_cluster::prometheus::Collector;
-use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
-use raft_cluster::prometheus::prometheus_client::registry::Registry;
+use raft_cluster::prometheus::prometheus_client::{encoding::prometheus_text, registry::Registry};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::{runtime, task::JoinSet, time};
 
 /// Serves the metrics at every path, until the process ends. Pass `server.monitor()`.
 fn serve_metrics(address: SocketAddr, monitor: Monitor) -> io::Result<()> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Collector::new(monitor)));
-
-    let http = oxhttp::Server::new(move |request| {
-        // Make oxhttp close the connection, because it sends a 500 when an idle one times out.
-        request.headers_mut().insert("Connection", HeaderValue::from_static("close"));
-        let mut text = String::new();
-        let status = match prometheus_text::encode(&mut text, &registry) {
-            Ok(()) => StatusCode::OK,
-            Err(_) => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        Response::builder()
-            .version(Version::HTTP_10) // tells the client that the connection closes
-            .status(status)
-            .header("Content-Type", prometheus_text::CONTENT_TYPE)
-            .body(Body::from(text))
-            .expect("the header is valid")
-    });
-    // Each connection takes a thread, so limit their number and how long they may be idle.
-    http.with_max_concurrent_connections(16)
-        .with_global_timeout(Duration::from_secs(10))
-        .bind(address)
-        .spawn()?;
+    let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
+    let listener = runtime.block_on(TcpListener::bind(address))?;
+    thread::Builder::new().spawn(move || runtime.block_on(accept(listener, registry.into())))?;
     Ok(())
+}
+
+async fn accept(listener: TcpListener, registry: Arc<Registry>) {
+    let mut connections = JoinSet::new();
+    loop {
+        if connections.len() == 16 {
+            connections.join_next().await;
+        }
+        let Ok((stream, _)) = listener.accept().await else {
+            time::sleep(Duration::from_millis(100)).await; // descriptors may have run out
+            continue;
+        };
+        connections.spawn(time::timeout(Duration::from_secs(10), answer(stream, registry.clone())));
+    }
+}
+
+async fn answer(stream: TcpStream, registry: Arc<Registry>) -> hyper::Result<()> {
+    let service = service_fn(|_| async {
+        let mut text = String::new();
+        prometheus_text::encode(&mut text, &registry)?;
+        let mut response = Response::new(text);
+        let content_type = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
+        response.headers_mut().insert("Content-Type", content_type);
+        Ok::<_, fmt::Error>(response)
+    });
+    http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
 }
 
 #[test]

@@ -1,68 +1,95 @@
 //! `--metrics`: serves `/metrics` and `/live` over HTTP.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use oxhttp::model::header::{CONNECTION, CONTENT_TYPE};
-use oxhttp::model::{Body, HeaderValue, Request, Response, StatusCode, Version};
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Response, StatusCode};
+use hyper_util::rt::TokioIo;
 use raft_cluster::Monitor;
 use raft_cluster::prometheus::Collector;
 use raft_cluster::prometheus::prometheus_client::encoding::prometheus_text;
 use raft_cluster::prometheus::prometheus_client::registry::Registry;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::{runtime, time};
 
-/// How many HTTP connections are handled at once. Each takes a thread, and further connections
-/// wait.
+use crate::threads;
+
+/// How many connections are open at once, so that HTTP clients cannot use up the file descriptors
+/// of the server. Further connections wait.
 const MAX_CONNECTIONS: usize = 16;
 
-/// How long an HTTP connection may be idle. This equals the default scrape timeout of Prometheus.
+/// How long a connection may last. This equals the default scrape timeout of Prometheus.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Starts an HTTP server, which runs until the process ends.
+/// The pause after `accept` has failed. Its cause, such as a lack of file descriptors, may last.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Starts an HTTP server on a thread of its own, which runs until the process ends.
 pub fn serve(address: SocketAddr, monitor: Monitor) -> Result<()> {
     let mut registry = Registry::default();
     registry.register_collector(Box::new(Collector::new(monitor)));
 
-    let http = oxhttp::Server::new(move |request| {
-        let mut response = match request.uri().path() {
+    let failed = || format!("cannot serve metrics on {address}");
+    let runtime = runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.with_context(failed)?;
+    let listener = runtime.block_on(TcpListener::bind(address)).with_context(failed)?;
+    threads::spawn("metrics", move || runtime.block_on(accept(listener, Arc::new(registry))))?;
+    Ok(())
+}
+
+async fn accept(listener: TcpListener, registry: Arc<Registry>) {
+    let mut connections = JoinSet::new();
+    loop {
+        if connections.len() == MAX_CONNECTIONS {
+            // The error of a connection concerns only its client.
+            connections.join_next().await;
+        }
+        match listener.accept().await {
+            Ok((stream, _)) => {
+                connections.spawn(time::timeout(TIMEOUT, answer(stream, Arc::clone(&registry))));
+            }
+            Err(_) => time::sleep(ACCEPT_BACKOFF).await,
+        }
+    }
+}
+
+/// Answers one request, and closes the connection, so that it does not occupy a slot while idle.
+async fn answer(stream: TcpStream, registry: Arc<Registry>) -> hyper::Result<()> {
+    let service = service_fn(|request| {
+        let response = match request.uri().path() {
             "/metrics" => scrape(&registry),
             "/live" => empty_response(StatusCode::OK),
             _ => empty_response(StatusCode::NOT_FOUND),
         };
-        close_afterwards(request, &mut response);
-        response
+        async { Ok::<_, Infallible>(response) }
     });
-    http.with_max_concurrent_connections(MAX_CONNECTIONS)
-        .with_global_timeout(TIMEOUT)
-        .bind(address)
-        .spawn()
-        .with_context(|| format!("cannot serve metrics on {address}"))?;
-    Ok(())
+    http1::Builder::new()
+        .keep_alive(false)
+        .half_close(true) // clients such as `nc` close their side before they read the response
+        .serve_connection(TokioIo::new(stream), service)
+        .await
 }
 
-/// Ends the connection after this response. If it stayed idle until `TIMEOUT`, oxhttp would send an
-/// unrequested 500, which Prometheus logs.
-///
-/// oxhttp obeys `Connection: close` in a request, but removes it from a response. The client
-/// therefore learns of the end from the version, since HTTP/1.0 closes by default.
-fn close_afterwards(request: &mut Request<Body>, response: &mut Response<Body>) {
-    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-    *response.version_mut() = Version::HTTP_10;
-}
-
-fn scrape(registry: &Registry) -> Response<Body> {
+fn scrape(registry: &Registry) -> Response<String> {
     let mut text = String::new();
     if prometheus_text::encode(&mut text, registry).is_err() {
         return empty_response(StatusCode::INTERNAL_SERVER_ERROR);
     }
-    let mut response = Response::new(Body::from(text));
+    let mut response = Response::new(text);
     let content_type = HeaderValue::from_static(prometheus_text::CONTENT_TYPE);
     response.headers_mut().insert(CONTENT_TYPE, content_type);
     response
 }
 
-fn empty_response(status: StatusCode) -> Response<Body> {
-    let mut response = Response::new(Body::empty());
+fn empty_response(status: StatusCode) -> Response<String> {
+    let mut response = Response::new(String::new());
     *response.status_mut() = status;
     response
 }

@@ -3,11 +3,13 @@
 #[cfg(target_os = "linux")]
 use std::fs::File;
 use std::io::{self, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
-use harness::{BlockedOutput, Finished, Process, Signal, Site, free_address};
+use harness::{BOUND, BlockedOutput, Finished, Process, Signal, Site, free_address};
+use rustix::net::sockopt::set_socket_linger;
 use serde_json::Value;
 
 use crate::support::RunNode;
@@ -146,10 +148,32 @@ fn metrics_are_served_with_one_response_per_connection() {
         received
     };
     let metrics = get("/metrics");
-    assert!(metrics.starts_with("HTTP/1.0 200 "), "{metrics}");
+    assert!(metrics.starts_with("HTTP/1.1 200 "), "{metrics}");
     assert!(metrics.contains(r#"raft_cluster_server_info{pid="1","#), "{metrics}");
-    assert!(get("/live").starts_with("HTTP/1.0 200 "));
-    assert!(get("/other").starts_with("HTTP/1.0 404 "));
+    assert!(get("/live").starts_with("HTTP/1.1 200 "));
+    assert!(get("/other").starts_with("HTTP/1.1 404 "));
     server.signal(Signal::TERM);
     assert_eq!(server.finish().code, Some(0));
+}
+
+/// A load balancer checks a port in this way. Stderr is blocked, so a report of it would hang.
+#[test]
+fn metrics_outlast_connections_that_are_reset() {
+    let address = free_address();
+    let site = Site::of(&[1]);
+    let output = BlockedOutput::fill();
+    let mut command = site.node_command(&["--pid=1", "--stay", "--metrics", &address.to_string()]);
+    let server = Process::spawn(command.stderr(output.stdio()));
+    server.stdout.until("listens on");
+    for _ in 0..50 {
+        let check = TcpStream::connect(address).unwrap();
+        set_socket_linger(&check, Some(Duration::ZERO)).unwrap();
+    }
+
+    let mut connection = TcpStream::connect(address).unwrap();
+    connection.set_read_timeout(Some(BOUND)).unwrap();
+    connection.write_all(b"GET /live HTTP/1.0\r\n\r\n").unwrap();
+    connection.shutdown(Shutdown::Write).unwrap();
+    let response = io::read_to_string(connection).unwrap();
+    assert!(response.starts_with("HTTP/1.0 200 "), "{response}");
 }
