@@ -37,6 +37,9 @@ const LINGER: Duration = Duration::from_secs(30);
 /// How long a graceful stop may take. Docker kills a process after 10 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
+/// How long a signal may take to be noticed after it has ended the program that writes our input.
+const SIGNAL_DELAY: Duration = Duration::from_millis(250);
+
 fn main() -> Result<(), BoxError> {
     let pid: Pid = env::args().nth(1).ok_or("usage: producer PID")?.parse()?;
     let config = Config::load("config.json")?;
@@ -52,26 +55,41 @@ fn main() -> Result<(), BoxError> {
     drain_on_signal(signals, &server);
     print_events(&server);
 
-    produce_until_stopped(&mailbox)?;
-    // Ctrl-C also ends the program that writes to our pipe, which looks like the end of the input.
+    let unterminated = produce_until_stopped(&mailbox)?;
+    // Ctrl-C also ends the program that writes to our pipe, usually within a line. That looks like
+    // the end of the input, so send a last line without a newline only if no signal follows.
+    if unterminated.is_some() {
+        thread::sleep(SIGNAL_DELAY);
+    }
     if is_stopping.load(Ordering::SeqCst) {
         return Err("stopped before the end of the input".into());
+    }
+    if let Some(line) = unterminated {
+        mailbox.outbox.send(Envelope::to(RECEIVER, line))?;
     }
     // This waits until every line has arrived. It fails if a message was lost in either direction.
     server.finish()?;
     Ok(())
 }
 
-/// Sends the whole input. Blocks while the receiver is slow or away.
-fn produce(outbox: &Sender<Envelope>) -> Result<(), BoxError> {
-    for line in io::stdin().lock().split(b'\n') {
-        outbox.send(Envelope::to(RECEIVER, line?))?;
+/// Sends the input, and blocks while the receiver is slow or away. If the last line has no newline,
+/// returns that line instead of sending it.
+fn produce(outbox: &Sender<Envelope>) -> Result<Option<Vec<u8>>, BoxError> {
+    let mut input = io::stdin().lock();
+    loop {
+        let mut line = Vec::new();
+        input.read_until(b'\n', &mut line)?;
+        match line.last() {
+            None => return Ok(None),
+            Some(b'\n') => line.pop(),
+            Some(_) => return Ok(Some(line)),
+        };
+        outbox.send(Envelope::to(RECEIVER, line))?;
     }
-    Ok(())
 }
 
 /// Runs `produce` and returns its result, or fails if a signal ends the inbox first.
-fn produce_until_stopped(mailbox: &Mailbox) -> Result<(), BoxError> {
+fn produce_until_stopped(mailbox: &Mailbox) -> Result<Option<Vec<u8>>, BoxError> {
     // A read of stdin cannot be interrupted, so it needs a thread that is never joined.
     let (result_sender, results) = bounded(1);
     let outbox = mailbox.outbox.clone();

@@ -60,6 +60,8 @@ table! {
         fails_its_stop_if_its_last_line_is_undelivered,
         fails_if_its_input_is_unreadable,
         fails_if_a_signal_also_ends_its_input,
+        does_not_send_a_line_that_a_signal_has_cut,
+        sends_a_last_line_without_a_newline,
         does_not_quit_at_the_first_ctrl_c,
         quits_at_a_second_ctrl_c,
         #[ignore = "slow; `.ci/nightly` runs it"]

@@ -76,7 +76,7 @@ impl Running {
                 assert_eq!(answer.msg, "HELLO");
             }
             Program::Producer => {
-                writeln!(self.input.as_ref().unwrap(), "hello").unwrap();
+                self.write("hello\n");
                 assert_eq!(peer.receive().msg, "hello");
             }
             Program::Election => {
@@ -86,6 +86,11 @@ impl Running {
                 peer.elect_program(self.term);
             }
         }
+    }
+
+    /// Writes to the input of `producer`.
+    pub fn write(&self, text: &str) {
+        self.input.as_ref().unwrap().write_all(text.as_bytes()).unwrap();
     }
 
     /// Feeds `producer` the rest of its input, and waits until its peer holds it up.

@@ -166,6 +166,32 @@ pub fn fails_if_a_signal_also_ends_its_input(program: Program) {
     }
 }
 
+/// The program that writes the input has got the signal too, in the middle of a line. This is
+/// repeated for the same race.
+pub fn does_not_send_a_line_that_a_signal_has_cut(program: Program) {
+    let site = Site::of(&[1, 2]);
+    let peer = Peer::start(&site);
+    for signal in [Signal::INT, Signal::TERM].repeat(5) {
+        let mut running = program.start(&site);
+        running.write("pay 1000000\npay 10");
+        assert_eq!(peer.receive().msg, "pay 1000000");
+        running.process.signal(signal);
+        running.end_input();
+        running.assert_exits_with(1);
+    }
+    assert_eq!(peer.stop(), []);
+}
+
+pub fn sends_a_last_line_without_a_newline(program: Program) {
+    let site = Site::of(&[1, 2]);
+    let peer = Peer::start(&site);
+    let running = program.start(&site);
+    running.write("pay 1\npay 2");
+    running.assert_stops_cleanly();
+    assert_eq!(peer.receive().msg, "pay 1");
+    assert_eq!(peer.receive().msg, "pay 2");
+}
+
 /// This is repeated, because a race decides whether a program takes one signal for two.
 pub fn does_not_quit_at_the_first_ctrl_c(program: Program) {
     let site = Site::of(&[1, 2]);

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::args::{Args, Mode};
 use crate::console::{Exit, warn};
+use crate::signals::Interruption;
 use crate::threads;
 
 /// A command to a server. A parent process writes these as JSON to its child's stdin. It does not
@@ -36,6 +37,7 @@ pub enum Command {
 pub fn start(
     args: &Args,
     hint: &'static str,
+    interruption: Interruption,
     mut execute: impl FnMut(Command) + Send + 'static,
 ) -> Result<()> {
     let Args { supervised, stay, linger, stdin: reads_any_input, .. } = *args;
@@ -61,7 +63,7 @@ pub fn start(
             ignore_input(|| execute(Command::CloseOutbox));
             return;
         }
-        match send_lines(stdin, &mut execute) {
+        match send_lines(stdin, &interruption, &mut execute) {
             Err(error) if !(is_terminal && is_hangup(&error)) => {
                 warn(format_args!("cannot read stdin: {error}"));
                 execute(Command::FailInput);
@@ -81,11 +83,24 @@ pub fn start(
     Ok(())
 }
 
-fn send_lines(input: impl BufRead, mut execute: impl FnMut(Command)) -> io::Result<()> {
-    for line in input.split(b'\n') {
-        execute(Command::Send(line?));
+fn send_lines(
+    mut input: impl BufRead,
+    interruption: &Interruption,
+    mut execute: impl FnMut(Command),
+) -> io::Result<()> {
+    loop {
+        let mut line = Vec::new();
+        input.read_until(b'\n', &mut line)?;
+        if !line.ends_with(b"\n") {
+            // Ctrl-C also ends the program that writes to our pipe, usually within a line.
+            if !line.is_empty() && !interruption.arrives_soon() {
+                execute(Command::Send(line));
+            }
+            return Ok(());
+        }
+        line.pop();
+        execute(Command::Send(line));
     }
-    Ok(())
 }
 
 /// Returns whether a read from a terminal has failed because the terminal was closed, which is a

@@ -24,7 +24,7 @@ use self::printer::Printer;
 use crate::args::Args;
 use crate::console::{Exit, list, warn};
 use crate::input::{self, Command, split_pid};
-use crate::signals::{self, Trigger};
+use crate::signals::{self, Interruption, Trigger};
 use crate::threads;
 
 const HINT: &str = "a line typed goes to all, `@3 text` to server 3";
@@ -39,7 +39,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
     let shutdown = Trigger::new();
     let reload = Trigger::new();
     let inbox_end = Trigger::new();
-    let signalled = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
+    let interruption = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
     let mut printer = Printer::new(args, pid);
     let (Mailbox { outbox, mut inbox, .. }, server) = start(args, pid, &settings)?;
@@ -57,6 +57,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
         args,
         outbox,
         server.monitor(),
+        interruption.clone(),
         finish.clone(),
         shutdown.clone(),
         reload.clone(),
@@ -98,7 +99,7 @@ pub fn run(args: &Args, pid: Pid) -> Result<Exit> {
                 Err(_) => break,
             },
             // The control thread may be blocked in `Server::finish`, which only a drain can bound.
-            recv(signalled) -> _ => drainer.drain(timeout),
+            recv(interruption.fired()) -> _ => drainer.drain(timeout),
         }
     }
     printer.traffic(&queued(None, &inbox), &queued(None, &events));
@@ -154,6 +155,7 @@ fn read_input(
     args: &Args,
     outbox: Sender<Envelope>,
     monitor: Monitor,
+    interruption: Interruption,
     finish: Trigger,
     shutdown: Trigger,
     reload: Trigger,
@@ -162,7 +164,7 @@ fn read_input(
     let has_lost_input = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&has_lost_input);
     let needs_all_lines = args.stdin;
-    input::start(args, HINT, move |command| match command {
+    input::start(args, HINT, interruption, move |command| match command {
         Command::Send(line) => {
             if let Err(error) = send_line(line, outbox.as_ref(), &monitor.peers()) {
                 if needs_all_lines {

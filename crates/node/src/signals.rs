@@ -19,6 +19,9 @@ use crate::threads;
 /// forced to exit. The extra time lets a slow reader of stdout catch up.
 const STDOUT_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a signal may take to be noticed after it has ended the program that writes our input.
+const SIGNAL_DELAY: Duration = Duration::from_millis(250);
+
 /// Lets any thread request an action, such as a shutdown, without blocking. One thread waits for
 /// the requests.
 #[derive(Clone)]
@@ -43,18 +46,42 @@ impl Trigger {
     }
 }
 
-/// Starts the thread that handles signals. The first SIGINT or SIGTERM fires `shutdown`. The
-/// returned channel then receives a message too.
+/// Tells of the first SIGINT or SIGTERM.
+#[derive(Clone)]
+pub struct Interruption {
+    trigger: Trigger,
+    /// The signal handler itself sets this, so it does not wait for the thread that handles signals.
+    has_arrived: Arc<AtomicBool>,
+}
+
+impl Interruption {
+    /// Returns a channel that receives one message at the signal.
+    pub fn fired(&self) -> &Receiver<()> {
+        self.trigger.fired()
+    }
+
+    /// Returns whether the signal has arrived, or arrives within a moment. A signal reaches the
+    /// processes of a pipeline one by one, so our input can end before we get it.
+    pub fn arrives_soon(&self) -> bool {
+        thread::sleep(SIGNAL_DELAY);
+        self.has_arrived.load(Ordering::SeqCst)
+    }
+}
+
+/// Starts the thread that handles signals. The first SIGINT or SIGTERM fires `shutdown`.
 ///
 /// The shutdown can hang if the main thread is stuck writing to a full stdout pipe. The process is
 /// therefore forced to exit on a later SIGINT, or after `linger` plus `STDOUT_TIMEOUT`. A later
 /// SIGTERM is ignored, because `timeout` sends one to its child and another to the process group.
-pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Receiver<()>> {
-    let signalled = Trigger::new();
-    let was_signalled = signalled.fired().clone();
+pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Interruption> {
+    let interruption = Interruption { trigger: Trigger::new(), has_arrived: Arc::default() };
+    let signalled = interruption.trigger.clone();
     let is_leaving = Arc::new(AtomicBool::new(false));
     let status = Exit::Interrupted as i32;
     flag::register_conditional_shutdown(SIGINT, status, Arc::clone(&is_leaving))?;
+    for signal in [SIGINT, SIGTERM] {
+        flag::register(signal, Arc::clone(&interruption.has_arrived))?;
+    }
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
     threads::spawn("signals", move || {
         for signal in signals.forever() {
@@ -73,5 +100,5 @@ pub fn watch(shutdown: Trigger, reload: Trigger, linger: Duration) -> Result<Rec
         STDERR.drain();
         process::exit(Exit::Incomplete as i32)
     })?;
-    Ok(was_signalled)
+    Ok(interruption)
 }

@@ -28,7 +28,7 @@ pub fn run(args: &Args) -> Result<Exit> {
     }
     let shutdown = Trigger::new();
     let reload = Trigger::new();
-    signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
+    let interruption = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
     let width = config.pids().iter().max().map_or(0, |pid| pid.to_string().len());
     let label = |pid: Pid| format!("[{:>width$}] ", pid.as_u32());
@@ -40,7 +40,7 @@ pub fn run(args: &Args) -> Result<Exit> {
     }
     let (sender, mut commands) = bounded(0);
     // Sending fails only when the program exits.
-    input::start(args, HINT, move |command| drop(sender.send(command)))?;
+    input::start(args, HINT, interruption, move |command| drop(sender.send(command)))?;
 
     let mut stdout = Stdout::default();
     let mut worst = Exit::Success;

@@ -1,6 +1,9 @@
 //! SIGINT and SIGTERM to one server.
 
-use harness::{Finished, Signal, Site};
+use std::io::Write;
+use std::process::Stdio;
+
+use harness::{BOUND, Finished, Process, Signal, Site};
 use raft_cluster::{Pid, Server};
 
 use crate::support::RunNode;
@@ -82,4 +85,29 @@ fn an_interrupt_ends_a_server_that_finishes_beside_a_stalled_peer() {
     assert_eq!(stderr.last().unwrap(), error);
     assert_eq!(stdout.last().unwrap(), "server 1 has ended: 0 received, 1 undelivered");
     peer.shutdown().unwrap();
+}
+
+/// Ctrl-C reaches a whole pipeline, so it also ends the program that writes the input. This is
+/// repeated, because a race decides whether `node` first notices the signal or the end of its input.
+#[test]
+fn a_line_that_a_signal_has_cut_is_not_sent() {
+    for signal in [Signal::INT, Signal::TERM].repeat(10) {
+        let site = Site::of(&[1, 2]);
+        let (mailbox, peer) = Server::start(&site.config(), Pid::new(2)).unwrap();
+        let mut command = site.node_command(&["--pid=1", "--stdin", "--linger=60"]);
+        let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
+        let mut input = child.stdin.take().unwrap();
+        let mut node = Process::adopt(child);
+        input.write_all(b"pay 1000000\npay 10").unwrap();
+        for text in ["hello there", "pay 1000000"] {
+            assert_eq!(mailbox.inbox.recv_timeout(BOUND).unwrap().msg, text);
+        }
+
+        node.signal(signal);
+        drop(input);
+        let Finished { code, stderr, .. } = node.finish();
+        peer.drain(BOUND);
+        assert_eq!(mailbox.inbox.iter().next(), None);
+        assert_eq!(code, Some(0), "{stderr:#?}");
+    }
 }

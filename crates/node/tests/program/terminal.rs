@@ -191,3 +191,23 @@ fn a_silent_pipe_does_not_keep_a_server_running() {
     assert_eq!(code, Some(0));
     assert!(stderr.is_empty(), "{stderr:#?}");
 }
+
+/// Gives `node --stdin` this input, and returns how its peer, server 2, prints the messages.
+fn received_by_server_2(input: impl AsRef<[u8]>, arguments: &[&str]) -> Vec<String> {
+    let site = Site::of(&[1, 2, 3]);
+    let input = File::open(site.write("input", input)).unwrap();
+    let mut sender = site.node_command(&["--pid=1", "--stdin", "--linger=60"]);
+    let mut sender = Process::spawn(sender.stdin(input));
+    let _third = site.node(&["--pid=3", "--linger=60"]);
+    let second = site.node(&[&["--pid=2", "--linger=60"], arguments].concat()).finish();
+    let Finished { code, stderr, .. } = sender.finish();
+    assert_eq!(code, Some(0), "{stderr:#?}");
+    let is_message = |line: &String| line.starts_with("peer 1 to ") || line.contains(r#""from":1"#);
+    second.stdout.into_iter().filter(is_message).skip(1).collect() // the first is the greeting
+}
+
+#[test]
+fn a_last_line_without_a_newline_is_sent() {
+    let received = received_by_server_2("pay 1\npay 2", &[]);
+    assert_eq!(received, ["peer 1 to all: pay 1", "peer 1 to all: pay 2"]);
+}
