@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
-use raft_cluster::Pid;
+use raft_cluster::{PROTOCOL_VERSION, Pid};
 use raft_keygen::Keygen;
 
 /// Runs the servers of a cluster, and shows the messages that arrive.
@@ -120,13 +120,13 @@ enum Tool {
     Keygen(Keygen),
 }
 
-/// The versions of the program and of libzmq.
+/// The versions of the program, of its protocol and of libzmq.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
     #[cfg(feature = "zmq")]
     let libzmq = format!("libzmq {}", raft_cluster::libzmq_version());
     #[cfg(not(feature = "zmq"))]
     let libzmq = "without libzmq";
-    format!("{} ({libzmq})", env!("CARGO_PKG_VERSION"))
+    format!("{} (protocol {PROTOCOL_VERSION}, {libzmq})", env!("CARGO_PKG_VERSION"))
 });
 
 #[derive(Clone, Copy, Debug, ValueEnum)]

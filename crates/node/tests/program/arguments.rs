@@ -79,7 +79,9 @@ fn the_parent_alone_prints_the_warnings_of_a_configuration() {
 fn help_and_version_are_on_stdout() {
     let site = Site::empty();
     let libzmq = raft_cluster::libzmq_version();
-    let version = format!("node {} (libzmq {libzmq})", env!("CARGO_PKG_VERSION"));
+    let protocol = raft_cluster::PROTOCOL_VERSION;
+    let version =
+        format!("node {} (protocol {protocol}, libzmq {libzmq})", env!("CARGO_PKG_VERSION"));
     assert_eq!(site.succeeds("--version"), [version]);
     let help = site.succeeds("--help").join("\n");
     assert!(help.contains("--pid") && !help.contains("supervised"), "{help}");
