@@ -114,11 +114,14 @@ fn with_zone_index(endpoint: &str) -> io::Result<String> {
         return Ok(endpoint.into());
     };
     let port: u16 = port.parse().map_err(io::Error::other)?;
-    let found = (address, port).to_socket_addrs().ok().and_then(|mut found| found.next());
-    found.map(|address| format!("tcp://{address}")).ok_or_else(|| {
-        let zone = address.rsplit('%').next().unwrap_or_default();
-        io::Error::other(format!("this machine has no network interface `{zone}`"))
-    })
+    let found = (address, port).to_socket_addrs().map_err(|error| {
+        io::Error::other(format!(
+            "cannot resolve `{address}` ({error}): the name after `%` must be that of a network \
+             interface of this machine, and may follow only a link-local address"
+        ))
+    })?;
+    let found = found.as_slice().first().ok_or(io::ErrorKind::AddrNotAvailable)?;
+    Ok(format!("tcp://{found}"))
 }
 
 #[cfg(test)]
@@ -141,6 +144,14 @@ mod tests {
             bound.map(drop)
         };
         when_available(&format!("tcp://{address}"), bind).unwrap();
+    }
+
+    /// The GNU C library refuses the name of an existing interface behind this address.
+    #[test]
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    fn the_error_for_an_interface_does_not_guess_its_cause() {
+        let error = with_zone_index("tcp://[::1%lo]:4001").unwrap_err().to_string();
+        assert!(error.contains("`::1%lo`") && error.contains("only a link-local"), "{error}");
     }
 
     #[test]
