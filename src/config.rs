@@ -2,26 +2,28 @@
 
 mod address;
 mod builder;
+mod claims;
 mod error;
 mod fields;
+mod json;
 mod keys;
 pub(crate) mod listen;
 mod local;
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::str::{self, FromStr};
+use std::str::FromStr;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
 
 use crate::id::{Pid, list};
 use crate::key::PublicKey;
-use address::{Address, Port, is_lock_of_other};
+use address::{Address, Port};
+use claims::Claims;
 use error::Place;
-use fields::{Field, fields, pid_of};
+use fields::{fields, pid_of};
 
 pub(crate) use address::name_and_port;
 pub use builder::{ConfigBuilder, ServerEntry};
@@ -59,8 +61,8 @@ pub use error::ConfigError;
 /// | `public_key` | optional: the server's public key, or a list of the old and the new one |
 /// | `info` | optional: any JSON of the application |
 ///
-/// Either every server lists a `public_key`, or none does. A server lists two keys only during a
-/// key rotation.
+/// A `cluster`, `listen` or `public_key` that is `null` counts as absent. Either every server lists
+/// a `public_key`, or none does. A server lists two keys only during a key rotation.
 ///
 /// Each server needs its own pid, key and url. Peers must be able to connect to the url, so it
 /// cannot contain a wildcard or port 0. Write IPv6 addresses in brackets: `[::1]:4001`. Host names
@@ -100,8 +102,8 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read, or if the configuration is invalid. The message names the
-    /// file, the server and the field, and says how to correct it.
+    /// Fails if the file cannot be read or is larger than 64 MiB, or if the configuration is
+    /// invalid. The message names the file, the server and the field, and says how to correct it.
     ///
     /// ```
     /// use raft_cluster::{Config, Pid};
@@ -113,14 +115,7 @@ impl Config {
     pub fn load(path: impl AsRef<Path>) -> Result<Self, ConfigError> {
         let path = path.as_ref();
         let place = Place::file(path);
-        let bytes = fs::read(path).map_err(|source| {
-            ConfigError::caused_by(source, format!("cannot read the configuration file {place}"))
-        })?;
-        let text = str::from_utf8(&bytes).map_err(|source| {
-            let message = format!("{place} is not UTF-8; save the configuration as UTF-8 text");
-            ConfigError::caused_by(source, message)
-        })?;
-        Self::parse(text, &place)
+        Self::parse(&json::read(path, &place)?, &place)
     }
 
     /// Creates a configuration for tests and demonstrations. It lists the servers 1 to `servers`,
@@ -185,7 +180,7 @@ impl Config {
     /// machine. The exception is `localhost`, for which it listens only on `127.0.0.1`.
     ///
     /// Set `listen` if the address in the url does not belong to the server's own machine, as in a
-    /// container or behind NAT. `0.0.0.0` stands for all IPv4 addresses, and `[::]` for all
+    /// container or behind NAT. `0.0.0.0` stands for all IPv4 addresses, and `[::]` or `*` for all
     /// addresses. Several servers may use the same value.
     pub fn listen(&self, pid: Pid) -> Option<SocketAddr> {
         self.members.get(&pid)?.listen
@@ -247,7 +242,7 @@ impl Config {
     }
 
     fn parse(text: &str, whole: &Place) -> Result<Self, ConfigError> {
-        let [object] = fields(read_json(text, whole)?, &["object"], whole)?;
+        let [object] = fields(json::parse(text, whole)?, &["object"], whole)?;
         let object = object.required("an object with `total` and `Servers`")?;
         let place = whole.object();
         let [total, cluster, servers] = fields(object, &["total", "cluster", "Servers"], &place)?;
@@ -273,33 +268,34 @@ impl Config {
             cluster: name,
             warnings: Vec::new(),
         };
+        let mut claims = Claims::default();
         for (index, server) in entries.into_iter().enumerate() {
-            config.add(server, &whole.server(index + 1, pid_of(server)))?;
+            config.add(server, &whole.server(index + 1, pid_of(server)), &mut claims)?;
         }
         config.require_all_keys_or_none(&place)?;
         Ok(config)
     }
 
     /// Adds the next server of the list.
-    fn add(&mut self, server: &RawValue, place: &Place) -> Result<(), ConfigError> {
+    fn add(
+        &mut self,
+        server: &RawValue,
+        place: &Place,
+        claims: &mut Claims,
+    ) -> Result<(), ConfigError> {
         let [pid_field, url_field, listen, key, info] =
             fields(server, &["mypid", "url", "listen", "public_key", "info"], place)?;
         let pid: Pid = pid_field.required("a whole number from 0 to 4294967295")?;
         let listed: String = url_field.required("a string, `host:port` or `ipc:///path`")?;
-        let info: Option<Value> = info.optional("any JSON")?;
+        let info: Option<Value> = info.parse("any JSON")?;
 
-        if let Some(index) = self.pids.iter().position(|&other| other == pid) {
-            let first = index + 1;
-            let mistake =
-                format!("is {pid}, the same as for server {first}; each must have its own");
-            return Err(pid_field.error(mistake));
-        }
+        claims.claim_pid(pid, pid_field)?;
         let Address { url, wrapped } =
             listed.parse().map_err(|reason| url_field.error(format!("is {listed:?}: {reason}")))?;
-        self.reject_taken_address(url_field, &listed, &url)?;
+        claims.claim_url(pid, url_field, &listed, &url)?;
         let listen = listen::from_field(listen)?;
         let public_keys = keys::from_field(key, place)?;
-        self.reject_taken_key(place, &public_keys)?;
+        claims.claim_keys(pid, place, &public_keys)?;
 
         self.pids.push(pid);
         if let Some(Port { listed, port }) = wrapped {
@@ -310,20 +306,6 @@ impl Config {
             ));
         }
         self.members.insert(pid, Member { url, listen, public_keys, info });
-        Ok(())
-    }
-
-    /// Rejects a key that is already listed for another server, because the two servers could
-    /// impersonate each other.
-    fn reject_taken_key(&self, place: &Place, keys: &[PublicKey]) -> Result<(), ConfigError> {
-        for (index, key) in keys.iter().enumerate() {
-            let has_it = |(_, member): &(&Pid, &Member)| member.public_keys.contains(key);
-            if let Some((first, _)) = self.members.iter().find(has_it) {
-                let name = keys::name(index, keys.len());
-                let mistake = format!("{name} is the key of pid {first}; each must have its own");
-                return Err(place.error(mistake));
-            }
-        }
         Ok(())
     }
 
@@ -341,32 +323,6 @@ impl Config {
             list(&without)
         )))
     }
-
-    /// Rejects a url that another server already has. Also rejects a pair of `ipc://` urls such as
-    /// `/a` and `/a.lock`, where one server's socket would be the other's lock file. `listed` is
-    /// the value of the field, and `url` its normalized form.
-    fn reject_taken_address(
-        &self,
-        field: Field<'_>,
-        listed: &str,
-        url: &str,
-    ) -> Result<(), ConfigError> {
-        let taken = |(_, member): &(&Pid, &Member)| member.url == url;
-        if let Some((first, _)) = self.members.iter().find(taken) {
-            return Err(field.error(format!(
-                "is {listed:?}, which is {url}, the address of pid {first}; each must have its own"
-            )));
-        }
-        let beside = |(_, member): &(&Pid, &Member)| is_lock_of_other(&member.url, url);
-        if let Some((first, member)) = self.members.iter().find(beside) {
-            return Err(field.error(format!(
-                "is {listed:?}, which conflicts with {:?} of pid {first}: a server also locks the \
-                 file `PATH.lock` beside its own path; rename one of the two",
-                member.url
-            )));
-        }
-        Ok(())
-    }
 }
 
 impl FromStr for Config {
@@ -375,19 +331,4 @@ impl FromStr for Config {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         Self::parse(text, &Place::text())
     }
-}
-
-fn read_json<'a>(text: &'a str, place: &Place) -> Result<&'a RawValue, ConfigError> {
-    // Some editors put a byte order mark at the start of a text file.
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    if text.trim().is_empty() {
-        let message = format!("{place} is empty; it must be a JSON object with the field `object`");
-        return Err(ConfigError::new(message));
-    }
-    // Parsing into a `RawValue` misses errors that only full decoding finds, such as half of a
-    // surrogate pair. The whole text is therefore decoded first. After that, the only possible
-    // error in a field is a wrong type.
-    serde_json::from_str::<Value>(text)
-        .and_then(|_| serde_json::from_str(text))
-        .map_err(|source| ConfigError::caused_by(source, format!("{place} is not JSON")))
 }

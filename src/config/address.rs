@@ -45,23 +45,25 @@ pub(super) enum UrlError {
     NoHost,
     #[error(
         "host `{host}` is a wildcard, which no peer can connect to; name the address where peers \
-         find this server, and write the wildcard in the field `listen`"
+         find this server, and write the wildcard with its port, such as `*:4001`, in the field \
+         `listen`"
     )]
     WildcardHost { host: String },
     #[error(
-        "invalid host {host:?}; use a name of letters, digits, `-`, `_` and dots, or an address"
+        "invalid host {host:?}; use an address, or a name of letters, digits, `-` and `_` with \
+         single dots between its parts"
     )]
     InvalidHost { host: String },
     #[error("invalid IPv4 address {host:?}; write four numbers from 0 to 255, separated by dots")]
     InvalidIpv4 { host: String },
-    #[error("invalid IPv6 address in brackets; write it like `[::1]:34465`")]
+    #[error("invalid IPv6 address in brackets; write it like `[::1]:4001`")]
     InvalidIpv6,
     #[error(
         "a link-local address needs the network interface that leads there, such as \
-         `[fe80::1%eth0]:34465`; its name must be the same on all machines"
+         `[fe80::1%eth0]:4001`; its name must be the same on all machines"
     )]
     NoInterface,
-    #[error("an IPv6 address must stand in brackets; write it like `[::1]:34465`")]
+    #[error("an IPv6 address must stand in brackets; write it like `[::1]:4001`")]
     NoBrackets,
     #[error("no port; write `host:port`, with a port from 1 to 65535")]
     NoPort,
@@ -79,17 +81,6 @@ pub(super) enum UrlError {
     InvalidPath,
     #[error("the path has {length} bytes; the maximum is {MAX_PATH_BYTES}, so use a shorter path")]
     PathTooLong { length: usize },
-}
-
-/// Returns whether one url is the lock file of the other, as `ipc:///a.lock` is for `ipc:///a`.
-pub(super) fn is_lock_of_other(one: &str, other: &str) -> bool {
-    /// A server that listens on a Unix socket also locks a file whose path is the socket's path
-    /// plus this suffix.
-    const SUFFIX: &str = ".lock";
-    let is_lock = |lock: &str, url: &str| {
-        url.starts_with("ipc://") && lock.strip_suffix(SUFFIX).is_some_and(|path| path == url)
-    };
-    is_lock(one, other) || is_lock(other, one)
 }
 
 /// Returns the host name and the port of a normalized url, or `None` if it has a numeric address or

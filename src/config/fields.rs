@@ -57,12 +57,20 @@ impl<'a> Field<'a> {
         self,
         wanted: &'static str,
     ) -> Result<T, ConfigError> {
-        let value = self.optional(wanted)?;
+        let value = self.parse(wanted)?;
         value.ok_or_else(|| self.error(format!("is missing; it must be {wanted}")))
     }
 
-    /// Parses a field that may be missing.
+    /// Parses a field that may be missing, or `null`, which serializers write for an unset value.
     pub(super) fn optional<T: Deserialize<'a>>(
+        self,
+        wanted: &'static str,
+    ) -> Result<Option<T>, ConfigError> {
+        self.parse(wanted).map(Option::flatten)
+    }
+
+    /// Parses the field as a `T`, even if it is `null`. Returns `None` only if it is missing.
+    pub(super) fn parse<T: Deserialize<'a>>(
         self,
         wanted: &'static str,
     ) -> Result<Option<T>, ConfigError> {

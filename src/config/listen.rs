@@ -9,7 +9,7 @@ use super::fields::Field;
 
 /// The expected value of the field `listen`, for error messages.
 pub(crate) const WANTED: &str = "an address of the server's machine with a port, such as \
-                                 `0.0.0.0:34465`, `[::]:34465` or `10.0.0.1:34465`";
+                                 `10.0.0.1:4001`, `0.0.0.0:4001` or `*:4001`";
 
 /// Returns the address in the field, if the field is present.
 pub(super) fn from_field(field: Field<'_>) -> Result<Option<SocketAddr>, ConfigError> {
@@ -20,9 +20,16 @@ pub(super) fn from_field(field: Field<'_>) -> Result<Option<SocketAddr>, ConfigE
     }
 }
 
-/// Parses an address with a port, with or without `tcp://`.
+/// Parses an address with a port, with or without `tcp://`. The host `*` is short for `[::]`.
 pub(crate) fn parse(text: &str) -> Option<SocketAddr> {
-    let address: SocketAddr = text.strip_prefix("tcp://").unwrap_or(text).parse().ok()?;
+    let authority = match text.split_once("://") {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("tcp") => rest,
+        _ => text,
+    };
+    let address: SocketAddr = match authority.strip_prefix("*:") {
+        Some(port) => format!("[::]:{port}").parse().ok()?,
+        None => authority.parse().ok()?,
+    };
     (address.port() != 0).then_some(address)
 }
 

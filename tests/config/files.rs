@@ -4,18 +4,19 @@
 //! and its sources must contain the listed words.
 
 use std::error::Error;
-use std::fs;
+use std::fs::{self, File};
 use std::iter;
 use std::path::Path;
 
+use harness::within_bound;
 use raft_cluster::{Config, Pid};
+use serde_json::{Value, json};
 
 /// Returns a configuration with one server for each url. Pids start at 1.
 fn with_urls(urls: &[&str]) -> String {
-    let servers: Vec<_> = iter::zip(1.., urls)
-        .map(|(pid, url)| serde_json::json!({"mypid": pid, "url": url}))
-        .collect();
-    serde_json::json!({"object": {"total": servers.len(), "Servers": servers}}).to_string()
+    let servers: Vec<_> =
+        iter::zip(1.., urls).map(|(pid, url)| json!({"mypid": pid, "url": url})).collect();
+    json!({"object": {"total": servers.len(), "Servers": servers}}).to_string()
 }
 
 /// Returns a configuration with these entries in `Servers` and a matching `total`.
@@ -112,6 +113,45 @@ fn a_byte_order_mark_is_skipped() {
     assert_eq!(marked, text.parse().unwrap());
 }
 
+#[test]
+fn an_optional_field_may_be_null() {
+    let unset: Config = r#"{"object": {"total": 1, "cluster": null, "Servers": [
+            {"mypid": 1, "url": "a:1", "listen": null, "public_key": null}]}}"#
+        .parse()
+        .unwrap();
+    assert_eq!(unset, with_urls(&["a:1"]).parse().unwrap());
+}
+
+#[test]
+fn info_is_any_json_even_null() {
+    let config: Config =
+        with_servers(&[r#"{"mypid": 1, "url": "a:1", "info": null}"#]).parse().unwrap();
+    assert_eq!(config.info(Pid::new(1)), Some(&Value::Null));
+}
+
+/// Comparing each server with all earlier ones would take many times the bound.
+#[test]
+fn a_long_list_of_servers_loads() {
+    const SERVERS: usize = 50_000;
+    let server =
+        |pid| format!(r#"{{"mypid": {pid}, "url": "ipc:///{pid}", "public_key": "{pid:064}"}}"#);
+    let servers: Vec<String> = (0..SERVERS).map(server).collect();
+    let text = with_servers(&servers.iter().map(String::as_str).collect::<Vec<_>>());
+    let config = within_bound("the configuration loads", move || text.parse::<Config>());
+    assert_eq!(config.unwrap().pids().len(), SERVERS);
+}
+
+#[test]
+fn a_file_above_64_mib_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("zeros.json");
+    for (length, words) in [(64 << 20, "is not JSON"), ((64 << 20) + 1, "is larger than 64 MiB")] {
+        File::create(&path).unwrap().set_len(length).unwrap();
+        let error = Config::load(&path).unwrap_err();
+        assert_has(&error.to_string(), &["zeros.json", words], "zeros");
+    }
+}
+
 /// Returns invalid texts, each with the words that its error must contain.
 fn wrong_texts() -> Vec<(String, &'static [&'static str])> {
     [wrong_json(), wrong_fields(), wrong_servers(), wrong_urls()].concat()
@@ -126,6 +166,17 @@ fn wrong_json() -> Vec<(String, &'static [&'static str])> {
         ("{\"object\": {", &["is not JSON", "EOF", "line 1 column 12"]),
         (r#"{"object": {"total": 1, "Servers": []}} {}"#, &["trailing", "line 1 column 41"]),
         (r#"{"object": {"cluster": "\ud800"}}"#, &["is not JSON", "line 1 column"]),
+        ("// orders\n{}", &["line 1 column 1", "JSON has no comments"]),
+        ("{\"é\": 1,\r\n /* old */}", &["line 2 column 2", "JSON has no comments"]),
+        ("{\"object\": 1 # one\n}", &["line 1 column 14", "JSON has no comments"]),
+        ("\u{feff}{}\n\n// end", &["line 3 column 1", "JSON has no comments"]),
+        (r#"{"object": NaN}"#, &["line 1 column 12", "no NaN or Infinity"]),
+        (r#"{"object": -Infinity}"#, &["line 1 column 13", "no NaN or Infinity"]),
+        ("{'object': 1}", &["line 1 column 2", "straight double quotes"]),
+        ("{“object”: 1}", &["line 1 column 2", "straight double quotes"]),
+        ("```json\n{}\n```", &["line 1 column 1", "Markdown"]),
+        (r#"{"object": "\#"}"#, &["is not JSON", "invalid escape"]),
+        (r#"{"object": "a://b" "c"}"#, &["is not JSON", "line 1 column 20"]),
         (r#"{"object": {"total": 1e999}}"#, &["is not JSON", "out of range"]),
     ]
     .map(|(text, words)| (text.to_owned(), words))
@@ -213,9 +264,9 @@ fn wrong_urls() -> Vec<(String, &'static [&'static str])> {
         ("0.0.0.0:34465", &["`0.0.0.0` is a wildcard"]),
         ("[::]:34465", &["`::` is a wildcard"]),
         ("[::ffff:0.0.0.0]:34465", &["is a wildcard"]),
-        ("::1:34465", &["must stand in brackets", "`[::1]:34465`"]),
+        ("::1:34465", &["must stand in brackets", "`[::1]:4001`"]),
         ("fe80::1", &["must stand in brackets"]),
-        ("[::1:34465", &["invalid IPv6 address", "`[::1]:34465`"]),
+        ("[::1:34465", &["invalid IPv6 address", "`[::1]:4001`"]),
         ("[127.0.0.1]:34465", &["invalid IPv6 address"]),
         ("[fe80::1]:34465", &["needs the network interface"]),
         ("[::1%]:34465", &["invalid IPv6 address"]),

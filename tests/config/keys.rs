@@ -10,17 +10,10 @@ const KEYS: [&str; 4] = [
     "0000000000000000000000000000000000000000000000000000000000000000",
 ];
 
-/// Returns a configuration of servers 1, 2 and so on with these values in `public_key`. `null`
-/// leaves the field out.
+/// Returns a configuration of servers 1, 2 and so on with these values in `public_key`.
 pub fn parse(keys: &[Value]) -> Result<Config, ConfigError> {
-    let server = |(pid, key): (usize, &Value)| {
-        let mut server = json!({"mypid": pid, "url": format!("a:{pid}")});
-        if !key.is_null() {
-            server["public_key"] = key.clone();
-        }
-        server
-    };
-    let servers: Vec<Value> = (1..).zip(keys).map(server).collect();
+    let server = |(pid, key)| json!({"mypid": pid, "url": format!("a:{pid}"), "public_key": key});
+    let servers: Vec<Value> = (1_u32..).zip(keys).map(server).collect();
     json!({"object": {"total": keys.len(), "Servers": servers}}).to_string().parse()
 }
 
@@ -78,6 +71,12 @@ fn invalid_keys_are_rejected_with_the_full_message() {
 #[test]
 fn servers_without_a_key_are_named() {
     let [a, b, ..] = KEYS;
-    let error = parse(&[Value::Null, json!([a, b]), Value::Null]).unwrap_err().to_string();
+    let servers = json!([
+        {"mypid": 1, "url": "a:1"},
+        {"mypid": 2, "url": "a:2", "public_key": [a, b]},
+        {"mypid": 3, "url": "a:3", "public_key": null},
+    ]);
+    let text = json!({"object": {"total": 3, "Servers": servers}}).to_string();
+    let error = text.parse::<Config>().unwrap_err().to_string();
     assert!(error.contains("these have none: 1, 3;"), "{error}");
 }

@@ -12,15 +12,26 @@ fn the_address_is_numeric_and_has_a_port() {
         ("0.0.0.0:34465", "0.0.0.0:34465"),
         ("tcp://10.0.0.1:34465", "10.0.0.1:34465"),
         ("[::]:34465", "[::]:34465"),
+        ("*:34465", "[::]:34465"),
     ] {
         let config = config("db-1:34465", listed).unwrap();
         assert_eq!(config.listen(Pid::new(1)), Some(address.parse().unwrap()));
     }
-    for wrong in ["", "0.0.0.0", "0.0.0.0:0", "0.0.0.0:100001", ":34465", "*:34465", "eth0:34465"] {
+    for wrong in ["", "0.0.0.0", "0.0.0.0:0", "0.0.0.0:100001", ":34465", "*:0", "eth0:34465"] {
         let message = config("db-1:34465", wrong).unwrap_err().to_string();
-        let words =
-            ["server 1 (pid 1)", "field `listen`", &format!("{wrong:?}"), "`0.0.0.0:34465`"];
+        let words = ["server 1 (pid 1)", "field `listen`", &format!("{wrong:?}"), "`0.0.0.0:4001`"];
         assert!(words.iter().all(|word| message.contains(word)), "{message}");
+    }
+}
+
+#[test]
+fn a_wildcard_that_the_url_refuses_can_move_to_listen() {
+    for wildcard in ["*:4001", "tcp://*:4001", "TCP://*:4001", "0.0.0.0:4001", "tcp://[::]:4001"] {
+        let error = Config::builder().server(Pid::new(1), wildcard).build().unwrap_err();
+        assert!(error.to_string().contains("the field `listen`"), "{error}");
+        let address = config("db-1:4001", wildcard).unwrap().listen(Pid::new(1)).unwrap();
+        assert!(address.ip().is_unspecified(), "{wildcard}");
+        assert_eq!(address.port(), 4001);
     }
 }
 

@@ -71,11 +71,11 @@ fn bind_port(endpoint: &str) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Parses an endpoint. The host `*` stands for all IPv4 and IPv6 addresses, or for all IPv4
-/// addresses if the machine does not support IPv6.
+/// Parses an endpoint. The hosts `*` and `[::]` stand for all IPv4 and IPv6 addresses, or for all
+/// IPv4 addresses if the machine does not support IPv6.
 fn parse(endpoint: &str) -> io::Result<SocketAddr> {
     let authority = endpoint.strip_prefix("tcp://").unwrap_or(endpoint);
-    let Some(port) = authority.strip_prefix("*:") else {
+    let Some(port) = authority.strip_prefix("*:").or(authority.strip_prefix("[::]:")) else {
         return authority.parse().map_err(io::Error::other);
     };
     let port = port.parse().map_err(io::Error::other)?;
