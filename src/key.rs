@@ -11,7 +11,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
+use std::str::{self, FromStr};
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -22,8 +22,8 @@ use self::pair::KeyPair;
 pub use self::public::PublicKey;
 use crate::id::Pid;
 
-/// How many bytes of a key file are read at most.
-const MAX_FILE_BYTES: usize = 4_096;
+/// The size of the largest key file. It may contain other things, such as certificates.
+const MAX_FILE_BYTES: usize = 1 << 20;
 
 /// The secret key of a server, which proves its identity to the peers. Keep it on the machine of
 /// the server.
@@ -61,18 +61,31 @@ impl SecretKey {
     ///
     /// # Errors
     ///
-    /// Fails if the file cannot be read or does not contain a key. It also fails if other
-    /// users can access the file.
+    /// Fails if the file cannot be read, is larger than 1 MiB, or does not contain a key. It also
+    /// fails if other users can access the file.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, KeyFileError> {
         let path = path.as_ref();
         let unreadable = |source| KeyFileError::Read { path: path.to_owned(), source };
         let file = File::open(path).map_err(unreadable)?;
         check_permissions(&file, path)?;
-        // Allocate enough up front. If the string grew, it would leave a copy of the secret in
+        // Allocate enough up front. If the vector grew, it would leave a copy of the secret in
         // freed memory.
-        let mut text = Zeroizing::new(String::with_capacity(2 * MAX_FILE_BYTES));
-        file.take(MAX_FILE_BYTES as u64).read_to_string(&mut text).map_err(unreadable)?;
-        text.parse().map_err(|reason| KeyFileError::NotAKey { path: path.to_owned(), reason })
+        let mut pem = Zeroizing::new(Vec::with_capacity(MAX_FILE_BYTES + 1));
+        file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut pem).map_err(unreadable)?;
+        if pem.len() > MAX_FILE_BYTES {
+            return Err(KeyFileError::TooLarge { path: path.to_owned() });
+        }
+        Self::from_pem(&pem).map_err(|reason| match str::from_utf8(&pem) {
+            Ok(_) => KeyFileError::NotAKey { path: path.to_owned(), reason },
+            Err(_) => {
+                let mistake = "the file is not UTF-8; save the key as PEM in UTF-8";
+                unreadable(io::Error::new(io::ErrorKind::InvalidData, mistake))
+            }
+        })
+    }
+
+    fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
+        KeyPair::from_pem(pem).map(Arc::new).map(Self)
     }
 
     /// Writes the key to a new file. Only its owner can read it.
@@ -96,7 +109,7 @@ impl SecretKey {
     }
 
     fn write_to(&self, file: &mut File) -> io::Result<()> {
-        file.write_all(self.0.pem().as_bytes())?;
+        file.write_all(self.0.pem())?;
         file.sync_all()
     }
 
@@ -116,7 +129,7 @@ impl FromStr for SecretKey {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
-        KeyPair::from_pem(text).map(Arc::new).map(Self)
+        Self::from_pem(text.as_bytes())
     }
 }
 
@@ -150,6 +163,13 @@ pub enum KeyFileError {
         path: PathBuf,
         /// The permissions of the file.
         mode: u32,
+    },
+    /// The file is larger than 1 MiB.
+    #[error("{path} is larger than {} MiB, the limit for a key file", MAX_FILE_BYTES >> 20)]
+    #[non_exhaustive]
+    TooLarge {
+        /// The file.
+        path: PathBuf,
     },
     /// The file does not contain a key.
     #[error("cannot use {path} as a secret key: {reason}")]

@@ -20,6 +20,9 @@ pub enum KeyError {
         /// The position of the character, counted from 1.
         position: usize,
     },
+    /// The text of a secret key is empty, or only white space.
+    #[error("it is empty: create a secret key with `openssl genpkey -algorithm ed25519`")]
+    Empty,
     /// The text is not a secret key.
     #[error(
         "a secret key must be an unencrypted Ed25519 key in PKCS#8 PEM: create one with `openssl \

@@ -11,6 +11,7 @@ use rustls::sign::CertifiedKey;
 use zeroize::Zeroizing;
 
 use super::{KeyError, PublicKey};
+use crate::text::skip_byte_order_mark;
 
 /// The bytes before an Ed25519 key in PKCS#8 (RFC 8410, §7). We build the encoding by hand because
 /// `ring` generates only version 2 of this format, which OpenSSL 3.0 cannot read.
@@ -21,7 +22,7 @@ const BYTES: usize = 32;
 
 /// A secret key and its public key.
 pub(super) struct KeyPair {
-    pem: Zeroizing<String>,
+    pem: Zeroizing<Vec<u8>>,
     certified: Arc<CertifiedKey>,
     public: PublicKey,
 }
@@ -32,22 +33,26 @@ impl KeyPair {
         getrandom::fill(&mut der[PKCS8_PREFIX.len()..])?;
         let base64 = Zeroizing::new(Base64::encode_string(&der));
         let lines = ["-----BEGIN PRIVATE KEY-----", &base64, "-----END PRIVATE KEY-----\n"];
-        Self::from_pem(&Zeroizing::new(lines.join("\n"))).map_err(io::Error::other)
+        Self::from_pem(Zeroizing::new(lines.join("\n")).as_bytes()).map_err(io::Error::other)
     }
 
     /// Parses a key. It drops the errors of the parsers, which may quote the secret text.
-    pub(super) fn from_pem(pem: &str) -> Result<Self, KeyError> {
-        let der = PrivatePkcs8KeyDer::from_pem_slice(pem.as_bytes());
+    pub(super) fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
+        let pem = trim_lines(pem);
+        if pem.trim_ascii().is_empty() {
+            return Err(KeyError::Empty);
+        }
+        let der = PrivatePkcs8KeyDer::from_pem_slice(&pem);
         let der = Zeroizing::new(der.map_err(|_| KeyError::NotPkcs8)?);
         let signer = ring::sign::any_eddsa_type(&der).map_err(|_| KeyError::NotPkcs8)?;
         let spki = signer.public_key().ok_or(KeyError::NotPkcs8)?.to_vec();
         let public = PublicKey::from_spki(&spki).ok_or(KeyError::NotPkcs8)?;
         // A raw public key takes the place of the certificate (RFC 7250).
         let certified = Arc::new(CertifiedKey::new(vec![spki.into()], signer));
-        Ok(Self { pem: Zeroizing::new(pem.to_owned()), certified, public })
+        Ok(Self { pem, certified, public })
     }
 
-    pub(super) fn pem(&self) -> &str {
+    pub(super) fn pem(&self) -> &[u8] {
         &self.pem
     }
 
@@ -58,4 +63,13 @@ impl KeyPair {
     pub(super) fn certified(&self) -> Arc<CertifiedKey> {
         Arc::clone(&self.certified)
     }
+}
+
+/// Removes the white space around each line, and a byte order mark before it. The parser does not
+/// recognize `-----BEGIN` after a mark, or before a tab. Any line can have a mark if files were
+/// concatenated.
+fn trim_lines(pem: &[u8]) -> Zeroizing<Vec<u8>> {
+    let lines = pem.split(|&byte| byte == b'\n');
+    let lines: Vec<&[u8]> = lines.map(|line| skip_byte_order_mark(line).trim_ascii()).collect();
+    Zeroizing::new(lines.join(&b'\n'))
 }

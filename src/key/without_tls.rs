@@ -13,11 +13,11 @@ impl KeyPair {
         Err(io::Error::new(io::ErrorKind::Unsupported, KeyError::NoTls))
     }
 
-    pub(super) fn from_pem(_pem: &str) -> Result<Self, KeyError> {
+    pub(super) fn from_pem(_pem: &[u8]) -> Result<Self, KeyError> {
         Err(KeyError::NoTls)
     }
 
-    pub(super) fn pem(&self) -> &str {
+    pub(super) fn pem(&self) -> &[u8] {
         match *self {}
     }
 

@@ -90,27 +90,63 @@ fn a_key_file_that_others_can_access_is_rejected() {
     SecretKey::load(&path).unwrap();
 }
 
+/// Saves this text as a private file, and loads it.
+fn load(text: &[u8]) -> Result<SecretKey, KeyFileError> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, text).unwrap();
+    SecretKey::load(&file)
+}
+
+#[test]
+fn a_key_loads_as_editors_and_tools_save_it() {
+    let (secret, public) = PAIRS[0];
+    let body = format!("{}\n", "A".repeat(64)).repeat(30);
+    let certificate = format!("-----BEGIN CERTIFICATE-----\n{body}-----END CERTIFICATE-----\n");
+    for text in [
+        secret.to_owned(),
+        format!("{secret}\n"),
+        secret.replace('\n', "\r\n"),
+        secret.replace('\n', "\r"),
+        secret.replace('\n', "\t\n"),
+        format!("\u{feff}{secret}"),
+        format!("{}{secret}", certificate.repeat(3)),
+        format!("{certificate}\u{feff}{secret}"),
+    ] {
+        assert_eq!(load(text.as_bytes()).expect(&text).public_key().to_string(), public);
+        assert_eq!(text.parse::<SecretKey>().expect(&text).public_key().to_string(), public);
+    }
+    let behind_latin_1 = [b"# M\xfcller\n", secret.as_bytes()].concat();
+    assert_eq!(load(&behind_latin_1).unwrap().public_key().to_string(), public);
+}
+
+#[test]
+fn a_key_file_above_1_mib_is_refused() {
+    let (secret, public) = PAIRS[0];
+    let mut text = format!("{secret}\n").into_bytes();
+    text.resize(1 << 20, b'#');
+    assert_eq!(load(&text).unwrap().public_key().to_string(), public);
+    text.push(b'#');
+    let error = load(&text).unwrap_err();
+    assert!(error.to_string().contains("is larger than 1 MiB"), "{error}");
+}
+
 #[test]
 fn a_key_file_holds_an_ed25519_key_in_pem() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("server.key");
     let (secret, public) = PAIRS[0];
-    let load = |text: &[u8]| {
-        fs::write(&path, text).unwrap();
-        fs::set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-        SecretKey::load(&path)
-    };
-    for text in [secret.to_owned(), format!("{secret}\n"), secret.replace('\n', "\r\n")] {
-        assert_eq!(load(text.as_bytes()).unwrap().public_key().to_string(), public);
-    }
     let x25519 = secret.replace("K2Vw", "K2Vu");
     for text in ["", public, &secret[..80], &x25519] {
         let error = load(text.as_bytes()).unwrap_err();
         assert!(matches!(error, KeyFileError::NotAKey { .. }), "{error}");
         assert!(!format!("{error:?}").contains(SECRET_PART), "{error}");
     }
-    for unreadable in [&path, folder.path(), &folder.path().join("none")] {
-        fs::write(&path, [0xff; 40]).unwrap();
+    assert!(load(b"\n").unwrap_err().to_string().contains("it is empty"));
+    let utf_16: Vec<u8> = secret.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let error = load(&[b"\xff\xfe", &utf_16[..]].concat()).unwrap_err();
+    assert!(matches!(error, KeyFileError::Read { .. }), "{error}");
+    assert!(format!("{error:?}").contains("UTF-8"), "{error:?}");
+
+    let folder = tempfile::tempdir().unwrap();
+    for unreadable in [folder.path(), &folder.path().join("none")] {
         let error = SecretKey::load(unreadable).unwrap_err();
         let read = matches!(error, KeyFileError::Read { .. } | KeyFileError::TooOpen { .. });
         assert!(read, "{error}");
