@@ -1,19 +1,21 @@
 //! Prints the messages and events of a server, as text or as JSON.
 
-use std::fmt::Display;
+use std::fmt::{self, Display, Formatter};
 use std::str;
 use std::time::Instant;
 
 use anyhow::Result;
 use raft_cluster::{Diagnosis, Envelope, Event, PeerChanges, Pid, Recipient, Stats};
-use serde_json::{Value, json};
+use raft_terminal::{Escaped, EscapedBytes, EscapedJson};
+use serde::Serialize;
+use serde_json::json;
 
 use crate::args::Args;
 use crate::console::{Exit, Stdout, warn};
 
-/// The name and the value of a field in a JSON object. Objects are printed from a list of these,
-/// because a [`Value`] would not keep the fields in order.
-type Field = (&'static str, Value);
+/// The name and the JSON of a field in an object. Objects are printed from a list of these, because
+/// a [`serde_json::Value`] would not keep the fields in order.
+type Field<'a> = (&'static str, Box<dyn Display + 'a>);
 
 pub struct Printer {
     pid: Pid,
@@ -33,7 +35,7 @@ impl Printer {
 
     pub fn listening(&mut self, url: &str) {
         let text = format!("server {} listens on {url}", self.pid);
-        self.print(text, "listening", &[("url", json!(url))]);
+        self.print(text, "listening", &[field("url", url)]);
     }
 
     /// Prints messages and events, ordered so that a peer's `Up` event comes before its first
@@ -68,15 +70,11 @@ impl Printer {
             Ok(changes @ PeerChanges { added, removed, changed, .. }) => self.print(
                 format!("server {} has read its configuration again: {changes}", self.pid),
                 "reconfigured",
-                &[
-                    ("added", json!(added)),
-                    ("removed", json!(removed)),
-                    ("changed", json!(changed)),
-                ],
+                &[field("added", added), field("removed", removed), field("changed", changed)],
             ),
             Err(error) => {
                 if self.json {
-                    self.print_json("not_reconfigured", &[("error", json!(format!("{error:#}")))]);
+                    self.print_json("not_reconfigured", &[field("error", format!("{error:#}"))]);
                 }
                 warn(format_args!("{error:#}; nothing was changed"));
             }
@@ -92,7 +90,7 @@ impl Printer {
         self.print(
             format!("server {pid} has ended: {received} received, {undelivered} undelivered"),
             "ended",
-            &[("received", json!(received)), ("undelivered", json!(undelivered))],
+            &[field("received", received), field("undelivered", undelivered)],
         );
         self.stdout.finish()
     }
@@ -101,10 +99,10 @@ impl Printer {
         let from = envelope.from;
         if self.json {
             let [to, msg_id, msg] = envelope_fields(envelope);
-            self.print_json("message", &[("from", json!(from)), to, msg_id, msg]);
+            self.print_json("message", &[field("from", from), to, msg_id, msg]);
             return;
         }
-        let text = escape(&envelope.msg);
+        let text = EscapedBytes(&envelope.msg);
         match envelope.to {
             Recipient::Broadcast => self.stdout.print(format_args!("peer {from} to all: {text}")),
             Recipient::Peer(to) => self.stdout.print(format_args!("peer {from} to {to}: {text}")),
@@ -117,94 +115,93 @@ impl Printer {
     }
 
     fn print(&mut self, text: impl Display, event: &str, fields: &[Field]) {
-        if self.json { self.print_json(event, fields) } else { self.stdout.print(text) }
+        if self.json { self.print_json(event, fields) } else { self.stdout.print(Escaped(&text)) }
     }
 
     fn print_json(&mut self, event: &str, fields: &[Field]) {
-        let fields: String =
-            fields.iter().map(|(name, value)| format!(r#""{name}":{value},"#)).collect();
+        let fields = Fields(fields);
         let pid = self.pid;
         let at = self.started.elapsed().as_micros() as f64 / 1e6;
         self.stdout.print(format_args!(r#"{{"event":"{event}","pid":{pid},{fields}"at":{at:?}}}"#));
     }
 }
 
-fn event_fields(event: &Event) -> (&'static str, Vec<Field>) {
-    let peer = |pid: &Pid| ("peer", json!(pid));
+fn event_fields(event: &Event) -> (&'static str, Vec<Field<'_>>) {
+    let peer = |pid: &Pid| field("peer", pid);
     let explained = |diagnosis: &Diagnosis| {
-        vec![peer(&diagnosis.peer()), ("diagnosis", json!(diagnosis.to_string()))]
+        vec![peer(&diagnosis.peer()), field("diagnosis", diagnosis.to_string())]
     };
     match event {
         Event::Up { peer: pid, .. } => ("up", vec![peer(pid)]),
         Event::Down { diagnosis, .. } => ("down", explained(diagnosis)),
         Event::Restarted { peer: pid, .. } => ("restarted", vec![peer(pid)]),
         Event::Left { peer: pid, finished, .. } => {
-            ("left", vec![peer(pid), ("finished", json!(finished))])
+            ("left", vec![peer(pid), field("finished", finished)])
         }
         Event::Absent { diagnosis, .. } => ("absent", explained(diagnosis)),
         Event::OneWay { diagnosis, .. } => ("one_way", explained(diagnosis)),
         Event::Stalled { peer: pid, .. } => ("stalled", vec![peer(pid)]),
         Event::Flowing { peer: pid, .. } => ("flowing", vec![peer(pid)]),
         Event::Missed { peer: pid, count, .. } => {
-            ("missed", vec![peer(pid), ("count", json!(count))])
+            ("missed", vec![peer(pid), field("count", count)])
         }
         Event::Returned { peer: pid, envelope, reason, .. } => {
             let [to, msg_id, msg] = envelope_fields(envelope);
-            let reason = ("reason", json!(reason.to_string()));
+            let reason = field("reason", reason.to_string());
             ("returned", vec![peer(pid), to, msg_id, msg, reason])
         }
         Event::Rejected { reason, address, count, .. } => {
-            let mut fields = vec![("reason", json!(reason.to_string()))];
+            let mut fields = vec![field("reason", reason.to_string())];
             if let Some(address) = address {
-                fields.push(("address", json!(address)));
+                fields.push(field("address", address));
             }
-            fields.push(("count", json!(count)));
+            fields.push(field("count", count));
             ("rejected", fields)
         }
-        other => ("other", vec![("text", json!(other.to_string()))]),
+        other => ("other", vec![field("text", other.to_string())]),
     }
 }
 
-fn envelope_fields(envelope: &Envelope) -> [Field; 3] {
+fn envelope_fields(envelope: &Envelope) -> [Field<'_>; 3] {
     let to = match envelope.to {
         Recipient::Broadcast => json!("broadcast"),
         Recipient::Peer(pid) => json!(pid),
     };
     // A JSON string must be valid UTF-8, so any other message is printed as an array of bytes.
-    let msg = match str::from_utf8(&envelope.msg) {
-        Ok(text) => ("msg", json!(text)),
-        Err(_) => ("bytes", json!(envelope.msg[..])),
+    let msg: Field = match str::from_utf8(&envelope.msg) {
+        Ok(text) => field("msg", text),
+        Err(_) => ("bytes", Box::new(ByteArray(&envelope.msg))),
     };
-    [("to", to), ("msg_id", json!(envelope.msg_id)), msg]
+    [field("to", to), field("msg_id", envelope.msg_id), msg]
 }
 
-/// Escapes control characters, so that a message stays on one line and cannot control the terminal.
-/// Bytes that are not UTF-8 are escaped too.
-fn escape(message: &[u8]) -> String {
-    let mut text = String::with_capacity(message.len());
-    for chunk in message.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            if character.is_control() {
-                text.extend(character.escape_default());
-            } else {
-                text.push(character);
-            }
+fn field(name: &'static str, value: impl Serialize) -> Field<'static> {
+    (name, Box::new(json!(value)))
+}
+
+/// Displays the fields of an object, each followed by a comma.
+struct Fields<'a>(&'a [Field<'a>]);
+
+impl Display for Fields<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        for (name, value) in self.0 {
+            write!(f, r#""{name}":{},"#, EscapedJson(value))?;
         }
-        text.push_str(&chunk.invalid().escape_ascii().to_string());
+        Ok(())
     }
-    text
 }
 
-#[test]
-fn control_characters_and_invalid_utf8_are_escaped() {
-    assert_eq!(escape(b"two\nlines\r \x1b[2J \xff"), r"two\nlines\r \u{1b}[2J \xff");
-    assert_eq!(escape("ein schöner Tag".as_bytes()), "ein schöner Tag");
-}
+/// Displays bytes as a JSON array. As a [`serde_json::Value`], each would take 32 bytes of memory.
+struct ByteArray<'a>(&'a [u8]);
 
-#[test]
-fn json_shows_a_message_that_is_not_utf8_as_its_bytes() {
-    let [.., text] = envelope_fields(&Envelope::broadcast("Mü"));
-    assert_eq!(text, ("msg", json!("Mü")));
-    let [.., bytes] = envelope_fields(&Envelope::broadcast(&b"M\xfc"[..]));
-    assert_eq!(bytes, ("bytes", json!([77, 252])));
+impl Display for ByteArray<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        f.write_str("[")?;
+        let mut separator = "";
+        for byte in self.0 {
+            write!(f, "{separator}{byte}")?;
+            separator = ",";
+        }
+        f.write_str("]")
+    }
 }
