@@ -24,7 +24,9 @@ use std::time::Duration;
 use std::{env, thread};
 
 use raft_cluster::crossbeam_channel::{bounded, select};
-use raft_cluster::{BoxError, Config, Envelope, Mailbox, OnOutage, Pid, Sender, Server};
+use raft_cluster::{
+    BoxError, Config, Envelope, Mailbox, OnOutage, Pid, Sender, Server, skip_byte_order_mark,
+};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 use signal_hook::iterator::Signals;
@@ -76,15 +78,18 @@ fn main() -> Result<(), BoxError> {
 /// returns that line instead of sending it.
 fn produce(outbox: &Sender<Envelope>) -> Result<Option<Vec<u8>>, BoxError> {
     let mut input = io::stdin().lock();
+    let mut buffer = Vec::new();
     loop {
-        let mut line = Vec::new();
-        input.read_until(b'\n', &mut line)?;
-        match line.last() {
-            None => return Ok(None),
-            Some(b'\n') => line.pop(),
-            Some(_) => return Ok(Some(line)),
+        buffer.clear();
+        input.read_until(b'\n', &mut buffer)?;
+        let line = skip_byte_order_mark(buffer.as_slice());
+        if line.is_empty() {
+            return Ok(None);
+        }
+        let Some(text) = line.strip_suffix(b"\r\n").or(line.strip_suffix(b"\n")) else {
+            return Ok(Some(line.to_vec()));
         };
-        outbox.send(Envelope::to(RECEIVER, line))?;
+        outbox.send(Envelope::to(RECEIVER, text.to_vec()))?;
     }
 }
 

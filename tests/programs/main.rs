@@ -62,6 +62,7 @@ table! {
         fails_if_a_signal_also_ends_its_input,
         does_not_send_a_line_that_a_signal_has_cut,
         sends_a_last_line_without_a_newline,
+        sends_no_byte_order_mark_or_line_end,
         does_not_quit_at_the_first_ctrl_c,
         quits_at_a_second_ctrl_c,
         #[ignore = "slow; `.ci/nightly` runs it"]

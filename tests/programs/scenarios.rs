@@ -192,6 +192,15 @@ pub fn sends_a_last_line_without_a_newline(program: Program) {
     assert_eq!(peer.receive().msg, "pay 2");
 }
 
+pub fn sends_no_byte_order_mark_or_line_end(program: Program) {
+    let site = Site::of(&[1, 2]);
+    let peer = Peer::start(&site);
+    let running = program.start(&site);
+    running.write("\u{feff}pay 1\r\n");
+    assert_eq!(peer.receive().msg, "pay 1");
+    running.assert_stops_cleanly();
+}
+
 /// This is repeated, because a race decides whether a program takes one signal for two.
 pub fn does_not_quit_at_the_first_ctrl_c(program: Program) {
     let site = Site::of(&[1, 2]);

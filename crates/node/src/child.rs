@@ -2,25 +2,17 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
-use std::process::{self, ChildStdin, ExitStatus, Stdio};
+use std::process::{self, ChildStdin, ChildStdout, ExitStatus, Stdio};
 
 use anyhow::{Context, Result};
-use crossbeam_channel::Sender;
 use raft_cluster::Pid;
 use raft_terminal::STDERR;
 
+use crate::command::Command;
 use crate::console::warn;
-use crate::input::Command;
 use crate::threads;
-
-/// What the parent receives from a child process: each line of its stdout, and then its exit.
-pub enum Output {
-    Line(Pid, String),
-    /// The child exited, and all its output was forwarded.
-    Closed(Pid),
-}
 
 /// The process of one server. Dropping it kills the process.
 pub struct Child {
@@ -29,13 +21,16 @@ pub struct Child {
 }
 
 impl Child {
-    /// Starts this program in a child process, as server `pid`. The child's stdout is sent to
-    /// `output`. Its stderr is copied to this process's stderr, with `label` before each line.
+    /// Starts this program in a child process, as server `pid`. Its stderr is copied to this
+    /// process's stderr, with `label` before each line.
+    ///
+    /// A new thread calls `read_stdout`, and then `on_close` once the child's stderr has ended too.
     pub fn spawn(
         pid: Pid,
         args: impl IntoIterator<Item = impl AsRef<OsStr>>,
         label: String,
-        output: Sender<Output>,
+        read_stdout: impl FnOnce(ChildStdout) + Send + 'static,
+        on_close: impl FnOnce() + Send + 'static,
     ) -> Result<Self> {
         let mut process = process::Command::new(env::current_exe()?)
             .args(args)
@@ -61,13 +56,11 @@ impl Child {
             }
         })?;
         threads::spawn(&format!("stdout of {pid}"), move || {
-            for line in lines(stdout) {
-                output.send(Output::Line(pid, line))?;
-            }
+            read_stdout(stdout);
             // Wait until the child's stderr is forwarded too. If that thread panicked, the panic
             // hook has already reported it.
             let _ = errors.join();
-            output.send(Output::Closed(pid))
+            on_close();
         })?;
         Ok(Self { process, stdin })
     }
@@ -77,8 +70,8 @@ impl Child {
     }
 
     pub fn send(&mut self, command: &Command) {
-        // The write fails if the child has exited. The parent learns of that from `Output::Closed`.
-        let _ = self.stdin.write_all(serde_json::json!(command).to_string().as_bytes());
+        // The write fails if the child has exited. The parent learns of that from `on_close`.
+        let _ = command.write_to(&self.stdin);
     }
 
     pub fn wait(mut self) -> io::Result<ExitStatus> {
@@ -95,7 +88,7 @@ impl Drop for Child {
 }
 
 /// Returns the lines of a pipe until it ends or breaks.
-fn lines(pipe: impl Read) -> impl Iterator<Item = String> {
+pub fn lines(pipe: impl Read) -> impl Iterator<Item = String> {
     let lines = BufReader::new(pipe).split(b'\n').map_while(Result::ok);
     lines.map(|line| String::from_utf8_lossy(&line).into_owned())
 }

@@ -1,5 +1,7 @@
 //! Reads commands from stdin: from the user at a terminal, from a pipe, or from the parent process.
 
+mod lines;
+
 use std::io::{self, BufRead, IsTerminal};
 use std::{process, str, thread};
 
@@ -9,28 +11,12 @@ use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::{Errno, ioctl_fionread, retry_on_intr};
 use rustix::process::getpgrp;
 use rustix::termios::tcgetpgrp;
-use serde::{Deserialize, Serialize};
 
 use crate::args::{Args, Mode};
+use crate::command::Command;
 use crate::console::{Exit, warn};
 use crate::signals::Interruption;
 use crate::threads;
-
-/// A command to a server. A parent process writes these as JSON to its child's stdin. It does not
-/// use signals, because a signal would kill a child that has not installed its handlers yet.
-#[derive(Serialize, Deserialize)]
-pub enum Command {
-    /// Sends a line of input as a message.
-    Send(Vec<u8>),
-    /// Sets the exit status, because the rest of the input cannot be read.
-    FailInput,
-    /// Drops the server's outbox, so that the server ends once its peers have finished too.
-    CloseOutbox,
-    /// Calls `Server::finish`, which ends the server once its peers have received its messages.
-    Finish,
-    Shutdown,
-    Reload,
-}
 
 /// Starts the thread that reads stdin, turns the input into commands, and passes them to `execute`.
 /// If stdin is a terminal, the thread first prints `hint`, which tells the user what to type.
@@ -43,10 +29,9 @@ pub fn start(
     let Args { supervised, stay, linger, stdin: reads_any_input, .. } = *args;
     let runs_all = matches!(args.mode(), Mode::All);
     threads::spawn("stdin", move || {
-        let stdin = io::stdin().lock();
+        let mut stdin = io::stdin().lock();
         if supervised {
-            let commands = serde_json::Deserializer::from_reader(stdin).into_iter();
-            for command in commands.map_while(Result::ok) {
+            while let Some(command) = Command::read_from(&mut stdin) {
                 execute(command);
             }
             // Stdin is a pipe from the parent process, and ends or breaks only when the parent
@@ -84,23 +69,16 @@ pub fn start(
 }
 
 fn send_lines(
-    mut input: impl BufRead,
+    input: impl BufRead,
     interruption: &Interruption,
     mut execute: impl FnMut(Command),
 ) -> io::Result<()> {
-    loop {
-        let mut line = Vec::new();
-        input.read_until(b'\n', &mut line)?;
-        if !line.ends_with(b"\n") {
-            // Ctrl-C also ends the program that writes to our pipe, usually within a line.
-            if !line.is_empty() && !interruption.arrives_soon() {
-                execute(Command::Send(line));
-            }
-            return Ok(());
-        }
-        line.pop();
-        execute(Command::Send(line));
+    let rest = lines::read(input, |line| execute(Command::Send(line)))?;
+    // Ctrl-C also ends the program that writes to our pipe, usually within a line.
+    if !rest.is_empty() && !interruption.arrives_soon() {
+        execute(Command::Send(rest));
     }
+    Ok(())
 }
 
 /// Returns whether a read from a terminal has failed because the terminal was closed, which is a

@@ -6,6 +6,7 @@
 
 mod args;
 mod child;
+mod command;
 mod console;
 mod demo;
 mod input;

@@ -22,8 +22,9 @@ use raft_cluster::{
 use self::files::{Files, Settings};
 use self::printer::Printer;
 use crate::args::Args;
+use crate::command::Command;
 use crate::console::{Exit, list, warn};
-use crate::input::{self, Command, split_pid};
+use crate::input::{self, split_pid};
 use crate::signals::{self, Interruption, Trigger};
 use crate::threads;
 

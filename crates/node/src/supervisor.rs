@@ -1,5 +1,7 @@
 //! `--all`: runs each server of the configuration in a child process.
 
+mod output;
+
 use std::collections::BTreeMap;
 use std::env;
 
@@ -7,10 +9,12 @@ use anyhow::{Context, Result, bail};
 use crossbeam_channel::{bounded, never, select};
 use raft_cluster::{Config, Pid};
 
+use self::output::MergedOutput;
 use crate::args::Args;
-use crate::child::{Child, Output};
-use crate::console::{Exit, Stdout, list, warn};
-use crate::input::{self, Command, split_pid};
+use crate::child::Child;
+use crate::command::Command;
+use crate::console::{Exit, list, warn};
+use crate::input::{self, split_pid};
 use crate::signals::{self, Trigger};
 
 const HINT: &str = "a line typed goes from the first server to all, `@3 text` to server 3, and \
@@ -31,26 +35,30 @@ pub fn run(args: &Args) -> Result<Exit> {
     let interruption = signals::watch(shutdown.clone(), reload.clone(), args.linger)?;
 
     let width = config.pids().iter().max().map_or(0, |pid| pid.to_string().len());
-    let label = |pid: Pid| format!("[{:>width$}] ", pid.as_u32());
-    let (sender, output) = bounded(0);
+    let output = MergedOutput::new(shutdown.clone());
+    let (sender, closed) = bounded(0);
     let mut supervisor = Supervisor { args, children: BTreeMap::new(), is_stopping: false };
     for &pid in config.pids() {
+        let label = format!("[{:>width$}] ", pid.as_u32());
+        // A line of JSON must remain valid, and already names its server.
+        let stdout_label = if args.json { String::new() } else { label.clone() };
+        let output = output.clone();
+        let read_stdout = move |stdout| output.copy(stdout, &stdout_label);
+        let sender = sender.clone();
+        let on_close = move || {
+            let _ = sender.send(pid); // fails only when the program exits
+        };
         let args = env::args_os().skip(1).filter(|arg| arg != "--all");
-        supervisor.children.insert(pid, Child::spawn(pid, args, label(pid), sender.clone())?);
+        supervisor.children.insert(pid, Child::spawn(pid, args, label, read_stdout, on_close)?);
     }
     let (sender, mut commands) = bounded(0);
     // Sending fails only when the program exits.
     input::start(args, HINT, interruption, move |command| drop(sender.send(command)))?;
 
-    let mut stdout = Stdout::default();
     let mut worst = Exit::Success;
     while !supervisor.children.is_empty() {
         select! {
-            recv(output) -> output => match output? {
-                Output::Line(_, line) if args.json => stdout.print(line),
-                Output::Line(pid, line) => stdout.print(label(pid) + &line),
-                Output::Closed(pid) => worst = worst.max(supervisor.reap(pid)?),
-            },
+            recv(closed) -> pid => worst = worst.max(supervisor.reap(pid?)?),
             recv(commands) -> command => match command {
                 Ok(Command::Send(line)) => {
                     if let Err(error) = supervisor.send_line(&line) {
@@ -67,11 +75,8 @@ pub fn run(args: &Args) -> Result<Exit> {
             recv(shutdown.fired()) -> _ => supervisor.send_to_all(&Command::Shutdown),
             recv(reload.fired()) -> _ => supervisor.send_to_all(&Command::Reload),
         }
-        if stdout.has_failed() {
-            supervisor.send_to_all(&Command::Shutdown);
-        }
     }
-    Ok(worst.max(stdout.finish()))
+    Ok(worst.max(output.finish()))
 }
 
 struct Supervisor<'a> {

@@ -15,14 +15,21 @@ use tempfile::TempDir;
 
 use super::audit::Audit;
 use super::relay::Relay;
-use crate::child::{Child, Output};
-use crate::input::Command;
+use crate::child::{self, Child};
+use crate::command::Command;
 use crate::signals::Trigger;
 
 pub const PIDS: [Pid; 5] = [Pid::new(1), Pid::new(2), Pid::new(3), Pid::new(4), Pid::new(5)];
 
 /// Whether the demo must use TLS. A cluster without TLS needs libzmq, which this build may lack.
 const NEEDS_KEYS: bool = !cfg!(feature = "zmq");
+
+/// What the demo receives from a child process: each line of its stdout, and then its exit.
+enum Output {
+    Line(Pid, String),
+    /// The child exited, and all its output was forwarded.
+    Closed(Pid),
+}
 
 /// How long the demo waits for messages to arrive or for servers to exit. This is long enough even
 /// on a busy machine.
@@ -105,7 +112,16 @@ impl Cluster {
         if NEEDS_KEYS {
             args.extend(["--secret-key", &directory]);
         }
-        let child = Child::spawn(pid, args, format!("[{pid}] "), self.sender.clone())?;
+        // Sending fails only when the demo is over.
+        let lines = self.sender.clone();
+        let read_stdout = move |stdout| {
+            for line in child::lines(stdout) {
+                let _ = lines.send(Output::Line(pid, line));
+            }
+        };
+        let closed = self.sender.clone();
+        let on_close = move || drop(closed.send(Output::Closed(pid)));
+        let child = Child::spawn(pid, args, format!("[{pid}] "), read_stdout, on_close)?;
         self.running.insert(pid, child);
         self.audit.sent(pid, &PIDS, greeting);
         Ok(())

@@ -175,6 +175,24 @@ fn input_that_cannot_be_read_is_named_and_sets_the_exit_status() {
 }
 
 #[test]
+fn input_that_is_not_lines_of_text_is_refused() {
+    let site = Site::of(&[1]);
+    let utf_16 = site.write("input", b"\xff\xfe@\x002\x00 \x00a\x00\n\x00");
+    let returns = site.write("returns", "@2 a\r@3 b\r");
+    let endless_line = site.path("zeros");
+    File::create(&endless_line).unwrap().set_len(65 << 20).unwrap();
+    for (input, cause) in
+        [(utf_16, "is UTF-16"), (returns, "CR alone"), (endless_line, "longer than 64 MiB")]
+    {
+        let mut node = site.node_command(&["--pid=1", "--stdin"]);
+        let Finished { code, stderr, .. } =
+            Process::spawn(node.stdin(File::open(input).unwrap())).finish();
+        assert_eq!(code, Some(1), "{stderr:#?}");
+        assert!(stderr[0].contains(cause), "{stderr:#?}");
+    }
+}
+
+#[test]
 fn piped_lines_cause_a_warning_unless_they_are_requested() {
     let site = Site::of(&[1, 2]);
     let server = Process::spawn(site.node_command(&["--pid=1", "--stay"]).stdin(Stdio::piped()));
@@ -210,4 +228,46 @@ fn received_by_server_2(input: impl AsRef<[u8]>, arguments: &[&str]) -> Vec<Stri
 fn a_last_line_without_a_newline_is_sent() {
     let received = received_by_server_2("pay 1\npay 2", &[]);
     assert_eq!(received, ["peer 1 to all: pay 1", "peer 1 to all: pay 2"]);
+}
+
+/// The second mark is that of a file which `cat` has appended.
+#[test]
+fn byte_order_marks_and_line_ends_are_no_part_of_a_line() {
+    let input = "\u{feff}@3 for three\r\n@2 for two\r\n\u{feff}@3 again\r\nfor all\r\n";
+    let received = received_by_server_2(input, &[]);
+    assert_eq!(received, ["peer 1 to 2: for two", "peer 1 to all: for all"]);
+}
+
+#[test]
+fn separators_and_controls_of_direction_are_escaped() {
+    let text = "one\u{2028}two\u{85} \u{9b}31m \u{202e}thgir schön 👩\u{200d}💻";
+    let escaped = r"one\u{2028}two\u{85} \u{9b}31m \u{202e}thgir";
+    let line = format!("peer 1 to all: {escaped} schön 👩\u{200d}💻");
+    assert_eq!(received_by_server_2(text, &[]), [line]);
+
+    let [line] = &received_by_server_2(text, &["--json"])[..] else { panic!("one message") };
+    assert!(line.contains(r#""one\u2028two\u0085 \u009b31m \u202ethgir schön "#), "{line}");
+    assert_eq!(serde_json::from_str::<Value>(line).unwrap()["msg"], text);
+}
+
+#[test]
+fn json_shows_a_message_that_is_not_utf8_as_its_bytes() {
+    let received = received_by_server_2(b"M\xc3\xbc\nM\xfc\n", &["--json"]);
+    assert!(received[0].contains(r#","msg":"Mü","#), "{received:#?}");
+    assert!(received[1].contains(r#","bytes":[77,252],"#), "{received:#?}");
+}
+
+/// These lines are longer than the pieces in which the parent copies them.
+#[test]
+fn with_all_long_lines_of_several_servers_stay_whole() {
+    let site = Site::of(&[1, 2, 3]);
+    let text = "ü".repeat(100_000);
+    let input = File::open(site.write("input", format!("{text}\n").repeat(5))).unwrap();
+    let mut node = site.node_command(&["--all", "--stdin", "--linger=60"]);
+    let Finished { code, stdout, stderr } = Process::spawn(node.stdin(input)).finish();
+    assert_eq!(code, Some(0), "{stderr:#?}");
+    for pid in [2, 3] {
+        let expected = format!("[{pid}] peer 1 to all: {text}");
+        assert_eq!(stdout.iter().filter(|line| **line == expected).count(), 5);
+    }
 }
