@@ -5,6 +5,7 @@
 
 mod files;
 mod metrics;
+mod outbox;
 mod printer;
 
 use std::panic;
@@ -20,6 +21,7 @@ use raft_cluster::{
 };
 
 use self::files::{Files, Settings};
+use self::outbox::Outbox;
 use self::printer::Printer;
 use crate::args::Args;
 use crate::command::Command;
@@ -161,13 +163,13 @@ fn read_input(
     shutdown: Trigger,
     reload: Trigger,
 ) -> Result<Arc<AtomicBool>> {
-    let mut outbox = Some(outbox);
+    let mut outbox = Some(Outbox::new(outbox));
     let has_lost_input = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&has_lost_input);
     let needs_all_lines = args.stdin;
     input::start(args, HINT, interruption, move |command| match command {
         Command::Send(line) => {
-            if let Err(error) = send_line(line, outbox.as_ref(), &monitor.peers()) {
+            if let Err(error) = send_line(line, outbox.as_mut(), &monitor) {
                 if needs_all_lines {
                     flag.store(true, Ordering::Relaxed);
                 }
@@ -183,8 +185,8 @@ fn read_input(
     Ok(has_lost_input)
 }
 
-fn send_line(line: Vec<u8>, outbox: Option<&Sender<Envelope>>, peers: &[Pid]) -> Result<()> {
-    let envelope = parse_line(line, peers)?;
+fn send_line(line: Vec<u8>, outbox: Option<&mut Outbox>, monitor: &Monitor) -> Result<()> {
+    let envelope = parse_line(line, monitor)?;
     let is_sent = match outbox {
         Some(outbox) => outbox.send(envelope).is_ok(),
         None => false,
@@ -194,9 +196,10 @@ fn send_line(line: Vec<u8>, outbox: Option<&Sender<Envelope>>, peers: &[Pid]) ->
 }
 
 /// Parses `@3 text` as a message to server 3, and any other line as a broadcast.
-fn parse_line(line: Vec<u8>, peers: &[Pid]) -> Result<Envelope> {
+fn parse_line(line: Vec<u8>, monitor: &Monitor) -> Result<Envelope> {
     let addressed = line.strip_prefix(b"@").and_then(|rest| split_pid(rest, b' '));
     let Some((pid, text)) = addressed else { return Ok(Envelope::broadcast(line)) };
+    let peers = monitor.peers();
     ensure!(peers.contains(&pid), "server {pid} is not a peer: the peers are {}", list(peers));
     Ok(Envelope::to(pid, text.to_vec()))
 }
