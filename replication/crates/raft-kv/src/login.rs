@@ -1,9 +1,9 @@
 //! Authenticates clients by a password.
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{fmt, fs};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -48,7 +48,7 @@ impl Source for PasswordFile {
 
     fn load(&self) -> Result<Passwords> {
         let failed = || format!("cannot use {self}");
-        let text = fs::read_to_string(&self.0).with_context(failed)?;
+        let text = secrets::read(&self.0).with_context(failed)?;
         Passwords::parse(&text).with_context(failed)
     }
 }

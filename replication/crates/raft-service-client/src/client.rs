@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_shared::text::trim_pem;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -348,7 +349,9 @@ fn parse_roots(
 ) -> Result<Vec<Certificate<'static>>, Box<dyn std::error::Error + Send + Sync>> {
     let mut roots = Vec::new();
     for pem in pems {
-        let certificates: Vec<_> = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>()?;
+        let pem = trim_pem(pem);
+        let certificates: Vec<_> =
+            CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>()?;
         if certificates.is_empty() {
             return Err("the text has no line \"-----BEGIN CERTIFICATE-----\"".into());
         }

@@ -10,6 +10,7 @@ mod fingerprint;
 #[cfg(feature = "process")]
 pub mod process;
 mod request_id;
+pub mod text;
 
 pub use content_hash::{AnswerHash, CommandHash};
 pub use error_debug::write_with_causes;

@@ -1,10 +1,11 @@
 //! Reads what `inspect --json` has printed, usually on another machine.
 
-use std::io::BufReader;
+use std::io::{BufRead, BufReader};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result};
 use raft_replica::Pid;
+use raft_replica::raft_cluster::skip_byte_order_mark;
 use serde::{Deserialize, Deserializer};
 
 use crate::args::Location;
@@ -35,7 +36,10 @@ pub struct Member {
 impl Description {
     /// Reads all descriptions in a file, which simply follow each other.
     pub fn read_all(from: &Location) -> Result<Vec<Self>> {
-        let reader = BufReader::new(backup::open(from)?);
+        let mut reader = BufReader::new(backup::open(from)?);
+        let start = reader.fill_buf().context("cannot read the description")?;
+        let mark_bytes = start.len() - skip_byte_order_mark(start).len();
+        reader.consume(mark_bytes);
         let values = serde_json::Deserializer::from_reader(reader).into_iter();
         values.collect::<Result<_, _>>().context("expected the output of `raftctl inspect --json`")
     }

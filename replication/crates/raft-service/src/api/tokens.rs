@@ -1,10 +1,10 @@
 //! The bearer tokens of a service, and their file.
 
 use std::collections::HashMap;
+use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::{fmt, fs};
 
 use raft_shared::process::secrets::{self, Line, SecretError};
 use raft_shared::process::{Reloadable, Source, Trigger, Watcher};
@@ -130,7 +130,7 @@ impl Source for TokenFile {
 
     fn load(&self) -> Result<Self::Value, Error> {
         let failed = format!("cannot use {self}");
-        let text = fs::read_to_string(&self.0).context(&failed)?;
+        let text = secrets::read(&self.0).context(&failed)?;
         parse(&text).context(&failed)
     }
 }

@@ -1,6 +1,14 @@
 //! The rules for a file with tokens or passwords. An error gives the number of the offending line,
 //! but never its text.
 
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use crate::text;
+
+/// The size of the largest file.
+const MAX_FILE_MEBIBYTES: usize = 64;
+
 /// The minimum length of a secret. Servers do not rate-limit failed attempts, so a secret must
 /// withstand many guesses.
 pub const MIN_CHARS: usize = 16;
@@ -37,6 +45,17 @@ pub enum SecretError {
         "the secret in line {0} has a space, a control character or a character beyond ASCII; {ADVICE}"
     )]
     InvalidCharacter(usize),
+}
+
+/// Returns the text of a file with secrets.
+///
+/// # Errors
+///
+/// If the file cannot be read, is too large, or is not UTF-8.
+pub fn read(path: &Path) -> io::Result<String> {
+    let content = text::read_file(path, MAX_FILE_MEBIBYTES)?;
+    String::from_utf8(content)
+        .map_err(|_| io::Error::new(ErrorKind::InvalidData, "it is not UTF-8; save it as UTF-8"))
 }
 
 /// Returns the lines of a file, except for empty ones and those that begin with `#`.
@@ -91,6 +110,12 @@ mod tests {
         let found: Vec<_> =
             lines(file).unwrap().iter().map(|line| (line.number, line.text)).collect();
         assert_eq!(found, [(3, "first"), (5, "second")]);
+    }
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        let error = read(Path::new("/dev/zero")).unwrap_err();
+        assert_eq!(error.to_string(), "it is larger than 64 MiB");
     }
 
     #[test]

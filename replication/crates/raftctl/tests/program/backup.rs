@@ -67,7 +67,9 @@ fn a_directory_is_set_aside_only_for_the_best_log_of_a_stopped_majority() {
     servers[0].propose(&1).unwrap();
     drop(servers);
     for pid in [1, 3] {
-        site.write(&format!("{pid}.json"), site.stdout(&format!("-d {pid} inspect --json")));
+        let description = site.stdout(&format!("-d {pid} inspect --json"));
+        let mark = if pid == 1 { "\u{feff}" } else { "" }; // as some editors save it
+        site.write(&format!("{pid}.json"), format!("{mark}{description}"));
     }
     site.expect("choose-log 3.json", 1, "only 1 of 3 voters");
     site.expect("choose-log 3.json --allow-minority", 0, "Server 3 has the most");

@@ -1,15 +1,16 @@
 //! Reads certificates and keys from PEM files. If a file contains something other than expected,
 //! the error says what was found.
 
-use std::fs;
 use std::path::Path;
 
+use raft_shared::text;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::error::{Context, Error};
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+/// The size of the largest file.
+const MAX_FILE_MEBIBYTES: usize = 1;
 
 /// The first byte of each certificate, key and PKCS #12 archive in DER.
 const DER_SEQUENCE: u8 = 0x30;
@@ -46,12 +47,8 @@ pub(super) fn read_key(file: &Path) -> Result<PrivateKeyDer<'static>, Error> {
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, Error> {
-    let mut content = fs::read(file).context("cannot read the file")?;
-    // Strip a byte order mark. The parser only recognizes a `-----BEGIN` at the very start of a
-    // line, so the mark would make it skip the first section of the file.
-    if content.starts_with(BYTE_ORDER_MARK) {
-        content.drain(..BYTE_ORDER_MARK.len());
-    }
+    let content = text::read_file(file, MAX_FILE_MEBIBYTES).context("cannot read the file")?;
+    let content = text::trim_pem(&content);
     if content.is_empty() {
         return Err(Error::new("the file is empty"));
     }

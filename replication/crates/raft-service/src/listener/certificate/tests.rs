@@ -107,6 +107,8 @@ fn the_usual_kinds_of_keys_and_files_are_accepted() {
         &format!("openssl genpkey -algorithm ed25519 -out server.key; {issue}"),
         "cat server.key server.pem other.pem >both; cp both server.key; cp both server.pem",
         r"printf '\357\273\277' | cat - server.pem other.pem >new; mv new server.pem",
+        r"printf '\357\273\277' | cat other.pem - server.key >new; mv new server.key",
+        r#"awk '{ print $0 "\t" }' server.key >new; mv new server.key"#,
     ] {
         assert!(load_after(script).is_ok(), "{script}");
     }
@@ -136,6 +138,7 @@ fn an_unusable_key_is_refused_with_its_cause() {
     for (script, cause) in [
         ("rm server.key", "cannot read the file: No such file"),
         ("rm server.key; mkdir server.key", "cannot read the file: Is a directory"),
+        ("ln -sf /dev/zero server.key", "cannot read the file: it is larger than 1 MiB"),
         (": >server.key", "the file is empty"),
         ("cp server.pem server.key", "the file has a certificate, but no private key"),
         ("openssl pkey -in other.key -pubout -out server.key", "the file has no section"),
