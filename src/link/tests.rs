@@ -126,8 +126,8 @@ fn the_goodbye_follows_the_acknowledgement_of_the_last_message() {
     assert!(pair.b.incoming.has_finished());
 
     // Nothing keeps A any longer, so it exits.
-    assert!(pair.a.outgoing.is_settled());
-    assert!(!pair.a.outgoing.lacks_confirmation_of_last_ack());
+    assert!(pair.a.outgoing.lifecycle().is_settled());
+    assert!(!pair.a.outgoing.peer().lacks_confirmation_of_last_ack());
     let last = pair.a.outgoing.final_frame(pair.now);
     assert_eq!(
         describe("A", &last),

@@ -267,7 +267,7 @@ impl Countdown {
         for peer in peers {
             let patience = self.patience(peer, drain.map(|drain| drain.stage));
             end = end.max(self.gives_up_at(peer, patience));
-            if peer.link.lacks_confirmation_of_last_ack() {
+            if peer.link.peer().lacks_confirmation_of_last_ack() {
                 end = end.max(closed_at + self.linger.max(MIN_CONFIRMATION_TIME));
             }
         }
@@ -277,7 +277,7 @@ impl Countdown {
 
     fn gives_up_at(&self, peer: AwaitedPeer<'_>, patience: Patience) -> Time {
         let lost_at = peer.absence.lost_at();
-        let stuck_at = self.began_at.max(peer.link.progressed_at()) + self.linger;
+        let stuck_at = self.began_at.max(peer.link.peer().progressed_at()) + self.linger;
         let lingered_at = self.began_at + self.linger;
         match patience {
             Patience::UntilDeparted => peer.departure.lost_at().max(lingered_at),
@@ -290,7 +290,7 @@ impl Countdown {
 
     fn patience(&self, peer: AwaitedPeer<'_>, drain: Option<DrainStage>) -> Patience {
         let link = peer.link;
-        if link.is_falsely_acknowledged() {
+        if link.peer().acknowledges_falsely() {
             // Such a peer can stay up for ever without sending a valid acknowledgement.
             return Patience::Linger;
         }
@@ -299,30 +299,36 @@ impl Countdown {
         let is_graceful = has_drained && self.ending != Ending::Panic;
         // A drained server has handled messages that nobody will resend, so its results are worth
         // waiting for a peer that is stuck, or that restarts at the same time.
-        if is_graceful && link.has_unacknowledged_ordinary() {
+        if is_graceful && link.streams().has_unacknowledged_ordinary() {
             return Patience::UntilDeparted;
         }
-        let lacks_messages = link.has_unacknowledged();
-        if !lacks_messages && link.peer_process().is_none() {
+        let lacks_messages = link.streams().has_unacknowledged();
+        if !lacks_messages && link.peer().process().is_none() {
             // The peer is probably not running, so it gets only one attempt to connect.
             return if peer.has_failed_to_connect { Patience::None } else { Patience::Linger };
         }
-        let lacks_goodbye = !link.is_settled();
+        let lacks_goodbye = !link.lifecycle().is_settled();
         let may_acknowledge = if lacks_messages {
-            !link.is_peer_inbox_closed()
+            !link.peer().is_inbox_closed()
         } else {
-            lacks_goodbye && link.hears_peer()
+            lacks_goodbye && link.peer().is_heard()
         };
         match self.ending {
-            Ending::Leave | Ending::Finish if link.has_unacknowledged_worth_any_wait() => {
+            Ending::Leave | Ending::Finish
+                if link.streams().has_unacknowledged_worth_any_wait() =>
+            {
                 Patience::UntilLost
             }
             Ending::Leave | Ending::Finish if lacks_messages => Patience::UntilStuck,
-            Ending::Leave | Ending::Finish if lacks_goodbye || link.awaits_successor() => {
+            Ending::Leave | Ending::Finish
+                if lacks_goodbye || link.lifecycle().awaits_successor(link.peer()) =>
+            {
                 Patience::UntilLost
             }
             _ if !may_acknowledge => Patience::None,
-            _ if is_graceful && link.has_unacknowledged_worth_any_wait() => Patience::UntilLost,
+            _ if is_graceful && link.streams().has_unacknowledged_worth_any_wait() => {
+                Patience::UntilLost
+            }
             _ if is_graceful || self.ending == Ending::Drop => Patience::UntilStuck,
             _ => Patience::Linger,
         }

@@ -1,7 +1,7 @@
 //! The counters of a stream.
 
 use crate::link::frame::Payload;
-use crate::stats::{PeerStats, ReturnCounts};
+use crate::stats::PeerStats;
 
 /// The statistics of one stream. Fields whose names end in `_bytes` count bytes, and all others
 /// count envelopes.
@@ -16,7 +16,6 @@ pub(super) struct Counts {
     pub(super) acknowledged_bytes: u64,
     pub(super) sent: u64,
     pub(super) resent: u64,
-    pub(super) returned: ReturnCounts,
 }
 
 impl Counts {
@@ -40,11 +39,5 @@ impl Counts {
         stats.acknowledged_bytes += self.acknowledged_bytes;
         stats.sent += self.sent;
         stats.resent += self.resent;
-        stats.returned.too_large += self.returned.too_large;
-        stats.returned.peer_down += self.returned.peer_down;
-        stats.returned.window_full += self.returned.window_full;
-        stats.returned.restarted += self.returned.restarted;
-        stats.returned.inbox_closed += self.returned.inbox_closed;
-        stats.returned.removed += self.returned.removed;
     }
 }

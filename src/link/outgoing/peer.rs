@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use super::capacity::Availability;
 use crate::id::IncarnationNumber;
-use crate::link::frame::{Acknowledgement, InboxState, Silence};
+use crate::link::frame::{Acknowledgement, InboxState, Phase, Progress, STREAMS, Silence};
 use crate::link::{AckTiming, Limits, PeerStatus, Presence};
+use crate::message::Envelope;
 use crate::stats::PeerState;
 use crate::time::Time;
 
 /// The state of the peer, as the input thread last reported it to the output thread.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct PeerView {
+pub(crate) struct PeerView {
     /// The incarnation number of this server's own process.
     own: IncarnationNumber,
     peer_timeout: Duration,
@@ -26,6 +27,8 @@ pub(super) struct PeerView {
     ///
     /// An older frame that arrives out of order does not reset this flag.
     has_last_ack: bool,
+    acknowledges_falsely: bool,
+    progressed_at: Time,
 }
 
 /// What has changed about the peer since the input thread's previous report.
@@ -48,6 +51,8 @@ impl PeerView {
             peer_timeout: limits.peer_timeout,
             status: PeerStatus::awaited(now),
             has_last_ack: false,
+            acknowledges_falsely: false,
+            progressed_at: now,
         }
     }
 
@@ -70,6 +75,7 @@ impl PeerView {
         // connection. A `status` from before the pause must not undo that.
         let confirmed_at = before.confirmed_at.max(status.confirmed_at);
         self.status = PeerStatus { ack_timing, confirmed_at, ..*status };
+        self.acknowledges_falsely = false;
         if change.restarted || change.returned {
             self.has_last_ack = false;
         }
@@ -79,16 +85,32 @@ impl PeerView {
         change
     }
 
+    /// Returns the peer's latest acknowledgement, if it is addressed to this process.
+    pub(super) fn ack_for_this_process(&self) -> Option<&Acknowledgement> {
+        Some(&self.status.received_ack).filter(|ack| ack.of == Some(self.own))
+    }
+
+    /// Records that the latest acknowledgement covers data that was never sent.
+    pub(super) fn note_false_ack(&mut self) {
+        self.acknowledges_falsely = true;
+    }
+
+    /// Records that the latest acknowledgement covers something new.
+    pub(super) fn note_progress(&mut self) {
+        self.progressed_at = self.status.heard_at;
+    }
+
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.status.confirmed_at += pause;
+        self.progressed_at += pause;
     }
 
     /// The latest time at which the connection to the peer was known to work.
-    pub(super) fn confirmed_at(&self) -> Time {
+    pub(crate) fn confirmed_at(&self) -> Time {
         self.status.confirmed_at
     }
 
-    pub(super) fn availability(&self, now: Time) -> Availability {
+    pub(crate) fn availability(&self, now: Time) -> Availability {
         let is_reachable = self.is_reachable(now);
         let is_two_way = is_reachable && self.is_heard();
         let is_awaited = is_reachable && self.status.presence == Presence::Awaited;
@@ -102,8 +124,103 @@ impl PeerView {
         }
     }
 
+    /// Returns the incarnation number of the peer's current process, or `None` if no frame has
+    /// arrived from the peer yet.
+    pub(crate) fn process(&self) -> Option<IncarnationNumber> {
+        self.status.incarnation
+    }
+
+    /// Whether the peer's current process has stopped accepting envelopes.
+    pub(crate) fn is_inbox_closed(&self) -> bool {
+        !self.is_open()
+    }
+
+    /// Returns whether the envelope is addressed to the wrong process of the peer.
+    ///
+    /// `for_incarnation` addresses an envelope to one process, and a restart replaces that process.
+    /// The default `Incarnation` names no process at all, so it is always wrong.
+    pub(crate) fn is_too_late_for(&self, envelope: &Envelope) -> bool {
+        let process = envelope.bound_to.number();
+        let is_replaced = self.process().is_some() && self.process() != process;
+        envelope.delivery.is_for_incarnation() && (is_replaced || process.is_none())
+    }
+
+    /// Returns whether the peer's process has ended in order. Its last frame, which says so, can
+    /// be lost. So it also counts if the peer has closed its inbox, left, and fallen silent.
+    pub(crate) fn has_ended(&self) -> bool {
+        match self.inbox() {
+            InboxState::Ended => true,
+            InboxState::Closed => self.status.presence == Presence::Gone,
+            InboxState::Open | InboxState::Removed => false,
+        }
+    }
+
+    /// Returns whether this server should start counting down the time after which it gives up on
+    /// sending to the peer. That is so if the peer never came up in time, is down, gets no frames
+    /// from this server, or has closed its inbox.
+    ///
+    /// The countdown gives the peer time to restart. It therefore does not start while the peer's
+    /// old process is still shutting down, although that process has closed its inbox.
+    pub(crate) fn is_away(&self, now: Time) -> bool {
+        match self.availability(now) {
+            Availability::Receiving | Availability::Awaited => self.status.is_unreached_since_start,
+            Availability::Closed => !self.is_stopping() || self.status.is_unreached_since_start,
+            Availability::Away | Availability::Stopped | Availability::Removed => true,
+        }
+    }
+
+    /// Returns whether the peer's application shut down or dropped its `Server` before finishing.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.status.phase == Phase::Stopping
+    }
+
+    /// Returns whether the peer has finished for good, and has closed its inbox.
+    pub(crate) fn has_finished(&self) -> bool {
+        self.status.phase == Phase::Finished && self.is_inbox_closed()
+    }
+
+    /// Returns whether the peer's goodbye has arrived, which follows its last message.
+    pub(crate) fn has_left(&self) -> bool {
+        self.status.presence.has_left()
+    }
+
+    /// Returns whether a stopping peer has nothing more to say. Its goodbye follows its last
+    /// answer, but can precede its last acknowledgement, so this waits for both, or for silence.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.is_stopping() && self.has_left() && !self.accepts_payloads()
+    }
+
+    /// Returns how far this server has received the peer's streams.
+    pub(crate) fn taken(&self) -> [Progress; STREAMS] {
+        self.status.ack_to_send.streams
+    }
+
+    /// Returns whether the input thread has reported that this server's inbox is closed. If so,
+    /// this server will acknowledge no further envelopes from the peer.
+    pub(crate) fn is_own_inbox_closed(&self) -> bool {
+        self.status.ack_to_send.inbox != InboxState::Open
+    }
+
+    /// Returns whether the peer's latest acknowledgement covers data that was never sent. While
+    /// that lasts, the link ignores the acknowledgements, and so makes no progress.
+    pub(crate) fn acknowledges_falsely(&self) -> bool {
+        self.acknowledges_falsely
+    }
+
+    /// When the peer last acknowledged something new.
+    pub(crate) fn progressed_at(&self) -> Time {
+        self.progressed_at
+    }
+
+    /// Returns the time at which the peer will count as unreachable, unless it first confirms that
+    /// this server's frames still arrive. Returns `None` if that time has passed.
+    pub(crate) fn unreachable_due(&self, now: Time) -> Option<Time> {
+        let due = self.unreachable_at();
+        (due > now).then_some(due)
+    }
+
     /// Returns whether frames from the peer are currently arriving.
-    pub(super) fn is_heard(&self) -> bool {
+    pub(crate) fn is_heard(&self) -> bool {
         self.status.presence.is_heard()
     }
 
@@ -152,7 +269,7 @@ impl PeerView {
     ///
     /// After this server closes its inbox, it tells the peer which messages arrived. Without that
     /// news, the peer might count delivered messages as undelivered.
-    pub(super) fn lacks_confirmation_of_last_ack(&self) -> bool {
+    pub(crate) fn lacks_confirmation_of_last_ack(&self) -> bool {
         self.is_heard() && !self.has_last_ack && !self.is_disconnected()
     }
 
@@ -185,6 +302,7 @@ impl PeerView {
     pub(super) fn reset_times(&mut self, now: Time) {
         self.status.received_ack =
             Acknowledgement { of: Some(self.own), inbox: self.inbox(), ..Acknowledgement::NONE };
+        self.progressed_at = now;
         self.status.came_up = false;
         self.status.heard_at = now;
         self.status.confirmed_at = now;

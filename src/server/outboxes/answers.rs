@@ -21,13 +21,13 @@ pub(crate) struct AnswerOutbox {
     channel: Sender<Envelope>,
     /// The outbox always accepts this many answers, however large they are.
     min_answers: usize,
-    waiting: Mutex<Waiting>,
+    queued: Mutex<Queued>,
 }
 
 /// Tracks the sizes of the answers that may still be in the outbox's channel, so that their total
 /// can be limited.
 #[derive(Debug, Default)]
-struct Waiting {
+struct Queued {
     /// The size of each answer in bytes, oldest first.
     sizes: VecDeque<usize>,
     bytes: usize,
@@ -35,16 +35,16 @@ struct Waiting {
 
 impl AnswerOutbox {
     pub(super) fn new(channel: Sender<Envelope>, min_answers: usize) -> Self {
-        Self { channel, min_answers, waiting: Mutex::default() }
+        Self { channel, min_answers, queued: Mutex::default() }
     }
 
     /// Queues the answer, unless the outbox already holds both `min_answers` answers and
     /// `MIN_BYTES` bytes.
     pub(crate) fn try_send(&self, mut answer: Envelope) -> Result<(), TrySendError<Envelope>> {
-        let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.keep_newest(self.channel.len());
-        if waiting.sizes.len() >= self.min_answers {
-            if waiting.bytes >= MIN_BYTES {
+        let mut queued = self.queued.lock().unwrap_or_else(PoisonError::into_inner);
+        queued.keep_newest(self.channel.len());
+        if queued.sizes.len() >= self.min_answers {
+            if queued.bytes >= MIN_BYTES {
                 return Err(TrySendError::Full(answer));
             }
             // Only its length admits this answer, so it must not keep more memory alive than that.
@@ -52,13 +52,13 @@ impl AnswerOutbox {
         }
         let size = size_of::<Envelope>() + answer.msg.len();
         self.channel.try_send(answer)?;
-        waiting.sizes.push_back(size);
-        waiting.bytes += size;
+        queued.sizes.push_back(size);
+        queued.bytes += size;
         Ok(())
     }
 }
 
-impl Waiting {
+impl Queued {
     /// Forgets the sizes of answers that have left the channel. `count` is the number of answers
     /// still in the channel, which are always the newest ones.
     fn keep_newest(&mut self, count: usize) {

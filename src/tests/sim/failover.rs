@@ -62,7 +62,7 @@ fn poll(call: &mut Call<'_>) -> Option<Result<Pid, NoAnswer>> {
     loop {
         match call.step(Duration::ZERO) {
             Ok(Step::Advanced) => {}
-            Ok(Step::Waiting) => return None,
+            Ok(Step::Pending) => return None,
             Ok(Step::Answered(answer)) => return Some(Ok(answer.from)),
             Err(no_answer) => return Some(Err(no_answer)),
         }

@@ -322,7 +322,7 @@ impl Process {
     fn note_receivers(&mut self) {
         self.receivers.clear();
         for link in self.output.logic.iter().flat_map(output::Output::links) {
-            if let Some(process) = link.peer_process() {
+            if let Some(process) = link.peer().process() {
                 self.receivers.insert(link.ends().peer, process.to_wire());
             }
         }

@@ -62,7 +62,10 @@ impl Flushes {
         let peers = dispatcher.peers();
         let mut streams = Vec::new();
         if let Some(at) = peers.position(pid) {
-            streams.extend(StreamId::all().filter_map(|stream| peers[at].link.mark(stream)));
+            streams.extend(
+                StreamId::all()
+                    .filter_map(|stream| StreamMark::new(peers[at].link.streams(), stream)),
+            );
         }
         let deadline = now.saturating_add(timeout);
         self.open.push(Flush { pid, deadline, outboxes, streams, blocker: None, result });
@@ -173,7 +176,7 @@ impl Flush {
             if !intake.has_taken(*mark) {
                 return true;
             }
-            if let Some(mark) = link.mark(mark.stream) {
+            if let Some(mark) = StreamMark::new(link.streams(), mark.stream) {
                 self.streams.push(mark);
             }
             false
@@ -185,7 +188,7 @@ impl Flush {
     fn request_acks(&self, dispatcher: &mut Dispatcher, at: usize, now: Time) {
         for &mark in &self.streams {
             let link = &dispatcher.peers()[at].link;
-            if link.is_pending(mark, now) && link.should_request_ack(mark) {
+            if mark.is_pending(link.streams(), link.peer(), now) && link.should_request_ack(mark) {
                 dispatcher.peers_mut()[at].link.request_ack(mark);
             }
         }
@@ -194,11 +197,13 @@ impl Flush {
     fn waits_for_outbox(&self, link: &Outgoing, now: Time) -> bool {
         // Only the outbox of the answers is known to hold no ordinary message.
         let may_be_ordinary = |mark: &OutboxMark| mark.stream != StreamId::ANSWERS;
-        self.outboxes.iter().any(|mark| may_be_ordinary(mark) || link.awaits_responses(now))
+        self.outboxes
+            .iter()
+            .any(|mark| may_be_ordinary(mark) || StreamMark::awaits_responses(link.peer(), now))
     }
 
     fn waits_for_ack(&self, link: &Outgoing, now: Time) -> bool {
-        self.streams.iter().any(|mark| link.is_pending(*mark, now))
+        self.streams.iter().any(|mark| mark.is_pending(link.streams(), link.peer(), now))
     }
 
     fn note_blocker(&mut self, intake: &OutboxIntake, dispatcher: &Dispatcher, now: Time) {

@@ -94,7 +94,7 @@ impl Output {
 
     /// Returns the outboxes that are not empty.
     pub(crate) fn backlogs(&self) -> impl Iterator<Item = Backlog<'_>> {
-        let outboxes = self.intake.outboxes().iter().filter(|outbox| outbox.waiting() > 0);
+        let outboxes = self.intake.outboxes().iter().filter(|outbox| outbox.len() > 0);
         outboxes.map(|outbox| {
             let (peer, stream) = outbox.route();
             Backlog { peer, stream, first: outbox.first_deferred() }

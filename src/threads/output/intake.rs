@@ -136,9 +136,9 @@ impl OutboxIntake {
         self.add_new_outboxes();
         self.outboxes.iter().filter_map(move |outbox| {
             let stream = outbox.flushed_stream_to(pid)?;
-            let waiting = outbox.waiting();
-            let total = outbox.dispatched() + waiting as u64;
-            (waiting > 0).then_some(OutboxMark { outbox: outbox.number, total, stream })
+            let len = outbox.len();
+            let total = outbox.dispatched() + len as u64;
+            (len > 0).then_some(OutboxMark { outbox: outbox.number, total, stream })
         })
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::link::frame::{Progress, STREAMS};
-use crate::link::{Availability, Outgoing};
+use crate::link::{Availability, PeerView};
 use crate::time::Time;
 
 /// The timer of the wait for one peer.
@@ -51,13 +51,13 @@ impl Lingering {
 
     /// Returns whether the wait is over, which it is by `deadline` at the latest. It then stays
     /// over until the peer is back.
-    pub(super) fn poll_over(&mut self, link: &Outgoing, deadline: Time, now: Time) -> bool {
+    pub(super) fn poll_over(&mut self, peer: &PeerView, deadline: Time, now: Time) -> bool {
         let was_over = self.is_over(now);
-        self.follow_stage(link, now);
+        self.follow_stage(peer, now);
         self.ends_at = match self.stage {
             Stage::Present => None,
-            _ if was_over || link.has_peer_finished() => Some(now),
-            Stage::Stopping => Some(self.end_of_stop(link, now).min(deadline)),
+            _ if was_over || peer.has_finished() => Some(now),
+            Stage::Stopping => Some(self.end_of_stop(peer, now).min(deadline)),
             Stage::Away => Some((self.since + self.unused).min(deadline)),
         };
         self.is_over(now)
@@ -67,9 +67,9 @@ impl Lingering {
         self.ends_at.is_some_and(|end| now >= end)
     }
 
-    fn follow_stage(&mut self, link: &Outgoing, now: Time) {
-        let stage = match link.availability(now) {
-            _ if link.is_receiver_away(now) => Stage::Away,
+    fn follow_stage(&mut self, peer: &PeerView, now: Time) {
+        let stage = match peer.availability(now) {
+            _ if peer.is_away(now) => Stage::Away,
             Availability::Closed => Stage::Stopping,
             _ => Stage::Present,
         };
@@ -78,7 +78,7 @@ impl Lingering {
         }
         let began_at = match stage {
             // The silence before the absence was noticed counts as part of it.
-            Stage::Away => link.confirmed_at().max(self.since).min(now),
+            Stage::Away => peer.confirmed_at().max(self.since).min(now),
             Stage::Present | Stage::Stopping => now,
         };
         let lasted = began_at - self.since;
@@ -95,13 +95,13 @@ impl Lingering {
     ///
     /// That peer may be waiting for a third server, which waits for this one. Or it waits for this
     /// server to take its last messages, while this server's reader waits for the outbox.
-    fn end_of_stop(&mut self, link: &Outgoing, now: Time) -> Time {
+    fn end_of_stop(&mut self, peer: &PeerView, now: Time) -> Time {
         let lingered_at = self.since + self.linger;
-        if link.has_peer_left() {
+        if peer.has_left() {
             return lingered_at;
         }
-        if link.taken_from_peer() != self.taken {
-            self.taken = link.taken_from_peer();
+        if peer.taken() != self.taken {
+            self.taken = peer.taken();
             self.taken_at = now;
         }
         let stuck_at = self.taken_at.max(self.since) + self.heartbeat;

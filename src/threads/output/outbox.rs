@@ -148,8 +148,8 @@ impl OutboxReceiver {
         self.dispatched
     }
 
-    /// Returns how many envelopes wait in this outbox.
-    pub(super) fn waiting(&self) -> usize {
+    /// Returns how many envelopes this outbox holds.
+    pub(super) fn len(&self) -> usize {
         self.deferred.len() + self.envelopes.len()
     }
 
@@ -169,7 +169,7 @@ impl OutboxReceiver {
     /// protected envelopes may exceed that limit, unless the application has stopped reading events
     /// altogether.
     pub(super) fn protect_contents(&mut self) {
-        self.protected = self.waiting();
+        self.protected = self.len();
     }
 
     #[inline]

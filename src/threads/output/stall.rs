@@ -20,7 +20,7 @@ pub(super) struct Stall {
     before: Duration,
     reported: bool,
     /// Since when the application has waited for the peer while it was up with an open inbox.
-    waiting_since: Option<Time>,
+    awaited_since: Option<Time>,
 }
 
 impl Stall {
@@ -30,7 +30,7 @@ impl Stall {
             since: None,
             before: Duration::ZERO,
             reported: false,
-            waiting_since: None,
+            awaited_since: None,
         }
     }
 
@@ -49,11 +49,11 @@ impl Stall {
     }
 
     /// Records whether the application currently waits for a peer that could receive.
-    pub(super) fn measure_wait(&mut self, is_waiting: bool, now: Time) {
-        if is_waiting {
-            self.waiting_since.get_or_insert(now);
+    pub(super) fn measure_wait(&mut self, is_awaited: bool, now: Time) {
+        if is_awaited {
+            self.awaited_since.get_or_insert(now);
         } else {
-            self.waiting_since = None;
+            self.awaited_since = None;
         }
     }
 
@@ -61,7 +61,7 @@ impl Stall {
     pub(super) fn is_stuck(&self, progressed_at: Time, now: Time) -> bool {
         // With a very long heartbeat interval, leave the application time to read `Stalled`.
         let patience = STUCK_AFTER.max(self.stall_after.saturating_mul(2));
-        self.waiting_since.is_some_and(|since| now - since.max(progressed_at) >= patience)
+        self.awaited_since.is_some_and(|since| now - since.max(progressed_at) >= patience)
     }
 
     /// Returns whether to report the peer as stalled now.
@@ -97,7 +97,7 @@ impl Stall {
     /// towards how long the peer has been blocking an outbox.
     pub(super) fn handle_pause(&mut self, pause: Duration) {
         self.since = self.since.map(|since| since + pause);
-        self.waiting_since = self.waiting_since.map(|since| since + pause);
+        self.awaited_since = self.awaited_since.map(|since| since + pause);
     }
 }
 

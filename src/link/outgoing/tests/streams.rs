@@ -30,7 +30,7 @@ fn streams_take_turns_frame_by_frame() {
 #[test]
 fn small_frames_share_a_turn_up_to_the_size_of_one_fragment() {
     let frames = FrameSizes { min: 500, max: 500 };
-    let limits = Limits { frames, window: 10_000, ..outgoing().limits };
+    let limits = Limits { frames, window: 10_000, ..outgoing().transmitter.limits };
     let mut outgoing = Outgoing::new(ends(), limits, at(0));
     outgoing.handle_status(&partial_ack(1, 1, 0)).unwrap();
     outgoing.push(single(1_000), OTHER, None, at(0));
@@ -73,7 +73,7 @@ fn answers_are_sent_although_the_other_streams_fill_the_congestion_window() {
 fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     let answers = StreamId::ANSWERS;
     let frames = FrameSizes { min: 100, max: 100_000 };
-    let limits = Limits { frames, window: 100_000, ..outgoing().limits };
+    let limits = Limits { frames, window: 100_000, ..outgoing().transmitter.limits };
     let mut outgoing = Outgoing::new(ends(), limits, at(0));
     let mut status = ack(0, 1);
     outgoing.handle_status(&status).unwrap();
@@ -94,14 +94,14 @@ fn a_message_does_not_end_a_probe_while_answers_are_still_in_flight() {
     status.heard_at = at(11_001);
     status.received_ack.streams[answers] = Progress::up_to(sent[sent.len() / 2]);
     outgoing.handle_status(&status).unwrap();
-    let during_probe = outgoing.pacer.congestion().bytes();
+    let during_probe = outgoing.transmitter.pacer.congestion().bytes();
     assert!(outgoing.streams[answers].flight() > during_probe);
 
     outgoing.push(single(10), MAILBOX, None, at(11_001));
     assert_eq!(sent_on(&mut outgoing, 11_001), [(MAILBOX, 10)]);
     status.received_ack.streams[MAILBOX] = Progress::up_to(outgoing.streams[MAILBOX].next());
     outgoing.handle_status(&status).unwrap();
-    assert_eq!(outgoing.pacer.congestion().bytes(), during_probe);
+    assert_eq!(outgoing.transmitter.pacer.congestion().bytes(), during_probe);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn progress_in_one_stream_does_not_postpone_the_reminder_of_another() {
 #[test]
 fn large_payloads_take_turns_although_one_stream_always_has_one_under_way() {
     let mut outgoing = connected();
-    outgoing.limits.large_message = 50;
+    outgoing.change_limits(|limits| limits.large_message = 50);
     outgoing.push(single(60), MAILBOX, None, at(0));
     assert_eq!(sent_on(&mut outgoing, 2), [(MAILBOX, 60)]);
 
@@ -160,7 +160,7 @@ fn small_frames_and_answers_do_not_pass_on_the_turn_for_a_large_payload() {
     let busy = StreamId::of_outbox(0);
     let waiting = StreamId::of_outbox(1);
     let mut outgoing = connected();
-    outgoing.limits.large_message = 50;
+    outgoing.change_limits(|limits| limits.large_message = 50);
     outgoing.push(single(60), busy, None, at(0));
     assert_eq!(sent_on(&mut outgoing, 2), [(busy, 60)]);
 
@@ -179,7 +179,8 @@ fn small_frames_and_answers_do_not_pass_on_the_turn_for_a_large_payload() {
 #[test]
 fn a_full_stream_leaves_room_in_another() {
     let mut outgoing = with_small_frames();
-    outgoing.limits = Limits { window: 10_000, min_window: 700, ..outgoing.limits };
+    outgoing
+        .change_limits(|limits| *limits = Limits { window: 10_000, min_window: 700, ..*limits });
     let verdicts = |outgoing: &Outgoing| [MAILBOX, OTHER].map(|it| verdict(outgoing, it, 2));
     outgoing.push(single(650), MAILBOX, None, at(0));
     outgoing.push(single(100), MAILBOX, None, at(0));
@@ -195,21 +196,21 @@ fn the_goodbye_follows_all_streams() {
     outgoing.push(single(10), OTHER, None, at(0));
     outgoing.say_goodbye(Phase::Finished);
     assert_eq!(sent_on(&mut outgoing, 2), [(OTHER, 10)]);
-    assert!(!outgoing.is_settled());
+    assert!(!outgoing.lifecycle().is_settled());
     outgoing.handle_status(&ack_of_streams(3, 1, 2)).unwrap();
     let goodbye = outgoing.poll_transmit(at(4)).unwrap();
     assert_eq!(goodbye.header.stream, MAILBOX);
     assert_eq!(goodbye.payload, Payload::GOODBYE);
     outgoing.handle_status(&ack_of_streams(5, 2, 2)).unwrap();
-    assert!(outgoing.is_settled());
+    assert!(outgoing.lifecycle().is_settled());
 }
 
 #[test]
 fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_connection() {
     let outgoing = outgoing();
     let frames = FrameSizes { min: 100, max: 10_000 };
-    let limits = Limits { frames, window: 100_000, ..outgoing.limits };
-    let mut outgoing = Outgoing::new(outgoing.ends, limits, at(0));
+    let limits = Limits { frames, window: 100_000, ..outgoing.transmitter.limits };
+    let mut outgoing = Outgoing::new(outgoing.ends(), limits, at(0));
     outgoing.handle_status(&ack(0, 1)).unwrap();
     // Sends as much as the window allows, and acknowledges it immediately.
     let flight_at = |outgoing: &mut Outgoing, millis| {
@@ -224,7 +225,7 @@ fn fewer_bytes_are_in_flight_while_a_stream_with_little_traffic_shares_the_conne
     };
     // The window adapts to a fast link that is always full.
     for _ in 0..20 {
-        let window = outgoing.pacer.congestion_mut();
+        let window = outgoing.transmitter.pacer.congestion_mut();
         let used = window.bytes();
         let next = Sequence::from_wire(2).unwrap();
         let start = FrameStart { stream: MAILBOX, position: Position::FIRST };

@@ -31,8 +31,8 @@ impl Lacks {
 
     fn of(outgoing: &Outgoing) -> Self {
         Self {
-            ordinary: outgoing.has_unacknowledged_ordinary(),
-            worth_any_wait: outgoing.has_unacknowledged_worth_any_wait(),
+            ordinary: outgoing.streams().has_unacknowledged_ordinary(),
+            worth_any_wait: outgoing.streams().has_unacknowledged_worth_any_wait(),
         }
     }
 

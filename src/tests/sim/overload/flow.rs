@@ -236,7 +236,7 @@ fn advance(call: &mut Call<'_>) -> Option<Envelope> {
     loop {
         match call.step(Duration::ZERO).unwrap() {
             Step::Advanced => {}
-            Step::Waiting => return None,
+            Step::Pending => return None,
             Step::Answered(answer) => return Some(answer),
         }
     }

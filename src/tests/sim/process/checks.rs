@@ -79,8 +79,8 @@ impl Process {
             assert_eq!(output.ending(), None, "bounded shutdown: {peer} blocks {}", self.id);
             assert_ne!(mode, Mode::OrReturn, "{envelope:?} waits for {peer}");
             assert!(!link.is_removed_by_peer(), "{peer} has removed {}, and blocks it", self.id);
-            if let (Mode::ForIncarnation(wanted), Some(process)) = (mode, link.peer_process()) {
-                let has_ended = wanted.number() != Some(process) || link.is_peer_inbox_closed();
+            if let (Mode::ForIncarnation(wanted), Some(process)) = (mode, link.peer().process()) {
+                let has_ended = wanted.number() != Some(process) || link.peer().is_inbox_closed();
                 assert!(!has_ended, "restarts: {envelope:?} waits for a process that has ended");
             }
             if self.limits.on_outage == OnOutage::Wait {
@@ -94,7 +94,7 @@ impl Process {
             if self.limits.on_outage == OnOutage::Linger {
                 self.check_lingering(mode, link, awake, world.now);
             } else {
-                let has_stopped = link.is_peer_inbox_closed();
+                let has_stopped = link.peer().is_inbox_closed();
                 assert!(!has_stopped, "bounded memory: {peer} has stopped and blocks {}", self.id);
             }
         }
@@ -105,12 +105,12 @@ impl Process {
         // A peer gets the linger time once to exit, and once to come back.
         const MAX_WAIT: Duration = LINGER.saturating_mul(2).saturating_add(HEARTBEAT);
         let peer = link.ends().peer;
-        let availability = link.availability(self.own_time(now));
+        let availability = link.peer().availability(self.own_time(now));
         if matches!(availability, Availability::Receiving | Availability::Awaited) {
             return;
         }
         assert_eq!(mode, Mode::Plain, "{} lingers for one process of {peer}", self.id);
-        assert!(!link.has_peer_finished(), "{peer} has finished, and blocks {}", self.id);
+        assert!(!link.peer().has_finished(), "{peer} has finished, and blocks {}", self.id);
         let since = self.unavailable_since[&peer].max(awake);
         assert!(now <= since + MAX_WAIT, "bounded memory: {} lingers on for {peer}", self.id);
     }
@@ -123,7 +123,8 @@ impl Process {
         let own_time = self.own_time(now);
         let blocked = self.output.logic.iter().flat_map(|output| output.blocked(own_time));
         let links = blocked.map(|blocked| blocked.link);
-        let away = links.filter(|link| link.availability(own_time) != Availability::Receiving);
+        let away =
+            links.filter(|link| link.peer().availability(own_time) != Availability::Receiving);
         away.map(|link| link.ends().peer).collect()
     }
 

@@ -243,7 +243,7 @@ impl Process {
     fn awaited(&self, peer: Pid, now: Time) -> Awaited {
         let mut links = self.output.logic.iter().flat_map(Output::links);
         let link = links.find(|link| link.ends().peer == peer);
-        match link.map(|link| link.availability(self.own_time(now))) {
+        match link.map(|link| link.peer().availability(self.own_time(now))) {
             Some(Availability::Receiving) => Awaited::OrdinaryAndResponses,
             _ => Awaited::Ordinary,
         }

@@ -127,7 +127,7 @@ impl Process {
                 self.note_stage(&mut question, world);
                 return Some(question);
             }
-            Ok(Step::Waiting) => {
+            Ok(Step::Pending) => {
                 assert!(world.now < until, "{id:?} outlasts its timeout");
                 if question.attempt.is_none() {
                     self.check_none_is_up(id, question.call.candidates(), world.audit);
@@ -301,9 +301,10 @@ impl Process {
     /// learn from it that a question is unread.
     fn awaits_last_ack(&self, peer: Pid, process: ProcessId, audit: &Audit) -> bool {
         let mut links = self.output.logic.iter().flat_map(Output::links);
-        let link = links.find(|link| link.peer_process().is_some_and(|it| it.to_wire() == process));
+        let link =
+            links.find(|link| link.peer().process().is_some_and(|it| it.to_wire() == process));
         let is_known = |link: &Outgoing| {
-            link.has_peer_stopped() || link.has_peer_finished() && link.has_peer_left()
+            link.peer().has_stopped() || link.peer().has_finished() && link.peer().has_left()
         };
         let mut links = self.input.logic.iter().flat_map(Input::links);
         let has_closed = links.any(|link| link.ends().peer == peer && link.has_peer_closed_inbox());

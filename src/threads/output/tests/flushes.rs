@@ -91,7 +91,7 @@ fn a_timeout_does_not_name_a_third_peer_once_the_messages_have_left_the_outbox()
         payloads += 1;
         tell(&mut server, acknowledgement(THIRD, StreamId::MAILBOX, payloads));
     }
-    assert!(server.output.link().has_unacknowledged_ordinary());
+    assert!(server.output.link().streams().has_unacknowledged_ordinary());
     server.output.turn(NOW + ms(100));
     let Some(Err(FlushError::TimedOut { blocked_by, .. })) = flush.poll() else {
         panic!("the flush has not timed out");
@@ -195,7 +195,7 @@ fn a_flush_waits_for_a_reply_although_the_payload_behind_it_has_become_empty() {
         tell(&mut server, feedback);
     }
     assert_eq!(returned_messages(&server), [vec![0; 500]]);
-    assert!(!server.output.link().has_unacknowledged_ordinary());
+    assert!(!server.output.link().streams().has_unacknowledged_ordinary());
     assert_eq!(flush.poll(), None);
 }
 
@@ -210,7 +210,7 @@ fn a_response_holds_up_an_open_flush_again_when_its_peer_comes_back() {
     tell(&mut server, news(8, Presence::Down));
 
     tell(&mut server, acknowledgement(PEER, StreamId::MAILBOX, 1));
-    assert!(!server.output.link().has_unacknowledged_ordinary());
+    assert!(!server.output.link().streams().has_unacknowledged_ordinary());
     assert_eq!(flush.poll(), None);
 }
 
@@ -238,7 +238,7 @@ fn an_outbox_that_opens_as_the_server_ends_either_delivers_or_is_disconnected() 
     let in_time = server.outboxes.open(PEER);
     in_time.send(Envelope::to(PEER, "in time")).unwrap();
     server.output.begin_ending(Ending::Leave, NOW);
-    assert!(server.output.link().has_unacknowledged_ordinary());
+    assert!(server.output.link().streams().has_unacknowledged_ordinary());
     let too_late = server.outboxes.open(PEER);
     too_late.send(Envelope::to(PEER, "too late")).unwrap_err();
 

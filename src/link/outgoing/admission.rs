@@ -1,0 +1,175 @@
+//! Lets payloads into the streams, or refuses them.
+
+use super::capacity::{Availability, Capacity, Verdict};
+use super::peer::PeerView;
+use super::send_queue::{Returned, SendQueue};
+use crate::event::ReturnReason;
+use crate::id::IncarnationNumber;
+use crate::link::frame::{InboxState, Payload};
+use crate::link::wire::{Split, split};
+use crate::link::{Limits, OnOutage};
+use crate::message::Delivery;
+use crate::time::Time;
+
+/// Decides how much a stream may hold, and what happens to the envelopes beyond that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Admission {
+    window: usize,
+    min_window: usize,
+    max_message: u32,
+    on_outage: OnOutage,
+    /// Whether the wait of `OnOutage::Linger` is over for the peer's current absence.
+    has_lingered: bool,
+}
+
+impl Admission {
+    pub(super) fn new(limits: &Limits) -> Self {
+        let Limits { window, min_window, max_message, on_outage, .. } = *limits;
+        Self { window, min_window, max_message, on_outage, has_lingered: false }
+    }
+
+    /// Returns what an outbox does at the moment if the peer is away and its window is full.
+    pub(super) fn on_outage(&self, peer: &PeerView) -> OnOutage {
+        match self.on_outage {
+            // The window will never empty, so any wait would be in vain.
+            _ if peer.acknowledges_falsely() => OnOutage::Return,
+            OnOutage::Linger if self.has_lingered => OnOutage::Return,
+            option => option,
+        }
+    }
+
+    /// Records whether the wait of `OnOutage::Linger` is over. Returns whether it has just ended.
+    pub(super) fn set_lingered(&mut self, has_lingered: bool) -> bool {
+        let has_ended = self.on_outage == OnOutage::Linger && has_lingered && !self.has_lingered;
+        self.has_lingered = has_lingered;
+        has_ended
+    }
+
+    /// Returns why this server sends no message of this length at all, if that is so.
+    pub(super) fn check_length(&self, bytes: usize) -> Option<ReturnReason> {
+        let limit = self.max_message;
+        (bytes > limit as usize).then_some(ReturnReason::TooLarge { limit })
+    }
+
+    /// Returns whether the peer is available, and whether the queue has space for a payload of
+    /// `bytes` bytes. `congestion_window` is in bytes too.
+    pub(super) fn capacity(
+        &self,
+        bytes: usize,
+        queue: &SendQueue,
+        peer: &PeerView,
+        congestion_window: usize,
+        now: Time,
+    ) -> Capacity {
+        let availability = match peer.availability(now) {
+            Availability::Receiving if peer.acknowledges_falsely() => Availability::Away,
+            availability => availability,
+        };
+        let fits = queue.fits(bytes, self.window);
+        let has_space = if availability == Availability::Receiving {
+            let is_paced = queue.unacknowledged() >= self.paced_window(congestion_window);
+            fits && !(is_paced && queue.has_unsent())
+        } else {
+            // The last payload may overfill the send window, unless it exceeds the whole window.
+            // Frames have overhead, so a strict 8 MiB would hold only seven messages of 1 MiB.
+            fits || queue.is_below(self.window) && bytes <= self.window
+        };
+        Capacity { availability, has_space, fits, on_outage: self.on_outage(peer) }
+    }
+
+    /// Returns how many unacknowledged bytes a stream may hold before its outbox has to wait.
+    pub(super) fn window_limit(
+        &self,
+        peer: &PeerView,
+        congestion_window: usize,
+        now: Time,
+    ) -> usize {
+        match peer.availability(now) {
+            Availability::Receiving => self.paced_window(congestion_window).min(self.window),
+            _ => self.window,
+        }
+    }
+
+    /// Returns the limit that keeps queueing delays short, and is normally lower than the window. It
+    /// applies only while the peer is receiving and the stream has a backlog of unsent data.
+    fn paced_window(&self, congestion_window: usize) -> usize {
+        congestion_window.max(self.min_window)
+    }
+}
+
+/// Refuses the envelopes of a batch that the `capacity` returns. Returns the others, if any.
+///
+/// The batch has already left its outbox, so it cannot wait there. An envelope therefore stays even
+/// if `capacity` tells it to wait.
+pub(super) fn filter_batch(
+    mut batch: Payload,
+    capacity: Capacity,
+    queue: &mut SendQueue,
+    peer: &PeerView,
+) -> Option<Payload> {
+    let returns = |delivery: Delivery| matches!(capacity.verdict(delivery), Verdict::Return(_));
+    // Fast path: imagine one envelope with every delivery option used in this batch. No real
+    // envelope is more likely to be returned. If that worst case is accepted, the whole batch is.
+    let Verdict::Return(reason) = capacity.verdict(batch.delivery) else { return Some(batch) };
+    let bound_to = peer.process();
+    // The peer may restart after closing its inbox. Its new process then learns how many envelopes
+    // it missed. Envelopes meant only for the old process must not count as missed. Return them
+    // separately, because `refuse` counts a payload either fully or not at all.
+    if batch.delivery.is_for_one_process() {
+        let Split { kept, taken } =
+            split(batch, |slot| returns(slot.delivery) && slot.delivery.is_for_one_process());
+        refuse(Returned { payload: taken, reason, bound_to }, queue, peer);
+        batch = kept;
+    }
+    if batch.envelopes() == 0 {
+        return None;
+    }
+    if returns(batch.delivery) {
+        refuse(Returned { payload: batch, reason, bound_to }, queue, peer);
+        return None;
+    }
+    Some(batch)
+}
+
+/// Queues a payload, except for its messages that are too large for the peer.
+pub(super) fn accept(
+    payload: Payload,
+    bound_to: Option<IncarnationNumber>,
+    queue: &mut SendQueue,
+    peer: &PeerView,
+    now: Time,
+) {
+    queue.counts.accept(&payload);
+    let limit = peer.status().max_message;
+    if payload.largest <= limit {
+        queue.push(payload, bound_to, now);
+        return;
+    }
+    let Split { kept, taken } = split(payload, |slot| slot.length > limit as usize);
+    let reason = ReturnReason::TooLarge { limit };
+    queue.withdrawn.push_missed(Returned { payload: taken, reason, bound_to });
+    if kept.envelopes() > 0 {
+        queue.push(kept, bound_to, now);
+    }
+}
+
+/// Counts a payload as undeliverable, and does not send it.
+pub(super) fn refuse(returned: Returned, queue: &mut SendQueue, peer: &PeerView) {
+    let leaves_gap = match returned.reason {
+        ReturnReason::PeerDown | ReturnReason::WindowFull => true,
+        // Report the loss even to a peer with a closed inbox. That peer may restart and receive the
+        // rest of the queue. There are two exceptions:
+        // - The peer has removed this server, and expects nothing more.
+        // - The envelopes were meant for only one process of the peer.
+        ReturnReason::InboxClosed | ReturnReason::TooLarge { .. } => {
+            peer.inbox() != InboxState::Removed && !returned.payload.delivery.is_for_one_process()
+        }
+        _ => false,
+    };
+    queue.counts.accept(&returned.payload);
+    if leaves_gap {
+        queue.withdrawn.push_missed(returned);
+    } else {
+        queue.withdrawn.push(returned);
+    }
+}

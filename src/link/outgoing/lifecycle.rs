@@ -1,0 +1,114 @@
+//! Takes a link to its end, and says goodbye to the peer.
+
+use super::peer::PeerView;
+use super::state::{LinkEvent, LinkState};
+use super::streams::Streams;
+use crate::link::frame::{InboxState, Payload, Phase, StreamId};
+use crate::time::Time;
+
+/// How far a link is from its end, and what it tells the peer about that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Lifecycle {
+    state: LinkState,
+    /// Whether this server tells the peer that it is running, is stopping, or has finished.
+    phase: Phase,
+    /// Whether the peer has restarted after it had acknowledged the goodbye.
+    has_repeated_goodbye: bool,
+}
+
+impl Lifecycle {
+    pub(super) const OPEN: Self =
+        Self { state: LinkState::Open, phase: Phase::Running, has_repeated_goodbye: false };
+
+    /// Returns the lifecycle of a link to a peer that was removed, and is added again.
+    ///
+    /// It keeps the phase, because the peer may already have seen `Stopping`, for example. After a
+    /// reset to `Running`, the peer could ignore this server's next goodbye as outdated.
+    pub(super) fn resumed(self) -> Self {
+        Self { state: LinkState::Resumed, phase: self.phase, ..Self::OPEN }
+    }
+
+    pub(super) fn is_open(self) -> bool {
+        self.state.is_open()
+    }
+
+    pub(super) fn is_resumed(self) -> bool {
+        self.state == LinkState::Resumed
+    }
+
+    pub(crate) fn is_settled(self) -> bool {
+        self.state.is_settled()
+    }
+
+    pub(super) fn phase(self) -> Phase {
+        self.phase
+    }
+
+    /// Returns whether to wait for the next process of a stopping peer, which should also learn
+    /// that this server has finished.
+    ///
+    /// A peer that has had the goodbye is awaited only once more. Otherwise two peers that restart
+    /// in turns could keep this server waiting for ever.
+    pub(crate) fn awaits_successor(self, peer: &PeerView) -> bool {
+        peer.is_stopping() && !self.has_repeated_goodbye
+    }
+
+    /// Returns whether this server should send the peer nothing, not even heartbeats. That happens
+    /// when the peer has removed this server from its configuration.
+    ///
+    /// Sending continues if this server has itself removed the peer and added it back. Otherwise,
+    /// after a mutual removal, each server would wait forever for the other.
+    ///
+    /// Sending also continues after the peer shuts down or crashes. The peer may restart with a
+    /// wrong configuration, and the traffic helps both sides diagnose the mistake.
+    pub(super) fn is_dormant(self, peer: &PeerView) -> bool {
+        peer.inbox() == InboxState::Removed && !self.is_resumed()
+    }
+
+    /// Begins to close the link because this server ends. `phase` tells the peer why.
+    pub(super) fn leave(&mut self, phase: Phase, peer: &PeerView) {
+        self.phase = phase;
+        self.advance(LinkEvent::Leave);
+        self.follow_inbox(peer);
+    }
+
+    /// Begins to close the link because this server has removed the peer.
+    pub(super) fn remove(&mut self, peer: &PeerView) {
+        self.advance(LinkEvent::Remove);
+        self.follow_inbox(peer);
+    }
+
+    pub(super) fn handle_goodbye_acknowledged(&mut self) {
+        self.advance(LinkEvent::GoodbyeAcknowledged);
+    }
+
+    pub(super) fn handle_peer_restart(&mut self) {
+        self.has_repeated_goodbye |= self.state == LinkState::Closed;
+        self.advance(LinkEvent::PeerRestarted);
+    }
+
+    /// If this server is leaving, suspends the delivery of its last messages and its goodbye while
+    /// the peer's inbox is closed and cannot take them. Resumes it when the inbox is open again.
+    pub(super) fn follow_inbox(&mut self, peer: &PeerView) {
+        if peer.is_open() {
+            self.advance(LinkEvent::PeerInboxOpen);
+        } else {
+            self.advance(LinkEvent::PeerInboxClosed);
+        }
+    }
+
+    /// Queues the goodbye if the link is closing.
+    ///
+    /// It must come last, so it waits until all streams are empty. If this server has dropped
+    /// envelopes, their count must also reach the peer first.
+    pub(super) fn queue_goodbye(self, streams: &mut Streams) {
+        let owes_goodbye = matches!(self.state, LinkState::Closing | LinkState::Suspended);
+        if owes_goodbye && streams.is_empty() && !streams.have_missed() {
+            streams[StreamId::MAILBOX].push(Payload::GOODBYE, None, Time::START);
+        }
+    }
+
+    fn advance(&mut self, event: LinkEvent) {
+        self.state = self.state.after(event);
+    }
+}

@@ -1,0 +1,68 @@
+//! Follows the envelopes for which a flush waits, until they have entered the peer's inbox.
+
+use super::capacity::Availability;
+use super::peer::PeerView;
+use super::send_queue::Class;
+use super::streams::Streams;
+use crate::link::frame::{STREAMS, Sequence, StreamId};
+use crate::time::Time;
+
+/// The newest payloads that a stream held at some moment, among those for which a flush waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StreamMark {
+    pub(super) stream: StreamId,
+    /// The newest payload with an ordinary envelope, if there is one.
+    ordinary: Option<Sequence>,
+    /// The newest payload with an ordinary envelope or a response.
+    newest: Sequence,
+}
+
+impl StreamMark {
+    /// Marks the ordinary envelopes and the responses that the stream holds now. Returns `None` if
+    /// all of them have entered the peer's inbox.
+    pub(crate) fn new(streams: &Streams, stream: StreamId) -> Option<Self> {
+        if stream == StreamId::QUESTIONS {
+            return None;
+        }
+        let queue = &streams[stream];
+        let newest = queue.newest_unacknowledged(Class::WithoutOrReturn)?;
+        Some(Self { stream, ordinary: queue.newest_unacknowledged(Class::Ordinary), newest })
+    }
+
+    /// Returns whether an envelope up to the mark must still enter the peer's inbox. Those that
+    /// were returned to the sender do not count, and responses count only while they are
+    /// [awaited](Self::awaits_responses).
+    pub(crate) fn is_pending(self, streams: &Streams, peer: &PeerView, now: Time) -> bool {
+        let queue = &streams[self.stream];
+        if self.ordinary.is_some_and(|newest| !queue.has_entered(Class::Ordinary, newest)) {
+            return true;
+        }
+        Self::awaits_responses(peer, now) && !queue.has_entered(Class::WithoutOrReturn, self.newest)
+    }
+
+    /// Returns whether a flush waits for responses, which it does only while the peer is up with an
+    /// open inbox. They are for one process, and one that is away may never come back. For example,
+    /// a client often exits with its answer before it has acknowledged that answer.
+    pub(crate) fn awaits_responses(peer: &PeerView, now: Time) -> bool {
+        peer.availability(now) == Availability::Receiving
+    }
+}
+
+/// For each stream, the newest payload whose acknowledgement a flush has requested.
+///
+/// One request suffices, because reminders follow if it is lost. A request for each flush would let
+/// a program that polls fill a slow link with them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct RequestedMarks([Option<Sequence>; STREAMS]);
+
+impl RequestedMarks {
+    /// Returns whether everything up to the mark has been sent, and not requested yet.
+    pub(super) fn is_due(&self, mark: StreamMark, streams: &Streams) -> bool {
+        let is_sent = streams[mark.stream].next().sequence > mark.newest;
+        is_sent && self.0[mark.stream] < Some(mark.newest)
+    }
+
+    pub(super) fn insert(&mut self, mark: StreamMark) {
+        self.0[mark.stream] = Some(mark.newest);
+    }
+}

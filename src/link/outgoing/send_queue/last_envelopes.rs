@@ -1,0 +1,65 @@
+//! Tracks how far a stream must be acknowledged before a flush or an ending can stop waiting.
+
+use crate::link::frame::{LastSlots, Sequence};
+
+/// The envelopes for which a flush or an ending waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    Ordinary,
+    /// Ordinary envelopes and responses.
+    WithoutOrReturn,
+}
+
+/// The position of an envelope in its stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct EnvelopePosition {
+    pub(super) sequence: Sequence,
+    pub(super) slot: u32,
+}
+
+impl Class {
+    /// Returns the last envelope of this class in the payload with this sequence.
+    pub(super) fn last_in(self, sequence: Sequence, slots: LastSlots) -> Option<EnvelopePosition> {
+        let slot = match self {
+            Self::Ordinary => slots.ordinary?,
+            Self::WithoutOrReturn => slots.without_or_return?,
+        };
+        Some(EnvelopePosition { sequence, slot })
+    }
+}
+
+/// The newest envelope of each class that a stream has queued. It may have been acknowledged since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct LastEnvelopes {
+    ordinary: Option<EnvelopePosition>,
+    without_or_return: Option<EnvelopePosition>,
+}
+
+impl LastEnvelopes {
+    pub(super) fn among(payloads: impl Iterator<Item = (Sequence, LastSlots)>) -> Self {
+        let mut last = Self::default();
+        for (sequence, slots) in payloads {
+            last.note(sequence, slots);
+        }
+        last
+    }
+
+    /// Records the next payload of the stream.
+    pub(super) fn note(&mut self, sequence: Sequence, slots: LastSlots) {
+        if let Some(last) = Class::Ordinary.last_in(sequence, slots) {
+            self.ordinary = Some(last);
+        }
+        if let Some(last) = Class::WithoutOrReturn.last_in(sequence, slots) {
+            self.without_or_return = Some(last);
+        }
+    }
+
+    /// Returns the payload with the newest envelope of this class, unless that precedes `first`.
+    pub(super) fn newest_from(&self, class: Class, first: EnvelopePosition) -> Option<Sequence> {
+        let newest = match class {
+            Class::Ordinary => self.ordinary?,
+            Class::WithoutOrReturn => self.without_or_return?,
+        };
+        (newest >= first).then_some(newest.sequence)
+    }
+}

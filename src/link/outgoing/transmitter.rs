@@ -1,0 +1,236 @@
+//! Chooses the next frame of a link, and builds its header.
+
+use super::heartbeats::Heartbeats;
+use super::leaps::Leaps;
+use super::lifecycle::Lifecycle;
+use super::pacer::{Pacer, Transmission};
+use super::peer::{PeerChange, PeerView};
+use super::streams::Streams;
+use crate::link::frame::{Frame, Header, Missed, Payload, Stamp, StreamId};
+use crate::link::{AckTiming, Ends, Limits};
+use crate::time::Time;
+
+/// Sends payloads as the [`Pacer`] allows, and otherwise the heartbeats that are due.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Transmitter {
+    pub(super) ends: Ends,
+    pub(super) limits: Limits,
+    pub(super) pacer: Pacer,
+    pub(super) heartbeats: Heartbeats,
+    leaps: Leaps,
+}
+
+impl Transmitter {
+    pub(super) fn new(ends: Ends, limits: Limits, now: Time) -> Self {
+        Self {
+            ends,
+            limits,
+            pacer: Pacer::new(&limits, now),
+            heartbeats: Heartbeats::new(limits.heartbeat),
+            leaps: Leaps::default(),
+        }
+    }
+
+    /// Returns the next frame to send to the peer, or `None` if there is nothing to send now.
+    #[inline]
+    pub(super) fn poll(
+        &mut self,
+        streams: &mut Streams,
+        peer: &PeerView,
+        lifecycle: Lifecycle,
+        now: Time,
+    ) -> Option<Frame> {
+        let frame = match self.next_payload(streams, peer, lifecycle, now) {
+            Some(frame) => frame,
+            None => self.next_heartbeat(streams, peer, lifecycle, now)?,
+        };
+        self.heartbeats.handle_sent(frame.payload.kind, frame.header.stream, now);
+        self.leaps.handle_sent(frame.header.stream);
+        Some(frame)
+    }
+
+    /// Returns the time at which to call [`poll`](Self::poll) again.
+    pub(super) fn poll_timeout(&self, streams: &Streams, peer: &PeerView) -> Time {
+        let others = [self.reminder_due(streams, peer), self.ack_due(peer), self.leaps.due()];
+        others.into_iter().flatten().fold(self.heartbeats.due(), Time::min)
+    }
+
+    /// Follows the latest status of the peer, once its acknowledgement is handled.
+    pub(super) fn handle_status(
+        &mut self,
+        peer: &PeerView,
+        change: PeerChange,
+        streams: &mut Streams,
+    ) {
+        let interval = self.limits.heartbeat.min(peer.status().heartbeat);
+        self.heartbeats.set_interval(interval);
+        if change.restarted {
+            self.leaps.handle_restart();
+        }
+        if peer.ack_for_this_process().is_some() && !peer.acknowledges_falsely() {
+            self.leaps.handle_status(peer.status(), streams, interval);
+        }
+    }
+
+    /// Resends everything that has not arrived.
+    pub(super) fn go_back(&mut self, streams: &mut Streams) {
+        streams.go_back();
+        self.heartbeats.ask_about_arrivals(streams);
+        self.pacer.handle_resend();
+    }
+
+    /// Works like [`go_back`](Self::go_back), on a path through the network that may be a new one.
+    pub(super) fn restart(&mut self, streams: &mut Streams) {
+        self.pacer.restart();
+        self.go_back(streams);
+    }
+
+    /// Returns a frame with the next queued payload or a fragment of it, if the peer accepts
+    /// payloads and the congestion window has space.
+    fn next_payload(
+        &mut self,
+        streams: &mut Streams,
+        peer: &PeerView,
+        lifecycle: Lifecycle,
+        now: Time,
+    ) -> Option<Frame> {
+        if !peer.accepts_payloads() {
+            return None;
+        }
+        let peer_window = peer.status().window as usize;
+        let Transmission { start, piece, wants_ack } =
+            self.pacer.poll(streams, &self.limits, peer_window, now)?;
+        let header = Header {
+            position: start.position,
+            missed: piece.missed,
+            wants_ack,
+            ..self.header(start.stream, streams, peer, lifecycle, now)
+        };
+        Some(Frame { header, payload: piece.payload })
+    }
+
+    /// Returns a heartbeat (a frame without a payload), if one is needed now: to request an
+    /// acknowledgement, to send an acknowledgement that is due, or to show that this server is
+    /// alive or has added the peer again.
+    fn next_heartbeat(
+        &mut self,
+        streams: &mut Streams,
+        peer: &PeerView,
+        lifecycle: Lifecycle,
+        now: Time,
+    ) -> Option<Frame> {
+        let acknowledges = self.ack_due(peer).is_some_and(|due| now >= due);
+        let is_quiet = now >= self.heartbeats.due();
+        if self.reminder_due(streams, peer).is_some_and(|due| now >= due) {
+            let timeout = self.pacer.congestion().reminder_timeout();
+            self.heartbeats.remind(streams, timeout, now);
+        } else if is_quiet && !acknowledges {
+            // The link is quiet, and the peer's latest acknowledgement may have been lost. Ask for
+            // a new one.
+            //
+            // Skip the request if this server owes an acknowledgement itself. Otherwise each answer
+            // could carry a new request, and the exchange would never end.
+            self.heartbeats.request_acks(streams);
+        }
+        if peer.is_inbox_closed() {
+            // The peer's inbox is closed, so it will acknowledge nothing more, and asking is
+            // pointless.
+            self.heartbeats.cancel_ack_requests();
+        }
+        if let Some(stream) = self.heartbeats.poll_ack_request() {
+            if !peer.is_heard() {
+                // No frames are arriving from the peer, so it is probably down. Send it only this
+                // one request for an acknowledgement, instead of wasting a frame on every stream.
+                self.heartbeats.cancel_ack_requests();
+            }
+            let header =
+                Header { wants_ack: true, ..self.header(stream, streams, peer, lifecycle, now) };
+            return Some(Frame { header, payload: Payload::HEARTBEAT });
+        }
+        // A peer that was removed and added again counts this server as gone until a frame of the
+        // mailbox's stream cancels the goodbye. Traffic in other streams must not postpone that.
+        let announces_return = lifecycle.is_resumed() && self.heartbeats.is_mailbox_quiet(now);
+        if acknowledges || is_quiet || announces_return {
+            return Some(self.heartbeat(StreamId::MAILBOX, streams, peer, lifecycle, now));
+        }
+        let leaped = self.leaps.poll_untold(now)?;
+        Some(self.heartbeat(leaped, streams, peer, lifecycle, now))
+    }
+
+    /// Returns the time at which to send a heartbeat just to acknowledge the peer's frames, or
+    /// `None` if the acknowledgement can wait for the next frame. Any frame that leaves earlier
+    /// carries the acknowledgement instead.
+    fn ack_due(&self, peer: &PeerView) -> Option<Time> {
+        match peer.status().ack_timing {
+            AckTiming::Delayed => None,
+            AckTiming::Soon => Some(self.heartbeats.ack_due()),
+            AckTiming::Immediate => Some(Time::START),
+        }
+    }
+
+    pub(super) fn heartbeat(
+        &self,
+        stream: StreamId,
+        streams: &Streams,
+        peer: &PeerView,
+        lifecycle: Lifecycle,
+        now: Time,
+    ) -> Frame {
+        let header = self.header(stream, streams, peer, lifecycle, now);
+        Frame { header, payload: Payload::HEARTBEAT }
+    }
+
+    /// The header of the next frame of a stream.
+    fn header(
+        &self,
+        stream: StreamId,
+        streams: &Streams,
+        peer: &PeerView,
+        lifecycle: Lifecycle,
+        now: Time,
+    ) -> Header {
+        let queue = &streams[stream];
+        Header {
+            cluster: self.ends.cluster,
+            from: self.ends.own,
+            to: self.ends.peer,
+            incarnation: self.ends.incarnation,
+            stream,
+            position: queue.next(),
+            base: queue.base(),
+            epoch: queue.epoch,
+            missed: Missed::NONE,
+            max_message: self.limits.max_message,
+            heartbeat: self.limits.heartbeat,
+            window: u32::try_from(self.limits.window).unwrap_or(u32::MAX),
+            wants_ack: false,
+            urgent: peer.status().ack_timing == AckTiming::Immediate,
+            stamp: Stamp::new(now),
+            phase: lifecycle.phase(),
+            settled: lifecycle.is_settled(),
+            resumed: lifecycle.is_resumed(),
+            acknowledgement: peer.ack_to_send(now),
+        }
+    }
+
+    /// Returns the time at which to send a reminder, which is a heartbeat that requests an
+    /// acknowledgement. Reminders are needed because the peer detects a loss only when a later
+    /// frame arrives, and there may be no later frame.
+    fn reminder_due(&self, streams: &Streams, peer: &PeerView) -> Option<Time> {
+        if !peer.accepts_payloads() {
+            return None;
+        }
+        let timeout = self.pacer.congestion().reminder_timeout();
+        self.heartbeats.reminder_due(streams, timeout)
+    }
+}
+
+#[cfg(test)]
+impl Transmitter {
+    /// Forgets all measurements and timers, so that the model checker can compare states.
+    pub(super) fn reset_times(&mut self, now: Time) {
+        self.pacer.reset_times(&self.limits, now);
+        self.leaps.reset_times(now, self.limits.heartbeat);
+        self.heartbeats.handle_sent(crate::link::frame::Kind::Goodbye, StreamId::MAILBOX, now);
+    }
+}
