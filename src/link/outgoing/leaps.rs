@@ -63,12 +63,12 @@ impl Leaps {
         self.untold.take_if(|(leaped, _)| *leaped == stream);
     }
 
-    /// Returns the stream that must send a heartbeat now, to tell the peer of its leap.
-    pub(super) fn poll_untold(&self, now: Time) -> Option<StreamId> {
-        self.untold.filter(|(_, due)| now >= *due).map(|(stream, _)| stream)
+    /// Returns the stream that has yet to tell the peer of its leap.
+    pub(super) fn untold(&self) -> Option<StreamId> {
+        self.untold.map(|(stream, _)| stream)
     }
 
-    /// Returns when to call [`poll_untold`](Self::poll_untold).
+    /// Returns when that stream must send a heartbeat at the latest.
     pub(super) fn due(&self) -> Option<Time> {
         self.untold.map(|(_, due)| due)
     }

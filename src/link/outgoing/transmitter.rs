@@ -150,11 +150,15 @@ impl Transmitter {
         // A peer that was removed and added again counts this server as gone until a frame of the
         // mailbox's stream cancels the goodbye. Traffic in other streams must not postpone that.
         let announces_return = lifecycle.is_resumed() && self.heartbeats.is_mailbox_quiet(now);
-        if acknowledges || is_quiet || announces_return {
-            return Some(self.heartbeat(StreamId::MAILBOX, streams, peer, lifecycle, now));
-        }
-        let leaped = self.leaps.poll_untold(now)?;
-        Some(self.heartbeat(leaped, streams, peer, lifecycle, now))
+        let stream = if acknowledges || announces_return {
+            StreamId::MAILBOX
+        } else if is_quiet {
+            // A periodic heartbeat also tells of a leap, unless it has to tell of a goodbye.
+            self.leaps.untold().filter(|_| lifecycle.is_open()).unwrap_or(StreamId::MAILBOX)
+        } else {
+            self.leaps.untold().filter(|_| self.leaps.due().is_some_and(|due| now >= due))?
+        };
+        Some(self.heartbeat(stream, streams, peer, lifecycle, now))
     }
 
     /// Returns the time at which to send a heartbeat just to acknowledge the peer's frames, or
