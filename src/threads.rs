@@ -8,6 +8,7 @@
 //! work that is due and never blocks. Because the threads wait only between turns, the simulation
 //! can run the same turns in virtual time, without real threads.
 
+pub(crate) mod answering;
 mod back_off;
 pub(crate) mod busy_poll;
 pub(crate) mod change;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::id::{IncarnationNumber, Pid};
 use crate::link::frame::ClusterId;
 use crate::link::{Ends, Limits};
+use crate::threads::answering::Answering;
 use crate::threads::counters::{Counters, PeerCounters};
 use crate::threads::events::{EventChannel, EventSink, Quota};
 use crate::threads::flush::FinalResults;
@@ -33,6 +34,7 @@ pub(crate) struct Shared {
     pub(crate) options: ServerOptions,
     pub(crate) counters: Arc<Counters>,
     pub(crate) questions: Arc<Questions>,
+    pub(crate) answering: Arc<Answering>,
     pub(crate) final_results: Arc<FinalResults>,
     /// The channel of events to the application. The reference is weak, so that the channel closes
     /// after both threads end.

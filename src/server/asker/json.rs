@@ -9,7 +9,7 @@ use thiserror::Error;
 use super::{AnswerError, Asker};
 use crate::id::Pid;
 use crate::message::Envelope;
-use crate::threads::questions::NoAnswer;
+use crate::server::no_answer::NoAnswer;
 
 impl Asker {
     /// Works like [`ask`](Self::ask), but sends the question as JSON, and parses the answer.

@@ -9,10 +9,10 @@ use super::plan::HEARTBEAT;
 use super::site::{ONE, STEP, Site, THREE, TWO, kib};
 use crate::event::ReturnReason;
 use crate::id::Pid;
+use crate::server::NoAnswer;
 use crate::server::call::{Call, Step};
 use crate::tests::fixtures::ms;
 use crate::threads::ending::Ending;
-use crate::threads::questions::NoAnswer;
 
 const REPLICAS: [Pid; 2] = [TWO, THREE];
 

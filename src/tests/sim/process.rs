@@ -89,7 +89,7 @@ impl Process {
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: feedback_ends };
         let clock = VirtualClock::new(Time::START);
-        let parts = ServerParts::new(options, transport, Box::new(clock.clone()));
+        let parts = ServerParts::new(options, transport, Arc::new(clock.clone()));
         network.listen(pid, arrivals.clone(), mistake, now);
         Self {
             pid,

@@ -105,7 +105,7 @@ impl Server {
         let waker = Box::new(waker);
         let transport = Transport { outlets, inlet, waker, notified, feedback: unbounded() };
         let clock = VirtualClock::new(now);
-        let parts = ServerParts::new(options, transport, Box::new(clock.clone()));
+        let parts = ServerParts::new(options, transport, Arc::new(clock.clone()));
         let outboxes = Arc::new(parts.outboxes);
         Self {
             pace: Duration::ZERO,
@@ -245,6 +245,7 @@ impl Server {
         self.input_due = self.input_wait.timeout.map_or(NEVER, |timeout| now + timeout);
         // Only the audit of a `World` needs this record, which would keep all answers alive.
         self.shared.questions.take_passed();
+        self.shared.answering.take_expired();
     }
 
     /// Runs the output thread until it waits, if it is due. Passes its frames to the network,

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::id::Pid;
 use crate::message::Envelope;
+use crate::server::NoAnswer;
 use crate::tests::sim::id::{ProcessId, process_id};
 use crate::tests::sim::message::QuestionId;
-use crate::threads::questions::NoAnswer;
 use crate::time::Time;
 
 /// Checks every question. A violated guarantee fails the test.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use crate::id::{Incarnation, Pid};
 use crate::message::Envelope;
 use crate::server::Asker;
+use crate::server::NoAnswer;
 use crate::server::call::{Call, Stage};
 use crate::tests::sim::audit::Audit;
 use crate::tests::sim::message::QuestionId;
 use crate::tests::sim::plan::NEVER;
-use crate::threads::questions::NoAnswer;
 use crate::time::Time;
 
 /// The questions that the application asks, and those that it must answer.

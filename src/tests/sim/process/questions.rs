@@ -14,6 +14,7 @@ use crate::event::ReturnReason;
 use crate::id::Pid;
 use crate::link::Outgoing;
 use crate::message::{Envelope, Recipient};
+use crate::server::NoAnswer;
 use crate::server::call::{Call, Stage, Step};
 use crate::tests::fixtures;
 use crate::tests::sim::audit::{Audit, QUESTIONS};
@@ -23,7 +24,7 @@ use crate::tests::sim::message::{Mode, QuestionId, Record};
 use crate::tests::sim::plan::{NEVER, up_to};
 use crate::threads::input::Input;
 use crate::threads::output::Output;
-use crate::threads::questions::{NoAnswer, Passed, deadline};
+use crate::threads::questions::{Passed, deadline};
 use crate::time::Time;
 
 /// The longest that an application waits for an answer.
@@ -263,11 +264,15 @@ impl Process {
                     world.audit.link(self.id, peer).decline(Record::of(&question), receiver);
                 }
                 Passed::Withheld(envelope) => withheld.push(envelope),
-                Passed::Expired(question) => {
-                    let record = Record::of(&question);
-                    world.audit.questions.check_has_expired(QuestionId::of(&question), world.now);
-                    world.audit.link(record.writer, self.pid).expire(record, self.id);
-                }
+            }
+        }
+        for envelope in self.shared.answering.take_expired() {
+            if envelope.is_question() {
+                let record = Record::of(&envelope);
+                world.audit.questions.check_has_expired(QuestionId::of(&envelope), world.now);
+                world.audit.link(record.writer, self.pid).expire(record, self.id);
+            } else {
+                withheld.push(envelope);
             }
         }
         for question in std::mem::take(&mut self.app.asking.open) {

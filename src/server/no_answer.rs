@@ -1,0 +1,158 @@
+//! The error of a call.
+
+use thiserror::Error;
+
+use crate::diagnosis::{Diagnosis, because};
+use crate::event::ReturnReason;
+use crate::id::Pid;
+use crate::threads::questions::{Cause, Failure};
+
+/// Why a question got no answer. [`may_have_run`](Self::may_have_run) says whether a retry is safe.
+#[derive(Clone, Error, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum NoAnswer {
+    /// The configuration lists no server with this pid.
+    #[error("server {pid} is not in the configuration of this server")]
+    #[non_exhaustive]
+    NoSuchPeer {
+        /// The pid that was asked.
+        pid: Pid,
+    },
+    /// This server tried to ask itself.
+    #[error("server {pid} cannot ask itself")]
+    #[non_exhaustive]
+    AskedSelf {
+        /// The pid that was asked.
+        pid: Pid,
+    },
+    /// The list that was passed to [`ask_any`](crate::Asker::ask_any) has no peer of this server.
+    #[error("there is nobody to ask, because the list has no peer of this server")]
+    NobodyToAsk,
+    /// No answer arrived in time. A later answer is dropped.
+    ///
+    /// If there is no diagnosis, the cause is often in the peer's application:
+    ///
+    /// - It is slow.
+    /// - It does not read its inbox.
+    /// - It forgets to answer.
+    /// - It replies with [`Envelope::to`](crate::Envelope::to), which creates an ordinary message. Use
+    ///   [`Asker::answer`](crate::Asker::answer) or [`Envelope::reply`](crate::Envelope::reply) instead.
+    /// - It forwards the question. A forwarded question becomes an ordinary message, so the next
+    ///   server cannot answer it.
+    #[error("there was no answer from peer {pid} in time{}", because(.diagnosis.as_ref()))]
+    #[non_exhaustive]
+    TimedOut {
+        /// The pid that was asked.
+        pid: Pid,
+        /// Why this server cannot talk to the peer, or `None` if it can.
+        diagnosis: Option<Diagnosis>,
+        /// See [`NoAnswer::may_have_run`].
+        may_have_run: bool,
+    },
+    /// The peer is down, has left, was restarted, or was removed from the configuration.
+    #[error("peer {pid} became unavailable during the call{}", because(.diagnosis.as_ref()))]
+    #[non_exhaustive]
+    PeerGone {
+        /// The pid that was asked.
+        pid: Pid,
+        /// Why this server cannot talk to the peer. This is `None` if there is no fault to explain:
+        /// the peer was removed from the configuration, or has restarted and is up again.
+        diagnosis: Option<Diagnosis>,
+        /// See [`NoAnswer::may_have_run`].
+        may_have_run: bool,
+    },
+    /// The question could not be delivered.
+    #[error("the question to peer {pid} was returned: {reason}")]
+    #[non_exhaustive]
+    Returned {
+        /// The pid that was asked.
+        pid: Pid,
+        /// Why it could not be delivered.
+        reason: ReturnReason,
+        /// See [`NoAnswer::may_have_run`].
+        may_have_run: bool,
+    },
+    /// This server has shut down, or its inbox was dropped or has ended. A server can receive
+    /// answers only while its inbox is open.
+    #[error(
+        "this server no longer receives answers, because it has shut down, or because its \
+         inbox was dropped, for example with the `Mailbox`"
+    )]
+    #[non_exhaustive]
+    Ended {
+        /// See [`NoAnswer::may_have_run`].
+        may_have_run: bool,
+    },
+}
+
+impl From<Failure> for NoAnswer {
+    /// Leaves out the diagnosis, which `Asker::ask_any` adds.
+    fn from(Failure { peer: pid, cause, may_have_run }: Failure) -> Self {
+        match cause {
+            Cause::TimedOut => Self::TimedOut { pid, diagnosis: None, may_have_run },
+            Cause::PeerGone => Self::PeerGone { pid, diagnosis: None, may_have_run },
+            Cause::Returned(reason) => Self::Returned { pid, reason, may_have_run },
+            Cause::Ended => Self::Ended { may_have_run },
+        }
+    }
+}
+
+impl NoAnswer {
+    pub(crate) const ENDED_UNSENT: Self = Self::Ended { may_have_run: false };
+
+    /// Returns the error for a call none of whose `peers` is in the configuration.
+    pub(crate) fn none_listed(peers: &[Pid]) -> Self {
+        match *peers {
+            [pid] => Self::NoSuchPeer { pid },
+            _ => Self::NobodyToAsk,
+        }
+    }
+
+    pub(crate) fn timed_out_unsent(pid: Pid) -> Self {
+        Self::TimedOut { pid, diagnosis: None, may_have_run: false }
+    }
+
+    /// Returns whether the peer may have received the question, or may still receive it.
+    ///
+    /// `false` proves that *this attempt* has entered no inbox, and never will, so you can ask
+    /// again. It says nothing about your earlier attempts: if one of them gave `true`, the question
+    /// may have run, whatever the last error says.
+    ///
+    /// `true` only means that this server cannot tell, so retry only a question that changes
+    /// nothing, or that has a [unique id](crate::Envelope) and goes to the same peer. Being
+    /// idempotent is not enough, because the first attempt may still run after a later call.
+    ///
+    /// Limit your retries, because some errors, such as [`Ended`](Self::Ended), are permanent.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use raft_cluster::{Config, Pid, Server};
+    ///
+    /// // Server 2 never starts.
+    /// let (_mailbox, server) = Server::start(&Config::local(2), Pid::new(1))?;
+    /// let result = server.asker().ask(Pid::new(2), "pay 5", Duration::from_millis(10));
+    /// assert!(result.is_err_and(|no_answer| !no_answer.may_have_run()));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn may_have_run(&self) -> bool {
+        match *self {
+            Self::NoSuchPeer { .. } | Self::AskedSelf { .. } | Self::NobodyToAsk => false,
+            Self::TimedOut { may_have_run, .. }
+            | Self::Returned { may_have_run, .. }
+            | Self::PeerGone { may_have_run, .. }
+            | Self::Ended { may_have_run } => may_have_run,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fixtures::PEER;
+
+    #[test]
+    fn a_timeout_without_a_diagnosis_names_the_peer() {
+        let error = NoAnswer::timed_out_unsent(PEER);
+        assert_eq!(error.to_string(), "there was no answer from peer 2 in time");
+    }
+}

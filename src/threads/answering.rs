@@ -1,0 +1,187 @@
+//! The answering side of a call: whether the asker of a received question still waits.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::id::{Incarnation, Pid};
+use crate::message::Envelope;
+use crate::threads::clock::TimeSource;
+use crate::threads::counters::Counters;
+use crate::threads::questions::deadline::QuestionId;
+use crate::time::Time;
+
+/// Drops the questions and answers for which nobody waits. Both threads and all askers share it.
+#[derive(Debug)]
+pub(crate) struct Answering {
+    /// For each peer, its process that came up last.
+    askers: Mutex<HashMap<Pid, Option<Process>>>,
+    /// The clock that also stamps this server's frames.
+    clock: Arc<dyn TimeSource>,
+    counters: Arc<Counters>,
+    /// The largest answer that this server sends, in bytes.
+    max_message: u32,
+    /// The envelopes that were dropped, for the simulation.
+    #[cfg(test)]
+    expired: Mutex<Vec<Envelope>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Process {
+    incarnation: Incarnation,
+    /// The largest message that it accepts, in bytes.
+    max_message: u32,
+}
+
+impl Answering {
+    pub(crate) fn new(
+        peers: &[Pid],
+        max_message: u32,
+        clock: Arc<dyn TimeSource>,
+        counters: Arc<Counters>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            askers: Mutex::new(peers.iter().map(|pid| (*pid, None)).collect()),
+            clock,
+            counters,
+            max_message,
+            #[cfg(test)]
+            expired: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn add(&self, peer: Pid) {
+        self.askers().entry(peer).or_default();
+    }
+
+    pub(crate) fn remove(&self, peer: Pid) {
+        self.askers().remove(&peer);
+    }
+
+    /// Records the process of a peer that has come up, and the largest message that it accepts.
+    pub(crate) fn note_up(&self, peer: Pid, incarnation: Incarnation, max_message: u32) {
+        if let Some(process) = self.askers().get_mut(&peer) {
+            *process = Some(Process { incarnation, max_message });
+        }
+    }
+
+    /// Returns the size of the largest answer that can reach a peer, in bytes.
+    pub(crate) fn max_message(&self, peer: Pid) -> u32 {
+        let process = self.askers().get(&peer).copied().flatten();
+        process.map_or(u32::MAX, |process| process.max_message).min(self.max_message)
+    }
+
+    /// Prepares a received question for the inbox, by moving its deadline to this server's clock.
+    /// Returns `false` if the caller must drop it instead, because the asker's clock, which has
+    /// reached `asker_time`, is past the deadline.
+    pub(crate) fn admit(&self, question: &mut Envelope, asker_time: Time) -> bool {
+        let QuestionId { number, deadline } = QuestionId::of(question);
+        if deadline.has_passed(asker_time) {
+            self.counters.update(|stats| stats.expired_questions += 1);
+            #[cfg(test)]
+            self.expired.lock().unwrap().push(question.clone());
+            return false;
+        }
+        // Read the clock anew. If this thread was paused since its turn began, the time of the turn
+        // would make the deadline too early.
+        let deadline = deadline.translate(asker_time, self.clock.now());
+        question.msg_id = QuestionId { number, deadline }.to_msg_id();
+        true
+    }
+
+    /// Returns whether a reply to a received envelope may still be useful. A reply is useless if
+    /// the sender is no longer a peer. A reply to a question is also useless if the asking server
+    /// has restarted, or if the question's deadline has passed.
+    pub(crate) fn is_awaited(&self, envelope: &Envelope) -> bool {
+        let Some(process) = self.askers().get(&envelope.from).copied() else { return false };
+        let is_gone = process.is_some_and(|process| process.incarnation != envelope.incarnation);
+        !envelope.is_question() || !is_gone && !self.has_expired(envelope)
+    }
+
+    /// Lets an answer leave its outbox. Returns `false` if the caller must drop it instead, because
+    /// its question has expired.
+    pub(crate) fn release(&self, answer: &Envelope) -> bool {
+        if !self.has_expired(answer) {
+            return true;
+        }
+        self.count_expired_answer();
+        #[cfg(test)]
+        self.expired.lock().unwrap().push(answer.clone());
+        false
+    }
+
+    pub(crate) fn count_expired_answer(&self) {
+        self.counters.update(|stats| stats.expired_answers += 1);
+    }
+
+    /// Returns the questions and answers that were dropped since the last call.
+    #[cfg(test)]
+    pub(crate) fn take_expired(&self) -> Vec<Envelope> {
+        std::mem::take(&mut self.expired.lock().unwrap())
+    }
+
+    fn has_expired(&self, envelope: &Envelope) -> bool {
+        QuestionId::of(envelope).deadline.has_passed(self.clock.now())
+    }
+
+    fn askers(&self) -> MutexGuard<'_, HashMap<Pid, Option<Process>>> {
+        self.askers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::message::Role;
+    use crate::tests::fixtures::{OWN, PEER, VirtualClock, at, process};
+    use crate::threads::questions::deadline::Deadline;
+
+    const FIRST: Incarnation = Incarnation::of(process(1));
+
+    fn answering(clock: &VirtualClock) -> Arc<Answering> {
+        let answering = Answering::new(&[PEER], 1_000, Arc::new(clock.clone()), Arc::default());
+        answering.note_up(PEER, FIRST, 1_000);
+        answering
+    }
+
+    /// Returns a question whose asker waits until its clock shows 1,000 ms.
+    fn received_question() -> Envelope {
+        let deadline = Deadline::after(Duration::from_secs(1), at(0));
+        let id = QuestionId { number: 7, deadline };
+        let message = Envelope::to(OWN, "who leads?").with_id(id.to_msg_id());
+        Envelope { role: Role::QUESTION.received(), from: PEER, incarnation: FIRST, ..message }
+    }
+
+    #[test]
+    fn only_the_clock_of_the_asker_keeps_a_question_out_of_the_inbox() {
+        let answering = answering(&VirtualClock::new(at(50_000)));
+        assert!(answering.admit(&mut received_question(), at(1_000)));
+        assert!(!answering.admit(&mut received_question(), at(1_001)));
+    }
+
+    #[test]
+    fn a_question_is_awaited_for_the_rest_of_its_timeout() {
+        let clock = VirtualClock::new(at(50_000));
+        let answering = answering(&clock);
+        let mut question = received_question();
+        answering.admit(&mut question, at(700));
+
+        clock.set(at(50_300));
+        assert!(answering.is_awaited(&question));
+        assert!(answering.release(&question.reply("in time")));
+        clock.set(at(50_302));
+        assert!(!answering.is_awaited(&question));
+        assert!(!answering.release(&question.reply("too late")));
+    }
+
+    #[test]
+    fn a_question_of_a_replaced_process_is_not_awaited() {
+        let answering = answering(&VirtualClock::new(at(0)));
+        let question = received_question();
+        assert!(answering.is_awaited(&question));
+        answering.note_up(PEER, Incarnation::of(process(2)), 1_000);
+        assert!(!answering.is_awaited(&question));
+        assert!(answering.is_awaited(&Envelope { role: Role::MESSAGE, ..question }));
+    }
+}
