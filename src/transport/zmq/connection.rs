@@ -126,7 +126,9 @@ impl ZmqConnection {
     /// counts as open while large frames are queued. Small frames are not tracked, so a queue
     /// filled only with small frames looks like a lost connection.
     fn is_open(&self) -> bool {
-        !self.held.is_empty() || self.socket.is_writable().unwrap_or(false)
+        // Ask libzmq first, even if large frames are queued. It learns of a lost connection only
+        // during a call, and keeps the queued frames until then.
+        self.socket.is_writable().unwrap_or(false) || !self.held.is_empty()
     }
 
     /// Queues a frame in libzmq. Silently drops the frame if [too many

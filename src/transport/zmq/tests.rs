@@ -21,11 +21,14 @@ use crate::transport::{ConnectionEvent, Inlet, Timeouts};
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
 
+/// The largest body that the inlet of a [`Pair`] accepts, in bytes.
+const MAX_BODY: usize = 16 * 1_024;
+
 /// Starts to connect to `url`. The returned channel gets a signal when the attempt ends.
 fn connect(url: &str) -> (Box<dyn Outlet>, Receiver<()>) {
     let (notify, notified) = bounded(1);
     let launcher = Launcher::new(notify).unwrap();
-    let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: 1_000 };
+    let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: usize::MAX };
     let mut outlet = dialer.outlet(PEER, url, None);
     outlet.connect(Timeouts { connect: BOUND, handshake: BOUND });
     (outlet, notified)
@@ -50,7 +53,7 @@ impl Pair {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("ipc://{}/peer", folder.path().display());
         let waker = ZmqWaker::new().unwrap();
-        let inlet = ZmqInlet::bind(Arc::default(), PEER, &url, &waker, 1_000).unwrap();
+        let inlet = ZmqInlet::bind(Arc::default(), PEER, &url, &waker, MAX_BODY).unwrap();
         let (mut outlet, notified) = connect(&url);
         notified.recv_timeout(BOUND).unwrap();
         assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
@@ -93,13 +96,18 @@ fn a_connection_takes_no_frame_after_a_failed_send() {
 }
 
 #[test]
-fn a_lost_connection_is_noticed() {
-    let Pair { mut outlet, inlet, _folder } = Pair::connect();
-    assert_eq!(outlet.poll(Time::START), None);
-    drop(inlet);
-    let started = Instant::now();
-    while outlet.poll(Time::after_start(started.elapsed())) != Some(ConnectionEvent::Lost) {
-        assert!(started.elapsed() < BOUND, "the connection is lost");
+fn a_lost_connection_is_noticed_without_another_send() {
+    // The inlet and the kernel take about 300 frames, so most of the 1,000 stay in libzmq's queue.
+    for frames in [0, 1_000] {
+        let Pair { mut outlet, inlet, _folder } = Pair::connect();
+        for _ in 0..frames {
+            outlet.send(frame(MAX_BODY)).unwrap();
+        }
+        assert_eq!(outlet.poll(Time::START), None);
+        drop(inlet);
+        let started = Instant::now();
+        let poll = || outlet.poll(Time::after_start(started.elapsed()));
+        harness::poll("the loss", poll, |event| *event == Some(ConnectionEvent::Lost));
     }
 }
 
