@@ -10,6 +10,7 @@ mod launcher;
 mod outlet;
 mod path_lock;
 pub(super) mod tcp_options;
+mod waker;
 
 pub(super) use attempt::{Attempt, endpoints};
 pub(super) use connection::{Candidate, Connection, OpenError, Opener};

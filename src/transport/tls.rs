@@ -31,10 +31,9 @@ use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
 use crate::open_files;
-use crate::trace::log;
 use crate::transport::net::{Attempt, Launcher, NetOutlet};
 use crate::transport::tls::protocol::{Acceptor, PeerAddresses};
-use crate::transport::{Binding, Dialer, Outlet, Waker};
+use crate::transport::{Binding, Dialer, Outlet};
 
 /// Sets how many incoming handshakes may be in progress, in addition to one per peer. With 4 peers,
 /// for example, 256 + 4 may come from the peers' known addresses. Another 256 + 4 may come from all
@@ -93,14 +92,6 @@ impl Dialer for TlsDialer {
         };
         let attempt = Attempt::new(peer, url, Arc::new(opener), keys.cloned());
         Box::new(NetOutlet::new(attempt, self.launcher.clone()))
-    }
-}
-
-impl Waker for Arc<mio::Waker> {
-    fn wake(&self) {
-        if let Err(error) = mio::Waker::wake(self) {
-            log!(error, "server", "cannot wake the input thread", cause = %error);
-        }
     }
 }
 

@@ -9,9 +9,9 @@ mod identity;
 mod inlet;
 mod listener;
 mod monitor;
+mod poller;
 mod shared;
 mod socket;
-mod waker;
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,7 +20,6 @@ use crossbeam_channel::bounded;
 
 use self::connection::ZmqOpener;
 use self::inlet::ZmqInlet;
-use self::waker::ZmqWaker;
 use crate::id::Pid;
 use crate::key::Keyring;
 use crate::link::Limits;
@@ -38,8 +37,8 @@ pub(crate) fn listen(own: Pid, endpoint: &str, limits: Limits) -> io::Result<Bin
     let launcher = Launcher::new(notify)?;
     let dialer = ZmqDialer { contexts: Mutex::default(), launcher, max_held: limits.max_held() };
     let context = dialer.context();
-    let waker = ZmqWaker::new()?;
-    let inlet = ZmqInlet::bind(context, own, endpoint, &waker, limits.frames.max)?;
+    let inlet = ZmqInlet::bind(context, own, endpoint, limits.frames.max)?;
+    let waker = inlet.waker();
     Ok(Binding {
         dialer: Box::new(dialer),
         inlet: Box::new(inlet),

@@ -11,6 +11,7 @@
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
+#include <sys/time.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -20,7 +21,7 @@
 #define LENGTH(array) (sizeof(array) / sizeof(*array))
 
 // A positive fault is an errno.
-enum { NO_FAULT = 0, SHORT = -1, FLIP = -2, DELAY = -3 };
+enum { NO_FAULT = 0, SHORT = -1, FLIP = -2, DELAY = -3, BACK = -4 };
 
 static const struct {
     const char *name;
@@ -29,6 +30,7 @@ static const struct {
     {"short", SHORT},
     {"flip", FLIP},
     {"delay", DELAY},
+    {"back", BACK},
     {"EINTR", EINTR},
     {"ECONNABORTED", ECONNABORTED},
     {"ECONNREFUSED", ECONNREFUSED},
@@ -188,4 +190,12 @@ int ppoll(struct pollfd *files, nfds_t count, const struct timespec *timeout, co
 
 int epoll_wait(int epoll, struct epoll_event *events, int count, int timeout) {
     return draw("poll") > 0 ? -1 : REAL(epoll_wait)(epoll, events, count, timeout);
+}
+
+int gettimeofday(struct timeval *time, void *zone) {
+    static atomic_int hours;
+    if (draw("gettimeofday") == BACK) hours++;
+    int result = REAL(gettimeofday)(time, zone);
+    time->tv_sec -= 3600L * hours;
+    return result;
 }

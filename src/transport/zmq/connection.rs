@@ -5,8 +5,10 @@ use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mio::Token;
 use socket2::Socket;
 
+use super::poller::Poller;
 use super::socket::{MAX_FIRST_PART, ZmqSocket};
 use super::{checksum, identity};
 use crate::id::Pid;
@@ -113,7 +115,9 @@ impl ZmqConnection {
         // completes or the connection is lost, so the wait below ends for exactly these two
         // outcomes.
         if !socket.is_writable()? {
-            socket.wait_until(Instant::now() + timeout)?;
+            let mut poller = Poller::new()?;
+            poller.watch(socket.descriptor()?, Token(0))?;
+            poller.wait_until(Instant::now() + timeout)?;
             if !socket.is_writable()? {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

@@ -12,7 +12,6 @@ use super::identity;
 use super::listener::{Listener, peer_address};
 use super::shared;
 use super::socket::MAX_FIRST_PART;
-use super::waker::ZmqWaker;
 use crate::id::Pid;
 use crate::link::frame::Frame;
 use crate::link::wire::{DecodeError, HEADER_LEN};
@@ -34,15 +33,18 @@ impl ZmqInlet {
         context: Arc<zmq::Context>,
         own: Pid,
         endpoint: &str,
-        waker: &ZmqWaker,
         max_body: usize,
     ) -> io::Result<Self> {
-        let listener = Listener::bind(context, endpoint, waker, |socket| {
+        let listener = Listener::bind(context, endpoint, |socket| {
             socket.set_identity(&identity::of(own))?;
             socket.set_rcvhwm(RECEIVE_HWM)?;
             socket.set_maxmsgsize(i64::try_from(max_body.max(MAX_FIRST_PART)).unwrap_or(i64::MAX))
         })?;
         Ok(Self { listener, last: None })
+    }
+
+    pub(super) fn waker(&self) -> Arc<mio::Waker> {
+        self.listener.waker()
     }
 
     /// Receives the rest of the message that begins with the part `first`, and decodes it. A

@@ -4,11 +4,13 @@ use std::io;
 use std::net::IpAddr;
 use std::os::unix::net::UnixDatagram;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
+
+use mio::{Token, Waker};
 
 use super::monitor::SocketMonitor;
-use super::socket::{ZmqSocket, poll};
-use super::waker::ZmqWaker;
+use super::poller::Poller;
+use super::socket::ZmqSocket;
 use crate::rejection::Rejection;
 use crate::spawn::spawn;
 use crate::transport::Rejected;
@@ -26,12 +28,17 @@ const DESCRIPTORS: usize = 16;
 /// spawn its threads.
 const THREADS: usize = 4;
 
+const SOCKET: Token = Token(0);
+const MONITOR: Token = Token(1);
+const WAKER: Token = Token(2);
+
 /// A bound socket on which the input thread can wait.
 pub(super) struct Listener {
     _context: Arc<zmq::Context>,
     socket: ZmqSocket,
     monitor: SocketMonitor,
-    waker: ZmqWaker,
+    poller: Poller,
+    waker: Arc<Waker>,
     /// Keeps other servers from using the path of an `ipc://` url. Declared last, so that the path
     /// stays locked until the socket has been closed.
     _lock: Option<PathLock>,
@@ -44,20 +51,27 @@ impl Listener {
     pub(super) fn bind(
         context: Arc<zmq::Context>,
         endpoint: &str,
-        waker: &ZmqWaker,
         set_options: impl FnOnce(&zmq::Socket) -> zmq::Result<()>,
     ) -> io::Result<Self> {
         check_free_descriptors()?;
         check_free_threads(THREADS)?;
+        let poller = Poller::new()?;
+        let waker = Arc::new(poller.waker(WAKER)?);
         let mut socket = ZmqSocket::new(&context, zmq::DEALER)?;
         set_options(socket.options())?;
         let monitor = SocketMonitor::start(&context, &socket)?;
+        poller.watch(socket.descriptor()?, SOCKET)?;
+        poller.watch(monitor.descriptor()?, MONITOR)?;
         let lock = PathLock::take(endpoint)?;
         // Do not let libzmq open the listening socket. It would delete any file at the path of an
         // `ipc://` url, and the bundled libzmq ignores its keepalive options.
         let listener = bind::listen(endpoint)?;
         socket.bind(endpoint, listener.into())?;
-        Ok(Self { _context: context, socket, monitor, waker: waker.clone(), _lock: lock })
+        Ok(Self { _context: context, socket, monitor, poller, waker, _lock: lock })
+    }
+
+    pub(super) fn waker(&self) -> Arc<Waker> {
+        Arc::clone(&self.waker)
     }
 
     pub(super) fn socket(&self) -> &ZmqSocket {
@@ -74,19 +88,12 @@ impl Listener {
 
     /// Blocks until a message or a monitor event arrives, the waker fires, or `timeout` expires.
     ///
-    /// This polls the sockets' raw file descriptors, which takes one system call, whereas polling
-    /// the libzmq sockets takes five. The descriptors are edge-triggered, so the caller must first
-    /// read all pending messages, and call `poll_rejection` until it returns `None`. Otherwise, a
-    /// new message or event may not end the wait.
+    /// The descriptors are edge-triggered, so the caller must first read all pending messages, and
+    /// call `poll_rejection` until it returns `None`. Otherwise, a new message or event may not end
+    /// the wait.
     pub(super) fn wait(&mut self, timeout: Option<Duration>) -> io::Result<()> {
-        let mut items =
-            [self.waker.poll_item(), self.monitor.poll_item()?, self.socket.poll_item()?];
-        poll(&mut items, timeout)?;
-        let [waker, monitor, _socket] = items;
-        if waker.is_readable() {
-            self.waker.drain();
-        }
-        if monitor.is_readable() {
+        let events = self.poller.wait(timeout)?;
+        if events.iter().any(|event| event.token() == MONITOR) {
             self.monitor.rearm();
         }
         Ok(())
@@ -99,7 +106,11 @@ impl Listener {
     /// Closes all connections, and releases the address.
     fn unbind(&mut self) -> io::Result<()> {
         self.socket.unbind()?;
-        self.monitor.await_closed(CLOSE_TIMEOUT)
+        let deadline = Instant::now() + CLOSE_TIMEOUT;
+        while !self.monitor.poll_closed() {
+            self.poller.wait_until(deadline)?;
+        }
+        Ok(())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Receives the events that libzmq reports for the listening socket, such as failed handshakes.
 
 use std::io;
-use std::time::{Duration, Instant};
+use std::os::fd::RawFd;
 
 use zmq::SocketEvent;
 
@@ -50,20 +50,14 @@ impl SocketMonitor {
         self.skip_to(SocketEvent::HANDSHAKE_FAILED_PROTOCOL)
     }
 
-    /// Waits until the socket no longer listens, but at most for `timeout`.
-    pub(super) fn await_closed(&mut self, timeout: Duration) -> io::Result<()> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            self.rearm();
-            if self.skip_to(SocketEvent::CLOSED) {
-                return Ok(());
-            }
-            self.events.wait_until(deadline)?;
-        }
+    /// Consumes pending events, and returns whether one says that the socket no longer listens.
+    pub(super) fn poll_closed(&mut self) -> bool {
+        self.rearm();
+        self.skip_to(SocketEvent::CLOSED)
     }
 
-    pub(super) fn poll_item(&self) -> zmq::Result<zmq::PollItem<'static>> {
-        self.events.poll_item()
+    pub(super) fn descriptor(&self) -> zmq::Result<RawFd> {
+        self.events.descriptor()
     }
 
     pub(super) fn rearm(&mut self) {

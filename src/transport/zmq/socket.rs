@@ -9,8 +9,7 @@
 
 use std::io;
 use std::mem;
-use std::os::fd::{AsFd, OwnedFd};
-use std::time::{Duration, Instant};
+use std::os::fd::{AsFd, OwnedFd, RawFd};
 
 use bytes::{BufMut, Bytes};
 
@@ -24,7 +23,7 @@ use crate::transport::net::Held;
 /// second part.
 pub(super) const MAX_FIRST_PART: usize = HEADER_LEN + checksum::LEN + 256;
 
-/// A socket of libzmq. Only [`wait_until`](Self::wait_until) blocks.
+/// A socket of libzmq. None of its methods blocks.
 pub(super) struct ZmqSocket(zmq::Socket);
 
 impl ZmqSocket {
@@ -97,28 +96,8 @@ impl ZmqSocket {
 
     /// Returns the descriptor that becomes readable when libzmq has news for this socket. It is
     /// edge-triggered: it signals a new message only after a `receive` that has found none.
-    pub(super) fn poll_item(&self) -> zmq::Result<zmq::PollItem<'static>> {
-        Ok(zmq::PollItem::from_fd(self.0.get_fd()?, zmq::POLLIN))
-    }
-
-    /// Blocks until the [descriptor](Self::poll_item) is readable, or fails with `TimedOut` at the
-    /// deadline.
-    pub(super) fn wait_until(&self, deadline: Instant) -> io::Result<()> {
-        let mut items = [self.poll_item()?];
-        while !items[0].is_readable() {
-            let left = deadline.checked_duration_since(Instant::now());
-            let left = left.ok_or(io::ErrorKind::TimedOut)?;
-            poll(&mut items, Some(left))?;
-        }
-        Ok(())
-    }
-}
-
-/// Blocks until an item is ready, the timeout is over, or a signal arrives.
-pub(super) fn poll(items: &mut [zmq::PollItem<'_>], timeout: Option<Duration>) -> io::Result<()> {
-    match zmq::poll(items, timeout.map_or(-1, whole_millis)) {
-        Ok(_) | Err(zmq::Error::EINTR) => Ok(()),
-        Err(error) => Err(error.into()),
+    pub(super) fn descriptor(&self) -> zmq::Result<RawFd> {
+        self.0.get_fd()
     }
 }
 
@@ -140,9 +119,4 @@ fn join(pieces: &[&[u8]]) -> zmq::Message {
         rest.put_slice(piece);
     }
     part
-}
-
-/// Returns `timeout` in milliseconds, rounded up, so that no wait ends early.
-fn whole_millis(timeout: Duration) -> i64 {
-    i64::try_from(timeout.as_nanos().div_ceil(1_000_000)).unwrap_or(i64::MAX)
 }

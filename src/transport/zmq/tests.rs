@@ -16,7 +16,7 @@ use crate::stats::ConnectionFailure;
 use crate::tests::fixtures::{PEER, header, single};
 use crate::time::Time;
 use crate::transport::net::{Candidate, Opener};
-use crate::transport::{ConnectionEvent, Inlet, Timeouts};
+use crate::transport::{ConnectionEvent, Inlet, Timeouts, Waker};
 
 /// The longest wait for an event.
 const BOUND: Duration = Duration::from_secs(60);
@@ -52,8 +52,7 @@ impl Pair {
     fn connect() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let url = format!("ipc://{}/peer", folder.path().display());
-        let waker = ZmqWaker::new().unwrap();
-        let inlet = ZmqInlet::bind(Arc::default(), PEER, &url, &waker, MAX_BODY).unwrap();
+        let inlet = ZmqInlet::bind(Arc::default(), PEER, &url, MAX_BODY).unwrap();
         let (mut outlet, notified) = connect(&url);
         notified.recv_timeout(BOUND).unwrap();
         assert_eq!(outlet.poll(Time::START), Some(ConnectionEvent::Made));
@@ -111,13 +110,39 @@ fn a_lost_connection_is_noticed_without_another_send() {
     }
 }
 
+/// The output thread wakes the input thread for the last time just before it drops the waker.
+#[test]
+fn a_wake_up_outlasts_its_waker() {
+    let mut inlet = ZmqInlet::bind(Arc::default(), PEER, "tcp://127.0.0.1:0", MAX_BODY).unwrap();
+    assert!(inlet.receive().unwrap().is_none());
+    assert_eq!(inlet.poll_rejection(), None);
+    Waker::wake(&inlet.waker());
+    harness::within_bound("the wait ends", move || inlet.wait(None).unwrap());
+}
+
+/// The bundled libzmq takes its time from `gettimeofday`.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_wait_ends_although_the_clock_is_set_back() {
+    harness::with_system_faults(&["gettimeofday:back:100"], || {
+        let mut pair = Pair::connect();
+        harness::within_bound("the wait ends", move || {
+            // The news of the new connection may end the first waits early.
+            for _ in 0..5 {
+                assert!(pair.inlet.receive().unwrap().is_none());
+                assert_eq!(pair.inlet.poll_rejection(), None);
+                pair.inlet.wait(Some(Duration::from_millis(10))).unwrap();
+            }
+        });
+    });
+}
+
 #[test]
 fn one_of_several_addresses_is_used_only_if_it_leads_to_the_peer() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server");
     let url = format!("ipc://{}", path.display());
-    let waker = ZmqWaker::new().unwrap();
-    let mut inlet = ZmqInlet::bind(Arc::default(), Pid::new(12), &url, &waker, 1_000).unwrap();
+    let mut inlet = ZmqInlet::bind(Arc::default(), Pid::new(12), &url, 1_000).unwrap();
     let address = SockAddr::unix(path).unwrap();
     let candidate = Candidate { address, url, has_alternatives: true };
     let failure = |peer| {

@@ -12,11 +12,10 @@ fn an_interrupted_socket_binds_connects_and_releases_its_address() {
     with_system_faults(&["poll:EINTR:50"], || {
         let address = harness::free_address();
         let url = format!("tcp://{address}");
-        let waker = ZmqWaker::new().unwrap();
         for _ in 0..50 {
             // Keep the context, because its end would release the address too.
             let context = Arc::new(zmq::Context::new());
-            let inlet = ZmqInlet::bind(Arc::clone(&context), PEER, &url, &waker, 1_000).unwrap();
+            let inlet = ZmqInlet::bind(Arc::clone(&context), PEER, &url, 1_000).unwrap();
             assert_eq!(result(&url), Some(ConnectionEvent::Made));
             drop(inlet);
             assert!(TcpStream::connect(address).is_err());

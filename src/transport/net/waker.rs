@@ -1,0 +1,15 @@
+//! Wakes the input thread while it waits for sockets.
+
+use std::sync::Arc;
+
+use crate::trace::log;
+use crate::transport::Waker;
+
+/// The inlet must keep a clone, because closing a waker discards its pending wake-up.
+impl Waker for Arc<mio::Waker> {
+    fn wake(&self) {
+        if let Err(error) = mio::Waker::wake(self) {
+            log!(error, "server", "cannot wake the input thread", cause = %error);
+        }
+    }
+}
