@@ -82,10 +82,11 @@ fn messages_wait_while_an_http_server_holds_the_port() -> Result<()> {
     assert_delivered_after(|address| {
         for connection in listen(address)?.incoming().take(6) {
             let mut connection = connection?;
-            // Some connections only check that a program listens.
-            if connection.read_exact(&mut [0; 10]).is_ok() {
-                connection.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")?;
-            }
+            // Some connections only check that a program listens, and stay open without a request.
+            std::thread::spawn(move || {
+                connection.read_exact(&mut [0; 10])?;
+                connection.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
+            });
         }
         Ok(())
     })

@@ -2,10 +2,12 @@
 
 use std::io;
 use std::mem;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mio::Token;
+use mio::event::Event;
 use socket2::Socket;
 
 use super::poller::Poller;
@@ -36,13 +38,15 @@ const MAX_RECEIVED: i64 = 4_096;
 
 /// Opens libzmq connections to one peer.
 ///
-/// The caller first resolves the peer's name and connects a plain socket. The opener closes that
-/// socket, and lets libzmq connect to the same numeric address. This detour avoids two problems:
+/// The caller first resolves the peer's name and connects a plain socket. The opener then lets
+/// libzmq connect to the same numeric address. This detour avoids three problems:
 ///
 /// - libzmq aborts the process if connecting fails with an unexpected error, which a remote
 ///   firewall can cause. The plain socket normally hits that error first.
 /// - libzmq resolves host names on its I/O thread, which stalls all other connections until DNS
 ///   answers.
+/// - libzmq does not report a refused connection. If the peer dies before libzmq has connected,
+///   only the plain socket shows it, so that socket stays open until the handshake is over.
 pub(super) struct ZmqOpener {
     pub(super) peer: Pid,
     pub(super) context: Arc<zmq::Context>,
@@ -70,9 +74,9 @@ impl Opener for ZmqOpener {
             let source = io::Error::other("another server listens there");
             return Err(OpenError { cause: ConnectionFailure::OtherServer, source });
         }
-        drop(test_socket);
         let held = Held::new(self.max_held);
-        let connection = ZmqConnection::open(&self.context, &candidate.url, held, timeout)?;
+        let connection =
+            ZmqConnection::open(&self.context, &candidate.url, &test_socket, held, timeout)?;
         Ok(Box::new(connection))
     }
 }
@@ -95,7 +99,13 @@ struct ZmqConnection {
 
 impl ZmqConnection {
     /// Connects, and blocks until the handshake of libzmq is complete.
-    fn open(context: &zmq::Context, url: &str, held: Held, timeout: Duration) -> io::Result<Self> {
+    fn open(
+        context: &zmq::Context,
+        url: &str,
+        test_socket: &Socket,
+        held: Held,
+        timeout: Duration,
+    ) -> io::Result<Self> {
         let socket = ZmqSocket::new(context, zmq::DEALER)?;
         let options = socket.options();
         options.set_ipv6(url.starts_with("tcp://["))?;
@@ -110,18 +120,7 @@ impl ZmqConnection {
         options.set_immediate(true)?;
         options.set_reconnect_ivl(-1)?;
         socket.connect(url)?;
-        // As a side effect, `is_writable` processes libzmq's pending internal commands for the
-        // socket. After that, the socket's descriptor becomes readable only when the handshake
-        // completes or the connection is lost, so the wait below ends for exactly these two
-        // outcomes.
-        if !socket.is_writable()? {
-            let mut poller = Poller::new()?;
-            poller.watch(socket.descriptor()?, Token(0))?;
-            poller.wait_until(Instant::now() + timeout)?;
-            if !socket.is_writable()? {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
+        await_handshake(&socket, test_socket, Instant::now() + timeout)?;
         Ok(Self { socket, held, check_at: Time::START, has_sent: false, is_lost: false })
     }
 
@@ -159,6 +158,27 @@ impl ZmqConnection {
         }
         Ok(())
     }
+}
+
+/// Blocks until `socket` has completed its handshake. Fails if the other side closes it or
+/// `test_socket` first.
+fn await_handshake(socket: &ZmqSocket, test_socket: &Socket, deadline: Instant) -> io::Result<()> {
+    const LIBZMQ: Token = Token(0);
+    const TEST_SOCKET: Token = Token(1);
+
+    // As a side effect, `is_writable` processes libzmq's pending internal commands for the socket.
+    // After that, the socket's descriptor becomes readable only when the handshake completes or the
+    // connection is lost.
+    if socket.is_writable()? {
+        return Ok(());
+    }
+    let mut poller = Poller::new()?;
+    poller.watch(socket.descriptor()?, LIBZMQ)?;
+    poller.watch(test_socket.as_raw_fd(), TEST_SOCKET)?;
+    // The test socket also becomes readable when the peer greets it, which decides nothing.
+    let is_decisive = |event: &Event| event.token() == LIBZMQ || event.is_read_closed();
+    while !poller.wait_until(deadline)?.iter().any(is_decisive) {}
+    if socket.is_writable()? { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
 }
 
 impl Connection for ZmqConnection {

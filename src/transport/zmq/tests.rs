@@ -3,7 +3,7 @@
 #[cfg(target_os = "linux")]
 mod signals;
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::Receiver;
@@ -156,6 +156,22 @@ fn one_of_several_addresses_is_used_only_if_it_leads_to_the_peer() {
     assert_eq!(inlet.poll_rejection(), None);
 }
 
+/// A dying process may close its connections before its listener, so that the first attempt to
+/// reconnect still finds the port open.
+#[test]
+fn an_attempt_ends_if_the_peer_dies_before_libzmq_connects() {
+    let address = harness::free_address();
+    let listener = TcpListener::bind(address).unwrap();
+    let socket = TcpStream::connect(address).unwrap().into();
+    drop(listener);
+
+    let url = format!("tcp://{address}");
+    let candidate = Candidate { address: address.into(), url, has_alternatives: false };
+    let opener = ZmqOpener { peer: PEER, context: Arc::default(), max_held: 0 };
+    let error = opener.open(socket, &candidate, None, BOUND).err().unwrap();
+    assert!(error.cause.is_refusal(), "{error:?}");
+}
+
 #[test]
 fn failed_attempts_have_a_cause() {
     let failed = |cause| Some(ConnectionEvent::Failed(cause));
@@ -170,9 +186,9 @@ fn failed_attempts_have_a_cause() {
     let url = format!("tcp://{}", listener.local_addr().unwrap());
     // One attempt connects twice: first to check that a process listens, then through libzmq.
     let closes = std::thread::spawn(move || {
-        for _ in 0..2 {
-            drop(listener.accept());
-        }
+        let (test_socket, _) = listener.accept().unwrap();
+        drop(listener.accept());
+        test_socket
     });
     assert_eq!(result(&url), failed(ConnectionFailure::Handshake));
     closes.join().unwrap();

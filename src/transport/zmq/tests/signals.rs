@@ -1,7 +1,5 @@
 //! Signals interrupt the calls of libzmq.
 
-use std::net::TcpStream;
-
 use harness::{with_system_faults, within_bound};
 
 use super::*;
