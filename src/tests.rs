@@ -4,4 +4,6 @@
 pub(crate) mod fixtures;
 mod model;
 mod restored_job;
+#[cfg(target_os = "linux")]
+pub(crate) mod sigpipe;
 mod sim;

@@ -89,6 +89,10 @@ fn write_without_waiting(file: impl AsFd, mut bytes: &[u8]) -> io::Result<()> {
         if retry_on_intr(|| poll(&mut files, Some(&Timespec::default())))? == 0 {
             return Err(io::ErrorKind::WouldBlock.into());
         }
+        // If the reader has gone, a write would raise SIGPIPE, which can end the host program.
+        if files[0].revents().intersects(PollFlags::ERR | PollFlags::HUP) {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
         let piece = &bytes[..bytes.len().min(PIECE)];
         let written = retry_on_intr(|| write(&file, piece))?;
         bytes = &bytes[written..];
@@ -206,6 +210,19 @@ mod tests {
             let file = tempfile::tempfile().unwrap();
             write_without_waiting(&file, &[7; 100_000]).unwrap();
             assert_eq!(file.metadata().unwrap().len(), 100_000);
+        });
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_warning_whose_reader_has_gone_raises_no_sigpipe() {
+        crate::tests::sigpipe::assert_no_sigpipe(|| {
+            let (_, pipe) = io::pipe().unwrap();
+            let (_, socket) = UnixStream::pair().unwrap();
+            for file in [pipe.as_fd(), socket.as_fd()] {
+                let error = write_without_waiting(file, b"warning").unwrap_err();
+                assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
+            }
         });
     }
 

@@ -9,6 +9,7 @@ mod held;
 mod launcher;
 mod outlet;
 mod path_lock;
+pub(super) mod stream;
 pub(super) mod tcp_options;
 mod waker;
 

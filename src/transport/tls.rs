@@ -12,7 +12,6 @@ mod inlet;
 mod listener;
 mod lookup;
 pub(crate) mod protocol;
-mod stream;
 mod watcher;
 
 use std::io;

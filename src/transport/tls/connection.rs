@@ -8,7 +8,6 @@ use std::time::Duration;
 use socket2::Socket;
 
 use super::lookup::ip_addresses;
-use super::stream;
 use super::watcher::{Watched, Watcher};
 use crate::id::Pid;
 use crate::key::Keyring;
@@ -16,7 +15,8 @@ use crate::link::frame::Frame;
 use crate::stats::ConnectionFailure;
 use crate::time::Time;
 use crate::transport::net::{
-    Candidate, Connection, Counted, DeadlineReader, Held, OpenError, Opener, endpoints, tcp_options,
+    Candidate, Connection, Counted, DeadlineReader, Held, OpenError, Opener, endpoints, stream,
+    tcp_options,
 };
 use crate::transport::tls::protocol::{Client, PeerAddresses};
 

@@ -18,10 +18,10 @@ use socket2::Socket;
 
 use super::listener::{Accepted, Listener};
 use super::lookup::Lookup;
-use super::stream;
 use super::watcher::{Watcher, token};
 use crate::key::Keyring;
 use crate::trace::log;
+use crate::transport::net::stream;
 use crate::transport::tls::protocol::{Acceptor, Action};
 use crate::transport::{Inlet, Received, Rejected};
 

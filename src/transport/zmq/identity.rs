@@ -9,13 +9,13 @@
 //! libzmq sends the identity in its [handshake](https://rfc.zeromq.org/spec/23/), but does not
 //! reveal it to the connecting application. So this module reads the handshake with a plain socket.
 
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::time::Duration;
 
 use socket2::Socket;
 
 use crate::id::Pid;
-use crate::transport::net::DeadlineReader;
+use crate::transport::net::{DeadlineReader, stream};
 
 const GREETING_LEN: usize = 64;
 
@@ -30,10 +30,10 @@ pub(super) fn of(pid: Pid) -> Vec<u8> {
 
 /// Begins libzmq's handshake on `socket`, and returns whether the other end is server `pid`. Blocks
 /// until the other end answers, but at most for `timeout`.
-pub(super) fn is_listener(pid: Pid, mut socket: &Socket, timeout: Duration) -> io::Result<bool> {
+pub(super) fn is_listener(pid: Pid, socket: &Socket, timeout: Duration) -> io::Result<bool> {
     let mut greeting = GREETING.to_vec();
     greeting.resize(GREETING_LEN, 0);
-    socket.write_all(&greeting)?;
+    stream::write(socket, &mut &greeting[..])?;
 
     // The other end sends its own greeting, and then the ZMTP command READY: a byte of flags, a
     // length byte, and a body that ends with the socket's identity.

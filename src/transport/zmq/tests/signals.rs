@@ -1,9 +1,13 @@
-//! Signals interrupt the calls of libzmq.
+//! Signals interrupt the calls of libzmq, and the transport raises none itself.
+
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
 use harness::{with_system_faults, within_bound};
 
 use super::*;
 use crate::tests::fixtures::{at, ms};
+use crate::tests::sigpipe::assert_no_sigpipe;
 
 #[test]
 fn an_interrupted_socket_binds_connects_and_releases_its_address() {
@@ -61,5 +65,16 @@ fn a_handshake_times_out_although_every_wait_is_interrupted() {
             let error = within_bound("the handshake times out", open).unwrap();
             assert_eq!(error.cause, ConnectionFailure::Unanswered);
         }
+    });
+}
+
+#[test]
+fn greeting_a_closed_connection_raises_no_sigpipe() {
+    assert_no_sigpipe(|| {
+        let (socket, other_end) = UnixStream::pair().unwrap();
+        let socket = Socket::from(OwnedFd::from(socket));
+        drop(other_end);
+        let error = identity::is_listener(PEER, &socket, BOUND).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::BrokenPipe);
     });
 }

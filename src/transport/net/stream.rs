@@ -1,6 +1,6 @@
 //! Reads and writes a connected socket, which is a TCP or a Unix socket.
 
-use std::io::{self, Read};
+use std::io;
 
 use rustix::net::{SendFlags, send};
 use socket2::Socket;
@@ -13,7 +13,8 @@ const SEND_FLAGS: SendFlags = SendFlags::NOSIGNAL;
 const SEND_FLAGS: SendFlags = SendFlags::empty();
 
 /// Reads at least one byte. Fails with `UnexpectedEof` if the other side closed the connection.
-pub(super) fn read(mut socket: impl Read, buffer: &mut [u8]) -> io::Result<usize> {
+#[cfg(feature = "tls")]
+pub(crate) fn read(mut socket: impl io::Read, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         match socket.read(buffer) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
@@ -25,7 +26,9 @@ pub(super) fn read(mut socket: impl Read, buffer: &mut [u8]) -> io::Result<usize
 
 /// Writes all of `bytes`, or fails with `WouldBlock` if the socket's send buffer fills up first. In
 /// both cases, `bytes` is advanced so that it contains only the unwritten rest.
-pub(super) fn write(socket: &Socket, bytes: &mut &[u8]) -> io::Result<()> {
+///
+/// Use this instead of the `Write` of `socket2`, which can raise SIGPIPE.
+pub(crate) fn write(socket: &Socket, bytes: &mut &[u8]) -> io::Result<()> {
     while !bytes.is_empty() {
         let written = rustix::io::retry_on_intr(|| send(socket, bytes, SEND_FLAGS))?;
         *bytes = &bytes[written..];
