@@ -234,6 +234,14 @@ fn addresses_of(authority: &str) -> io::Result<Vec<SocketAddr>> {
 /// Connects to `address`, and returns the socket in blocking mode.
 fn connect(address: &SockAddr, timeout: Duration) -> io::Result<Socket> {
     let socket = Socket::new(address.domain(), Type::STREAM, None)?;
+    if address.is_unix() {
+        // A Unix socket connects at once, or fails with `WouldBlock` if the listener's queue is
+        // full. `connect_timeout` would take that error for a connection in progress.
+        socket.set_nonblocking(true)?;
+        socket.connect(address)?;
+        socket.set_nonblocking(false)?;
+        return Ok(socket);
+    }
     // If the target is an unused port on this machine, the kernel may pick that same port as the
     // source port, and the socket then connects to itself. The check below treats this as a
     // refusal. `SO_REUSEADDR` ensures that such a socket does not prevent the peer from binding the
@@ -293,6 +301,20 @@ mod tests {
                 assert_eq!(failure.unwrap().cause, expected, "{handshake:?} after {last:?}");
             }
         }
+    }
+
+    /// A suspended server accepts no connections, so its queue fills up. Other systems then refuse.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn a_unix_socket_with_a_full_queue_does_not_answer() {
+        let folder = tempfile::tempdir().unwrap();
+        let address = SockAddr::unix(folder.path().join("peer")).unwrap();
+        let listener = Socket::new(address.domain(), Type::STREAM, None).unwrap();
+        listener.bind(&address).unwrap();
+        listener.listen(0).unwrap();
+        let _queued = connect(&address, harness::BOUND).unwrap();
+        let error = connect(&address, harness::BOUND).unwrap_err();
+        assert_eq!(OpenError::from(error).cause, ConnectionFailure::Unanswered);
     }
 
     #[test]
