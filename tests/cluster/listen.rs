@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::TcpStream;
+use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 
 use raft_cluster::{Config, Envelope, ReconfigureError, Server, ServerEntry};
 
@@ -59,6 +60,34 @@ fn a_file_at_the_path_of_the_socket_survives_and_fails_the_start() {
         assert!(!error.contains("another program"), "{error}");
         assert_eq!(fs::read_to_string(path).unwrap(), "precious");
     }
+}
+
+#[test]
+fn the_socket_of_another_program_is_replaced_only_once_it_is_dead() {
+    for cluster in Cluster::with_each_transport(1) {
+        let path = cluster.url(ONE).trim_start_matches("ipc://");
+        let other_program = UnixListener::bind(path).unwrap();
+        other_program.set_nonblocking(true).unwrap();
+
+        let error = cluster.builder(ONE).start().unwrap_err();
+        assert!(error.to_string().contains("another program uses this address"), "{error}");
+        assert!(other_program.accept().is_err(), "the server has not disturbed the program");
+        let _client = UnixStream::connect(path).unwrap();
+        other_program.accept().unwrap();
+
+        drop(other_program);
+        assert!(fs::exists(path).unwrap());
+        let _running = cluster.start(ONE);
+        UnixStream::connect(path).unwrap();
+    }
+}
+
+#[test]
+fn the_datagram_socket_of_another_program_fails_the_start() {
+    let cluster = Cluster::new(1);
+    let _other_program = UnixDatagram::bind(cluster.url(ONE).trim_start_matches("ipc://")).unwrap();
+    let error = cluster.builder(ONE).start().unwrap_err();
+    assert!(error.to_string().contains("another program uses this address"), "{error}");
 }
 
 /// Landlock restricts the calling thread, and the threads that it starts.

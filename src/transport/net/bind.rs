@@ -4,6 +4,7 @@ use std::fs;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::FileTypeExt;
+use std::os::unix::net::UnixDatagram;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,8 +18,8 @@ const LISTEN_BACKLOG: i32 = 1_024;
 /// The time between two attempts to bind to an address.
 const BIND_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long to wait for a port that is in use. A child process holds all sockets of its parent
-/// until it calls `exec`, so a server that has just ended may occupy its port for a moment longer.
+/// How long to wait for an address that is in use. A child process holds all sockets of its parent
+/// until it calls `exec`, so a server that has just ended may occupy its address a moment longer.
 const INHERITED: Duration = Duration::from_millis(500);
 
 /// How long to wait for an IPv6 address to become available on this machine. After an interface
@@ -30,7 +31,7 @@ const TENTATIVE: Duration = Duration::from_secs(3);
 /// hold the [lock](super::PathLock) of its path.
 pub(crate) fn listen(endpoint: &str) -> io::Result<Socket> {
     let socket = match endpoint.strip_prefix("ipc://") {
-        Some(path) => bind_path(path)?,
+        Some(path) => bind_path(endpoint, path)?,
         None => bind_port(endpoint)?,
     };
     socket.set_nonblocking(true)?;
@@ -38,22 +39,33 @@ pub(crate) fn listen(endpoint: &str) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Binds a Unix socket to `path`. Replaces a socket file that is already there, because the path's
-/// lock proves that its server is no longer running. Any other file is left alone.
-fn bind_path(path: &str) -> io::Result<Socket> {
-    // If the path cannot be examined, `bind` fails too, and says why.
-    if let Ok(file) = fs::symlink_metadata(path) {
-        if !file.file_type().is_socket() {
-            let message = format!(
-                "`{path}` is in the way, and is not a socket: move it, or change the server's url"
-            );
-            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
-        }
-        fs::remove_file(path)?;
-    }
+/// Returns a Unix socket that is bound to `path`, and does not listen yet.
+fn bind_path(endpoint: &str, path: &str) -> io::Result<Socket> {
+    let address = SockAddr::unix(path)?;
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    socket.bind(&SockAddr::unix(path)?)?;
+    when_available(endpoint, || {
+        remove_dead_socket(path)?;
+        socket.bind(&address)
+    })?;
     Ok(socket)
+}
+
+/// Removes the file at `path` if it is a socket that no process has open. Fails if it is no socket.
+fn remove_dead_socket(path: &str) -> io::Result<()> {
+    // If the path cannot be examined, `bind` fails too, and says why.
+    let Ok(file) = fs::symlink_metadata(path) else { return Ok(()) };
+    if !file.file_type().is_socket() {
+        let message = format!(
+            "`{path}` is in the way, and is not a socket: move it, or change the server's url"
+        );
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
+    }
+    // Only a dead socket refuses a datagram socket. A live listener reports the wrong type instead,
+    // even if its queue is full, and its program sees no connection.
+    match UnixDatagram::unbound()?.connect(path) {
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => fs::remove_file(path),
+        _ => Ok(()),
+    }
 }
 
 /// Returns a TCP socket that is bound to `endpoint`, and does not listen yet.

@@ -8,11 +8,10 @@ use rustix::io::Errno;
 
 /// The lock on the path of an `ipc://` url. Only one server at a time can hold it.
 ///
-/// The existence of a socket file does not show whether a server is listening on it, because a
-/// crashed process leaves its socket file behind. A starting server therefore replaces any socket
-/// file that it finds. To keep it from replacing the socket of a running server, each server first
-/// locks a separate file, `PATH.lock`. The kernel releases this lock when the process ends, even in
-/// a crash.
+/// A crashed process leaves its socket file behind, so a starting server replaces a dead socket. If
+/// two servers did that at once, the second could delete the new socket of the first. Each server
+/// therefore first locks a separate file, `PATH.lock`. The kernel releases this lock when the
+/// process ends, even in a crash.
 ///
 /// The lock file is never removed. Otherwise two servers could both hold the lock: one on the
 /// removed file, which it had already opened, and the other on a new file at the same path.
