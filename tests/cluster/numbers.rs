@@ -3,9 +3,9 @@
 use std::thread;
 
 use harness::BOUND;
-use raft_cluster::{Config, Envelope, ServerEntry};
+use raft_cluster::{AnswerError, AskError, Config, Envelope, ServerEntry};
 
-use crate::support::{Cluster, ONE, TWO, receive};
+use crate::support::{Call, Cluster, ONE, TWO, receive};
 
 /// An inexact parser changes the last bit of several of these.
 fn fractions() -> Vec<f64> {
@@ -33,10 +33,23 @@ fn the_info_of_a_server_keeps_each_bit() {
 }
 
 #[test]
-fn nan_and_the_infinities_arrive_as_null() {
-    for number in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY] {
-        let envelope = Envelope::json(TWO, &Some(number)).unwrap();
-        assert_eq!(envelope.parse_json::<Option<f64>>().unwrap(), None);
-        envelope.parse_json::<f64>().unwrap_err();
+fn each_method_that_encodes_json_refuses_nan_and_the_infinities() {
+    let cluster = Cluster::new(2);
+    let [(_one, server_one), (two, server_two)] = cluster.start_all();
+    let call = Call::start(&server_one, TWO, "how much?");
+    let question = receive(&two);
+
+    for number in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY].map(Some) {
+        Envelope::json(TWO, &number).unwrap_err();
+        question.reply_json(&number).unwrap_err();
+        let answered = server_two.asker().answer_json(&question, &number);
+        assert!(matches!(answered, Err(AnswerError::Encode(_))), "{answered:?}");
+        let asked = server_one.asker().ask_json::<()>(TWO, &number, BOUND);
+        assert!(matches!(asked, Err(AskError::Encode(_))), "{asked:?}");
+        let asked = server_one.asker().ask_any_json::<()>(&[TWO], &number, BOUND);
+        assert!(matches!(asked, Err(AskError::Encode(_))), "{asked:?}");
     }
+
+    server_two.asker().answer_json(&question, &1.5).unwrap();
+    assert_eq!(call.result().unwrap().msg, "1.5");
 }

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use super::{AnswerError, Asker};
 use crate::id::Pid;
-use crate::message::Envelope;
+use crate::message::{Envelope, to_json};
 use crate::server::no_answer::NoAnswer;
 
 impl Asker {
@@ -66,7 +66,7 @@ impl Asker {
         question: &(impl Serialize + ?Sized),
         timeout: Duration,
     ) -> Result<A, AskError> {
-        let question = serde_json::to_vec(question).map_err(AskError::Encode)?;
+        let question = to_json(question).map_err(AskError::Encode)?;
         let answer = self.ask_any(peers, question, timeout)?;
         answer.parse_json().map_err(AskError::Decode)
     }
@@ -81,7 +81,7 @@ impl Asker {
         question: &Envelope,
         answer: &(impl Serialize + ?Sized),
     ) -> Result<(), AnswerError> {
-        let answer = serde_json::to_vec(answer).map_err(AnswerError::Encode)?;
+        let answer = to_json(answer).map_err(AnswerError::Encode)?;
         self.answer(question, answer)
     }
 }

@@ -3,12 +3,13 @@
 //! Both formats use serde's human-readable representation, so a value such as a UUID or an IP
 //! address is encoded as a string.
 
-mod finite;
 mod screening;
 
 use std::fmt::Display;
+use std::io;
 
 use bytes::Bytes;
+use raft_replica::raft_cluster::{Finite, NOT_FINITE};
 use raft_replica::strict::{self, UnknownFields};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -41,10 +42,7 @@ impl Format {
     /// Encodes a response or an answer.
     pub(crate) fn encode(self, value: &impl Serialize) -> Result<Vec<u8>, Failure> {
         match self {
-            Self::Json if !finite::has_only_finite_numbers(value) => {
-                Err(unencodable("JSON cannot express NaN or an infinity"))
-            }
-            Self::Json => serde_json::to_vec(value).map_err(unencodable),
+            Self::Json => serde_json::to_vec(&Finite(value)).map_err(unencodable),
             Self::MessagePack => {
                 let bytes = Vec::with_capacity(128);
                 let mut to =
@@ -61,7 +59,7 @@ impl RequestBody {
     /// it contains trailing bytes, unknown fields or non-finite numbers.
     pub(crate) fn decode<T: Serialize + DeserializeOwned>(&self) -> Result<T, Failure> {
         let value = self.decode_any_numbers()?;
-        if !finite::has_only_finite_numbers(&value) {
+        if !has_only_finite_numbers(&value) {
             return Err(malformed("a number is NaN, infinite, or too large for its type"));
         }
         Ok(value)
@@ -85,6 +83,19 @@ impl RequestBody {
     }
 }
 
+/// Returns whether a request is free of NaN and infinities.
+///
+/// Every comparison with NaN is false, so a validation that rejects `seconds < 1.0 || seconds >
+/// 60.0` lets NaN through, and `apply` may then panic on all servers. This searches the decoded
+/// value rather than the body, because a large finite number becomes infinite as an `f32`.
+fn has_only_finite_numbers(value: &impl Serialize) -> bool {
+    // Unlike JSON, MessagePack accepts any key of a map, so the search covers the whole value.
+    let mut nowhere = rmp_serde::Serializer::new(io::sink()).with_human_readable();
+    // Any other error is left to the code that really encodes the value.
+    let searched = Finite(value).serialize(&mut nowhere);
+    !matches!(searched, Err(rmp_serde::encode::Error::Syntax(message)) if message == NOT_FINITE)
+}
+
 fn decode_known_fields<'de, T: Deserialize<'de>>(
     from: impl Deserializer<'de>,
 ) -> Result<T, Failure> {
@@ -101,6 +112,8 @@ pub(crate) fn unencodable(cause: impl Display) -> Failure {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use serde_json::{Value, json};
 
     use super::screening::MAX_DEPTH;
@@ -206,5 +219,19 @@ mod tests {
             assert_eq!(decode(format, 1e300).unwrap_err(), Code::Malformed);
             assert!(decode(format, 1e30).is_ok());
         }
+    }
+
+    #[test]
+    fn only_numbers_decide_the_search() {
+        #[derive(Serialize)]
+        enum Query {
+            #[serde(skip_serializing)]
+            Unencodable,
+        }
+
+        let with_tuple_as_key = |number: f64| BTreeMap::from([((1, 2), number)]);
+        assert!(has_only_finite_numbers(&with_tuple_as_key(1.0)));
+        assert!(!has_only_finite_numbers(&with_tuple_as_key(f64::NAN)));
+        assert!(has_only_finite_numbers(&Query::Unencodable));
     }
 }
