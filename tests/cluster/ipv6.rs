@@ -3,9 +3,9 @@
 use std::io::{self, Write};
 use std::net::TcpListener;
 
-use raft_cluster::{Envelope, Mailbox, Server};
+use raft_cluster::{Envelope, StartError};
 
-use crate::support::{Cluster, ONE, TWO, finish, receive, start};
+use crate::support::{Cluster, ONE, TWO, finish, receive, start, start_at_free_port};
 
 #[test]
 fn a_server_is_reached_at_its_ipv6_address() {
@@ -25,35 +25,29 @@ fn a_server_with_a_host_name_is_reached_over_ipv4_and_ipv6() {
 
 fn has_ipv6() -> bool {
     let Err(error) = TcpListener::bind("[::1]:0") else { return true };
-    // Unlike `eprintln!`, this bypasses the capture, which hides the output of a test that passes.
-    let notice = format!("SKIPPED: a test of IPv6 needs the address ::1: {error}\n");
-    io::stderr().write_all(notice.as_bytes()).unwrap();
+    skip(&format!("a test of IPv6 needs the address ::1: {error}"));
     false
+}
+
+fn skip(reason: &str) {
+    // Unlike `eprintln!`, this bypasses the capture, which hides the output of a test that passes.
+    io::stderr().write_all(format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
 }
 
 /// Sends a message to server 2, which lists itself at `own_host`, by connecting to `dialed_host`.
 fn check_delivery(own_host: &str, dialed_host: &str) {
     for cluster in Cluster::with_each_transport(2) {
-        let (port, (two, _server_two)) = start_at_free_port(&cluster, own_host);
+        let (port, (two, _server_two)) = match start_at_free_port(&cluster, TWO, own_host) {
+            Err(StartError::PublicAddress { .. }) => {
+                skip("a test of a host name without TLS needs a machine without a public address");
+                continue;
+            }
+            started => started.unwrap(),
+        };
         let config = cluster.moved(TWO, &format!("{dialed_host}:{port}"));
         let (one, server_one) = start(cluster.builder_with(&config, ONE));
         one.outbox.send(Envelope::to(TWO, "hello")).unwrap();
         assert_eq!(receive(&two).msg, "hello");
         finish(server_one);
     }
-}
-
-/// Starts server 2, and returns its port. All processes share the one loopback address of IPv6, so
-/// only a successful start proves that a port is free.
-fn start_at_free_port(cluster: &Cluster, host: &str) -> (u16, (Mailbox, Server)) {
-    let mut errors = Vec::new();
-    for _ in 0..10 {
-        let port = TcpListener::bind("[::]:0").unwrap().local_addr().unwrap().port();
-        let config = cluster.moved(TWO, &format!("{host}:{port}"));
-        match cluster.builder_with(&config, TWO).start() {
-            Ok(started) => return (port, started),
-            Err(error) => errors.push(error),
-        }
-    }
-    panic!("the server cannot start at {host}: {errors:?}");
 }

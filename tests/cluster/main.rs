@@ -10,6 +10,7 @@ mod advice;
 mod drain;
 mod ending;
 mod examples;
+mod exposure;
 mod flush;
 mod guarantees;
 mod hostile;

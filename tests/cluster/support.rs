@@ -3,6 +3,7 @@
 mod proxy;
 
 use std::collections::BTreeMap;
+use std::net::TcpListener;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use raft_cluster::crossbeam_channel::RecvTimeoutError;
 use raft_cluster::testing::Network;
 use raft_cluster::{
     Builder, Bytes, Config, Envelope, Event, FinalReport, LossError, Mailbox, NoAnswer, PeerStats,
-    Pid, Receiver, Rejection, ReturnReason, SecretKey, Server, ServerEntry,
+    Pid, Receiver, Rejection, ReturnReason, SecretKey, Server, ServerEntry, StartError,
 };
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use tracing::{Dispatch, Level};
@@ -151,6 +152,25 @@ pub fn builder(config: &Config, pid: Pid) -> Builder {
 pub fn start(builder: Builder) -> (Mailbox, Server) {
     let _guard = log_to_test();
     builder.start().unwrap()
+}
+
+/// Starts a server whose url has this host, and returns its port. Other processes may listen on the
+/// same addresses, so only a successful start proves that a port is free.
+pub fn start_at_free_port(
+    cluster: &Cluster,
+    pid: Pid,
+    host: &str,
+) -> Result<(u16, (Mailbox, Server)), StartError> {
+    let mut errors = Vec::new();
+    for _ in 0..10 {
+        let port = TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port();
+        let config = cluster.moved(pid, &format!("{host}:{port}"));
+        match cluster.builder_with(&config, pid).start() {
+            Err(error @ StartError::Bind { .. }) => errors.push(error),
+            started => return Ok((port, started?)),
+        }
+    }
+    panic!("the server cannot start at {host}: {errors:?}");
 }
 
 pub fn config(entries: impl IntoIterator<Item = ServerEntry>) -> Config {

@@ -1,7 +1,9 @@
 // Injects the faults that the variable SYSTEM_FAULTS lists. `system_faults.rs` describes them.
 #define _GNU_SOURCE
+#include <arpa/inet.h>
 #include <dlfcn.h>
 #include <errno.h>
+#include <ifaddrs.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -21,7 +23,7 @@
 #define LENGTH(array) (sizeof(array) / sizeof(*array))
 
 // A positive fault is an errno.
-enum { NO_FAULT = 0, SHORT = -1, FLIP = -2, DELAY = -3, BACK = -4 };
+enum { NO_FAULT = 0, SHORT = -1, FLIP = -2, DELAY = -3, BACK = -4, PUBLIC = -5, PRIVATE = -6 };
 
 static const struct {
     const char *name;
@@ -31,6 +33,8 @@ static const struct {
     {"flip", FLIP},
     {"delay", DELAY},
     {"back", BACK},
+    {"public", PUBLIC},
+    {"private", PRIVATE},
     {"EINTR", EINTR},
     {"ECONNABORTED", ECONNABORTED},
     {"ECONNREFUSED", ECONNREFUSED},
@@ -198,4 +202,17 @@ int gettimeofday(struct timeval *time, void *zone) {
     int result = REAL(gettimeofday)(time, zone);
     time->tv_sec -= 3600L * hours;
     return result;
+}
+
+int getifaddrs(struct ifaddrs **list) {
+    int fault = draw("getifaddrs");
+    if (fault > 0 || REAL(getifaddrs)(list) != 0) return -1;
+    if (fault == NO_FAULT) return 0;
+    for (struct ifaddrs *entry = *list; entry; entry = entry->ifa_next) {
+        if (!entry->ifa_addr) continue;
+        struct sockaddr_in address = {.sin_family = AF_INET};
+        address.sin_addr.s_addr = inet_addr(fault == PUBLIC ? "11.0.0.1" : "10.0.0.1");
+        memcpy(entry->ifa_addr, &address, sizeof address);
+    }
+    return 0;
 }
