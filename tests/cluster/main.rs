@@ -30,3 +30,4 @@ mod rules;
 mod scrape;
 mod services;
 mod system_faults;
+mod transfer;
